@@ -25,12 +25,11 @@ thread_local! {
 #[unsafe(no_mangle)]
 pub extern "C" fn reserve(input: usize, len: usize) -> *mut u8 {
     BUFFERS.with_borrow_mut(|buffers| {
-        buffers
-            .get_mut(input)
-            .map_or(std::ptr::null_mut(), |buffer| {
-                *buffer = vec![0; len];
-                buffer.as_mut_ptr()
-            })
+        let Some(buffer) = buffers.get_mut(input) else {
+            return std::ptr::null_mut();
+        };
+        *buffer = vec![0; len];
+        buffer.as_mut_ptr()
     })
 }
 
@@ -39,17 +38,20 @@ pub extern "C" fn reserve(input: usize, len: usize) -> *mut u8 {
 #[unsafe(no_mangle)]
 pub extern "C" fn check() -> usize {
     let [evidence, policy, subject, tenant, origin, complete, now] = BUFFERS.take();
-    let stated = |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into());
+    let optional_text =
+        |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into());
     let request = Request {
         evidence,
         policy,
-        subject: stated(&subject),
-        tenant: stated(&tenant),
-        origin: stated(&origin),
+        subject: optional_text(&subject),
+        tenant: optional_text(&tenant),
+        origin: optional_text(&origin),
         require_complete: !complete.is_empty(),
     };
+
     let now = String::from_utf8_lossy(&now).parse().unwrap_or_default();
-    REPORT.set(view::of(&verdict::verify(&request), Micros::from_millis(now)).to_bytes());
+    let report = view::to_json(&verdict::verify(&request), Micros::from_millis(now));
+    REPORT.set(report.to_bytes());
     REPORT.with_borrow(Vec::len)
 }
 

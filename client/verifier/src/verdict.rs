@@ -1,6 +1,6 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
-use candor_report::summary::{self, Asked, Summary};
+use candor_report::summary::{self, StatedQuestion, Summary};
 use candor_report::{Bundle, Expected, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
@@ -26,8 +26,8 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    fn asked(&self) -> Asked {
-        Asked::of_subject(self.subject.as_deref(), self.tenant.as_deref())
+    fn question(&self) -> StatedQuestion {
+        StatedQuestion::of_subject(self.subject.as_deref(), self.tenant.as_deref())
     }
 }
 
@@ -53,15 +53,18 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
         .map_err(|problem| format!("The trust policy cannot be read: {problem}"))?;
     let unreadable = |problem| format!("The evidence cannot be read: {problem}");
     let text = read(&request.evidence, EVIDENCE_LEN_MAX).map_err(unreadable)?;
+
     if is_html(&text) {
         let bundle = Bundle::parse(&text).map_err(unreadable)?;
         return verify_report(&text, &bundle, policy, request);
     }
     if is_index_evidence(text.as_bytes()) {
-        let file = IndexEvidence::parse(text.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
+        let file =
+            IndexEvidence::parse(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
         return verify_completeness(file, policy, request);
     }
-    let file = EvidenceFile::parse(text.as_bytes()).map_err(|e| unreadable(e.to_string()))?;
+    let file =
+        EvidenceFile::parse(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
     Ok(verify_evidence(file, policy, request))
 }
 
@@ -85,7 +88,7 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
     }
 
     let named = ("this evidence", &file.evidence);
-    let summary = summary::of_evidence(named, &report, &outside, &request.asked());
+    let summary = summary::of_evidence(named, &report, &outside, &request.question());
     let entries = file.evidence.entries.into_iter();
     Verified {
         policy,
@@ -109,17 +112,25 @@ fn verify_completeness(
     expected.tenant.clone_from(&request.tenant);
     expected
         .names
-        .extend(request.subject.as_deref().map(name).transpose()?);
+        .extend(request.subject.as_deref().map(parse_name).transpose()?);
     let index = verify_index_evidence(&file, &policy, &expected, &AuditOptions::default());
+
     let matches = index.matches.as_deref().unwrap_or_default();
-    let entries = file.entries.into_iter().map(|it| (it.index, it.line));
-    let entries = entries.filter(|(seq, _)| matches.binary_search(seq).is_ok());
-    let entries: Vec<_> = entries.collect();
-    let parsed = entries.iter().map(|(_, line)| line.as_bytes());
-    let parsed: Vec<_> = parsed.filter_map(|it| Entry::parse(it).ok()).collect();
+    let entries: Vec<_> = file
+        .entries
+        .into_iter()
+        .map(|entry| (entry.index, entry.line))
+        .filter(|(seq, _)| matches.binary_search(seq).is_ok())
+        .collect();
+    let parsed: Vec<_> = entries
+        .iter()
+        .map(|(_, line)| line.as_bytes())
+        .filter_map(|line| Entry::parse(line).ok())
+        .collect();
+
     Ok(Verified {
         policy,
-        summary: summary::of_index(&index, &parsed, &request.asked()),
+        summary: summary::of_index(&index, &parsed, &request.question()),
         statements: vec![(index.statement, index.report.tests.complete.clone())],
         bundle: None,
         report: index.report,
@@ -140,13 +151,15 @@ fn verify_report(
     expected.index.tenant.clone_from(&request.tenant);
     expected.require_complete = request.require_complete;
     expected.add_subject(request.subject.as_deref().unwrap_or_default())?;
+
     let options = AuditOptions::default();
     let verified = candor_report::verify(page, bundle, &policy, &expected, &options)?;
     let entries = verified.cases.iter().flat_map(|case| &case.entries);
     let line = |entry: &Entry| (entry.seq, String::from_utf8_lossy(&entry.encode()).into());
+
     Ok(Verified {
         policy,
-        summary: summary::of_report(&verified, &request.asked()),
+        summary: summary::of_report(&verified, &request.question()),
         entries: entries.map(line).collect(),
         report: verified.report,
         outside: verified.outside,
@@ -165,7 +178,7 @@ fn full_subject(subject: &str) -> String {
 }
 
 /// Parses the name that a completeness proof must be about.
-fn name(subject: &str) -> Result<Name, String> {
+fn parse_name(subject: &str) -> Result<Name, String> {
     let name = match (Fingerprint::parse(subject), subject.split_once(':')) {
         (Ok(fingerprint), _) => Some(Name::fingerprint(&fingerprint)),
         // An id is not a pseudonym, and would be absent from every ledger.

@@ -13,7 +13,7 @@ use crate::verdict::Verified;
 /// Longer lists would stall the page, and nobody reads them there.
 const ENTRIES_MAX: usize = 500;
 
-pub(crate) fn of(result: &Result<Verified, String>, now: Micros) -> Value {
+pub(crate) fn to_json(result: &Result<Verified, String>, now: Micros) -> Value {
     match result {
         Ok(verified) => report(verified, now),
         Err(problem) => object([
@@ -25,15 +25,27 @@ pub(crate) fn of(result: &Result<Verified, String>, now: Micros) -> Value {
 
 fn report(verified: &Verified, now: Micros) -> Value {
     let report = &verified.report;
-    let claims = report.claims.iter();
-    let claims = claims.map(|claim| judgement(&claim.statement, &claim.judgement));
-    let statements = verified.statements.iter();
-    let statements = statements.map(|(statement, verdict)| judgement(statement, verdict));
+    let claims = report
+        .claims
+        .iter()
+        .map(|claim| judgement(&claim.statement, &claim.judgement));
+    let statements = verified
+        .statements
+        .iter()
+        .map(|(statement, verdict)| judgement(statement, verdict));
+
     let (id, not_proved) = verified.bundle.clone().unwrap_or_default();
-    let entries = verified.entries.iter().take(ENTRIES_MAX);
-    let entries = entries.map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
-    let summary = verified.summary.lines(now, "below").into_iter();
-    let summary = summary.map(|(label, line)| list([label.to_owned(), line]));
+    let entries = verified
+        .entries
+        .iter()
+        .take(ENTRIES_MAX)
+        .map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
+    let summary = verified
+        .summary
+        .lines(now, "below")
+        .into_iter()
+        .map(|(label, line)| list([label.to_owned(), line]));
+
     object([
         ("summary", list(summary)),
         ("warnings", list(verified.summary.all_warnings())),
@@ -88,7 +100,12 @@ fn judgement(statement: &str, judgement: &Judgement) -> Value {
         ("verdict", judgement.verdict.in_words().into()),
         (
             "reasons",
-            list(judgement.reasons.iter().filter_map(|it| reworded(it))),
+            list(
+                judgement
+                    .reasons
+                    .iter()
+                    .filter_map(|reason| reworded(reason)),
+            ),
         ),
     ])
 }

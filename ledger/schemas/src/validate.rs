@@ -150,12 +150,13 @@ fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
     if compiled.validator.is_valid(record) {
         return Verdict::Fits;
     }
-    let mut violations: BTreeMap<String, (bool, String)> = BTreeMap::new();
+
+    let mut violations = BTreeMap::new();
     for error in compiled.validator.iter_errors(record) {
         let (field, problem, is_general) = compiled.describe(&error);
         // Prefer a field's own constraint to the one that applies to all fields.
         if !is_general || !violations.contains_key(&field) {
-            violations.insert(field, (is_general, problem));
+            violations.insert(field, problem);
         }
     }
 
@@ -165,7 +166,7 @@ fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
     let violations = violations.into_iter();
     Verdict::Differs(
         violations
-            .map(|(field, (_, text))| Violation::new(&field, text))
+            .map(|(field, problem)| Violation::new(&field, problem))
             .collect(),
     )
 }
@@ -177,6 +178,7 @@ fn find(kind: &str, schema: &str) -> Option<(&'static str, &'static Compiled)> {
     if name == "tenant" && kind == TENANT.0 {
         return Some((TENANT.0, &TENANT_VALIDATOR));
     }
+
     let mut all = SCHEMAS.into_iter().zip(&VALIDATORS);
     let ((kind, text), compiled) = all.find(|((kind, _), _)| *kind == name)?;
     Some((kind, compiled.get_or_init(|| Compiled::new(kind, text))))
@@ -190,18 +192,23 @@ struct Compiled {
 
 impl Compiled {
     fn new(name: &str, text: &str) -> Self {
-        let [common, schema] = [COMMON, text].map(|text| {
+        let parse = |text| {
             serde_json::from_str::<Value>(text)
                 .expect("invariant: the embedded schemas are valid JSON")
-        });
+        };
+        let common = parse(COMMON);
+        let schema = parse(text);
+
         let registry = Registry::new().add(format!("{BASE}common-1.json"), common.clone());
-        let registry = registry.and_then(jsonschema::RegistryBuilder::prepare);
-        let registry = registry.expect("invariant: the shared definitions are a valid schema");
+        let registry = registry
+            .and_then(jsonschema::RegistryBuilder::prepare)
+            .expect("invariant: the shared definitions are a valid schema");
         let validator = jsonschema::options_for::<JsonText>()
             .with_registry(&registry)
             .offline()
             .build(&schema)
             .expect("invariant: the embedded schemas are valid");
+
         let documents = BTreeMap::from([
             (format!("{BASE}common-1.json"), common),
             (format!("{BASE}{name}-1.json"), schema),
@@ -223,20 +230,26 @@ impl Compiled {
             return (field, "is missing".to_owned(), false);
         }
 
-        let keyword = error.absolute_keyword_location().map(ToString::to_string);
-        let keyword = keyword.unwrap_or_default();
+        // The subschema around the failed keyword has a `description` of what it expects.
+        let keyword = error
+            .absolute_keyword_location()
+            .map(ToString::to_string)
+            .unwrap_or_default();
         let (uri, pointer) = keyword.split_once('#').unwrap_or((&keyword, ""));
-        let part = pointer.rsplit_once('/').map_or("", |(part, _)| part);
+        let subschema = pointer
+            .rsplit_once('/')
+            .map_or("", |(subschema, _)| subschema);
         let description = self
             .documents
             .get(uri)
-            .and_then(|schema| schema.pointer(part));
-        let description = description.and_then(|part| part.get("description")?.as_str());
+            .and_then(|schema| schema.pointer(subschema));
+        let description = description.and_then(|subschema| subschema.get("description")?.as_str());
+
         let problem = match description {
             Some(description) => format!("expected {description}"),
             None => error.masked().to_string(),
         };
-        (field, problem, part.ends_with("/plain"))
+        (field, problem, subschema.ends_with("/plain"))
     }
 }
 

@@ -30,6 +30,13 @@ const EXEMPT: [&str; 13] = [
 /// The end of the name by which a caller declares a digest to be that of a published file.
 const EXEMPT_SUFFIX: &str = "_artifact";
 
+/// The hex digits of the shortest digest, MD5.
+const DIGEST_DIGITS_MIN: usize = 32;
+
+/// The hex digits from which a text is a digest under any name. Trace ids and UUIDs have 32, and
+/// commits 40.
+const UNNAMED_DIGEST_DIGITS_MIN: usize = 56;
+
 /// The starts of the words that name a hash function or its result.
 const HASH_WORDS: [&str; 8] = [
     "blake",
@@ -62,11 +69,12 @@ pub fn conceal(
     keyed: Keyed,
     apply_key: &dyn Fn(&str, TaggedDigest) -> TaggedDigest,
 ) -> Object {
-    let walk = Walk {
-        shape: shape::of(kind, schema),
+    let concealer = Concealer {
+        shape: shape::for_schema(kind, schema),
         apply_key,
     };
-    let field = |(name, value): (&str, &Value)| {
+
+    let conceal_field = |(name, value): (&str, &Value)| {
         let is_keyed = match keyed {
             Keyed::None => false,
             _ if CONTENT_DIGESTS.contains(&name) => true,
@@ -74,10 +82,15 @@ pub fn conceal(
             // A model's events are about files that auditors compare with these digests.
             Keyed::All => kind != "model" && !is_exempt(name),
         };
-        let concealed = is_keyed.then(|| walk.value(name, value));
-        (name.to_owned(), concealed.unwrap_or_else(|| value.clone()))
+        let stored = if is_keyed {
+            concealer.conceal_value(name, value)
+        } else {
+            value.clone()
+        };
+        (name.to_owned(), stored)
     };
-    fields.iter().map(field).collect()
+
+    fields.iter().map(conceal_field).collect()
 }
 
 /// Whether [`conceal`] finds any digest in the fields.
@@ -94,25 +107,29 @@ fn is_exempt(name: &str) -> bool {
     EXEMPT.contains(&name) || name.ends_with(EXEMPT_SUFFIX)
 }
 
-struct Walk<'a> {
+struct Concealer<'a> {
     shape: &'a Shape,
     apply_key: &'a dyn Fn(&str, TaggedDigest) -> TaggedDigest,
 }
 
-impl Walk<'_> {
-    fn value(&self, path: &str, value: &Value) -> Value {
+impl Concealer<'_> {
+    fn conceal_value(&self, path: &str, value: &Value) -> Value {
         match value {
-            Value::Str(text) => self
-                .text(path, text)
-                .map_or_else(|| value.clone(), Value::from),
-            Value::Array(items) => {
-                Value::Array(items.iter().map(|item| self.value(path, item)).collect())
-            }
+            Value::Str(text) => match self.conceal_text(path, text) {
+                Some(keyed) => keyed.into(),
+                None => value.clone(),
+            },
+            Value::Array(items) => Value::Array(
+                items
+                    .iter()
+                    .map(|item| self.conceal_value(path, item))
+                    .collect(),
+            ),
             Value::Object(members) => {
                 let member = |(name, member): (&str, &Value)| {
-                    let value = self.value(&format!("{path}.{name}"), member);
-                    // A table by digest, such as scores by document.
-                    let keyed = self.text(path, name);
+                    let value = self.conceal_value(&format!("{path}.{name}"), member);
+                    // A key can be a digest too, as in a table of scores by document.
+                    let keyed = self.conceal_text(path, name);
                     (keyed.unwrap_or_else(|| name.to_owned()), value)
                 };
                 Value::Object(members.iter().map(member).collect())
@@ -121,34 +138,40 @@ impl Walk<'_> {
         }
     }
 
-    fn text(&self, path: &str, text: &str) -> Option<String> {
+    /// Returns the keyed digest, or `None` if the text stays as it is.
+    fn conceal_text(&self, path: &str, text: &str) -> Option<String> {
         let (tag, hex) = text.rsplit_once(':').unwrap_or(("", text));
-        if hex.len() < 32 || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        if hex.len() < DIGEST_DIGITS_MIN || !hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return None;
         }
 
-        // Trace ids and UUIDs have 32 digits, and commits 40.
-        let is_digest = || hex.len() >= 56 || names_a_hash(tag) || names_a_hash(path);
+        let is_digest =
+            || hex.len() >= UNNAMED_DIGEST_DIGITS_MIN || names_a_hash(tag) || names_a_hash(path);
         let label = match self.shape.get(path) {
             Some(Text::Pseudonym) => "person",
             Some(Text::Digest) => path,
-            // People search for ids and names, and compare checksums of weights.
-            Some(Text::Name) => return None,
-            Some(Text::Label) | None => is_digest().then_some(path)?,
+            Some(Text::Label) | None if is_digest() => path,
+            // A name stays, because people search for ids and compare checksums of weights.
+            Some(Text::Label | Text::Name) | None => return None,
         };
 
         // Untagged digests come from any algorithm, so their text is what is hashed.
-        let tagged = (!tag.is_empty()).then(|| TaggedDigest::parse(text).ok());
-        let of_text = || TaggedDigest::sha3(sha3_256(text.as_bytes()));
-        Some((self.apply_key)(label, tagged.flatten().unwrap_or_else(of_text)).to_string())
+        let digest = match TaggedDigest::parse(text) {
+            Ok(digest) if !tag.is_empty() => digest,
+            _ => TaggedDigest::sha3(sha3_256(text.as_bytes())),
+        };
+        Some((self.apply_key)(label, digest).to_string())
     }
 }
 
 fn names_a_hash(name: &str) -> bool {
     let is_hash = |word: &str| {
-        let mut rests = HASH_WORDS.iter().filter_map(|it| word.strip_prefix(it));
-        rests.any(|rest| ["", "s", "es"].contains(&rest) || rest.starts_with(char::is_numeric))
+        HASH_WORDS
+            .iter()
+            .filter_map(|prefix| word.strip_prefix(prefix))
+            .any(|suffix| ["", "s", "es"].contains(&suffix) || suffix.starts_with(char::is_numeric))
     };
+
     snake_case(name).split('_').any(is_hash)
 }
 

@@ -107,17 +107,20 @@ type Types = BTreeMap<String, FieldType>;
 static KINDS: LazyLock<BTreeMap<&str, Types>> = LazyLock::new(|| {
     SCHEMAS
         .iter()
-        .map(|(kind, schema)| (*kind, types_of(schema)))
+        .map(|(kind, schema)| (*kind, parse_field_types(schema)))
         .collect()
 });
 
 pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
-    let own = KINDS.values().flat_map(Types::keys).map(String::as_str);
     // No column or alias may stand for a field that only the SDK sets.
-    let own = own
+    let fields = KINDS
+        .values()
+        .flat_map(Types::keys)
+        .map(String::as_str)
         .filter(|field| ![KEY_FIELD, PERSONS_FIELD].contains(field))
         .chain(ALIASES.iter().map(|aliases| aliases.field))
         .chain(["kind"]);
+
     let mut names = BTreeMap::new();
     let mut add = |name: String, field, rank, is_loose| {
         names.insert(
@@ -129,12 +132,14 @@ pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
             },
         )
     };
+
+    // These rank after every listed alias of `person`, which replace them below.
     for (rank, word) in (10..).zip(PEOPLE) {
         add(format!("{word}id"), "person", rank, false);
     }
 
-    for field in own {
-        add(squash(field), field, 0, false);
+    for field in fields {
+        add(fold_name(field), field, 0, false);
     }
     for Aliases {
         field,
@@ -176,19 +181,17 @@ pub fn is_time_column(name: &str) -> bool {
 
 /// Looks up a name in any spelling: `Decision ID`, `decisionId` and `decision_id` are the same.
 pub(crate) fn lookup(name: &str) -> Option<&'static Match> {
-    NAMES.get(&squash(name))
+    NAMES.get(&fold_name(name))
 }
 
 /// Returns the type of a field of this kind. A kind without a schema has the fields of a decision.
 pub(crate) fn type_of(kind: &str, field: &str) -> Option<&'static FieldType> {
     let decision = KINDS.get("decision")?;
-    let own = KINDS.get(kind).unwrap_or(decision).get(field);
-    // Searches index these two in records of every kind.
-    own.or_else(|| {
-        decision
-            .get(field)
-            .filter(|_| matches!(field, "model" | "model_version"))
-    })
+    match KINDS.get(kind).unwrap_or(decision).get(field) {
+        // Searches index these two in records of every kind.
+        None if matches!(field, "model" | "model_version") => decision.get(field),
+        field_type => field_type,
+    }
 }
 
 /// Like [`type_of`], under the schemas of release 0.1.0 (rules 3).
@@ -208,7 +211,7 @@ pub(crate) fn is_added(kind: &str, field: &str) -> bool {
 }
 
 /// Returns a field's type in whichever schema has it.
-pub(crate) fn any_type_of(field: &str) -> Option<&'static FieldType> {
+pub(crate) fn type_in_any_kind(field: &str) -> Option<&'static FieldType> {
     type_of("decision", field).or_else(|| KINDS.values().find_map(|types| types.get(field)))
 }
 
@@ -224,6 +227,7 @@ pub fn unknown_kind_warning(kind: &str) -> String {
         .copied()
         .filter(|kind| !["cluster_event", "removal"].contains(kind))
         .collect();
+
     format!(
         "kind `{}` has no schema, so its records are not validated and reports ignore them; known kinds: {}",
         candor_ledger::escape::escaped(kind),
@@ -231,32 +235,32 @@ pub fn unknown_kind_warning(kind: &str) -> String {
     )
 }
 
-fn types_of(schema: &str) -> Types {
+fn parse_field_types(schema: &str) -> Types {
     let parse = |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
     let schema = parse(schema);
     let common = parse(COMMON);
-    properties_of(&schema, &common)
+    all_properties(&schema, &common)
         .map(|(name, property)| (name.clone(), field_type(property)))
         .collect()
 }
 
 /// Returns a schema's properties, with those that it includes from the shared definitions.
-pub(crate) fn properties_of<'a>(
+pub(crate) fn all_properties<'a>(
     schema: &'a Value,
     common: &'a Value,
 ) -> impl Iterator<Item = (&'a String, &'a Value)> {
-    let included = schema
+    schema
         .get("allOf")
         .and_then(Value::as_array)
         .into_iter()
-        .flatten();
-    let included = included.filter_map(|part| common.get("$defs")?.get(definition(part)?));
-    included
+        .flatten()
+        .filter_map(|part| common.get("$defs")?.get(definition(part)?))
         .chain([schema])
         .filter_map(|part| part.get("properties")?.as_object())
         .flatten()
 }
 
+/// Returns the name of the shared definition that a property refers to.
 pub(crate) fn definition(property: &Value) -> Option<&str> {
     property.get("$ref")?.as_str()?.rsplit('/').next()
 }
@@ -294,6 +298,7 @@ fn field_type(property: &Value) -> FieldType {
 pub(crate) fn snake_case(name: &str) -> String {
     let mut snake = String::new();
     let mut after_lower = false;
+
     for char in name.trim().chars() {
         let begins_word = !char.is_alphanumeric() || (char.is_uppercase() && after_lower);
         if begins_word && !snake.is_empty() && !snake.ends_with('_') {
@@ -308,7 +313,7 @@ pub(crate) fn snake_case(name: &str) -> String {
 }
 
 /// Removes case and punctuation.
-pub(crate) fn squash(name: &str) -> String {
+pub(crate) fn fold_name(name: &str) -> String {
     let letters = name.chars().filter(|char| char.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }

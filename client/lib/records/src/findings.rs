@@ -103,10 +103,10 @@ pub struct Step {
     pub has_note: bool,
 }
 
-/// Where a finding stands after its steps.
+/// The state of a finding after its steps.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
-pub struct Life<'s> {
+pub struct FindingState<'s> {
     /// The owner.
     pub owner: Option<&'s str>,
     /// The step that resolved or accepted it. `None` while it is open.
@@ -115,21 +115,31 @@ pub struct Life<'s> {
     pub outdated: Option<&'s Step>,
 }
 
+#[doc(hidden)]
+pub use FindingState as Life;
+
 /// Returns the findings of a judgement that are violations.
 pub fn violations(judgement: &Judgement) -> impl Iterator<Item = &Finding> {
-    let all = judgement.findings.iter();
-    all.filter(|one| one.answer == Answer::No && one.question.is_binding())
+    judgement
+        .findings
+        .iter()
+        .filter(|finding| finding.answer == Answer::No && finding.question.is_binding())
 }
 
 /// Identifies a case's violations, if it has any. A resolution covers only the violations that it
 /// names in this way, so that it cannot hide a later one.
 pub fn basis_of(judgement: &Judgement) -> Option<String> {
-    let places =
-        violations(judgement).map(|one| format!("{} {}\n", one.question.name(), one.entry));
-    let text: String = places.collect::<BTreeSet<_>>().into_iter().collect();
-    let digest = sha256_parts(&[text.as_bytes()]).into_iter().take(8);
-    let digest = digest.fold(0, |all, byte| all << 8 | u64::from(byte));
-    (!text.is_empty()).then(|| format!("v{digest:016x}"))
+    let lines: BTreeSet<_> = violations(judgement)
+        .map(|finding| format!("{} {}\n", finding.question.name(), finding.entry))
+        .collect();
+    if lines.is_empty() {
+        return None;
+    }
+
+    let text: String = lines.into_iter().collect();
+    let digest = sha256_parts(&[text.as_bytes()]);
+    let prefix = u64::from_be_bytes(*digest.first_chunk()?);
+    Some(format!("v{prefix:016x}"))
 }
 
 impl Kind {
@@ -159,7 +169,7 @@ impl Kind {
 
     /// Returns the kind with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == name)
+        Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 }
 
@@ -184,7 +194,7 @@ impl Action {
             Self::Accept,
             Self::Reopen,
         ];
-        all.into_iter().find(|one| one.name() == name)
+        all.into_iter().find(|action| action.name() == name)
     }
 
     /// Returns whether it closes a finding.
@@ -208,7 +218,7 @@ impl Remedy {
 
     /// Returns the remedy with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == name)
+        Self::ALL.into_iter().find(|remedy| remedy.name() == name)
     }
 }
 
@@ -234,20 +244,29 @@ impl Step {
     }
 }
 
-impl<'s> Life<'s> {
+impl<'s> FindingState<'s> {
     /// Applies a finding's steps, in the ledger's order. `basis` identifies today's facts.
     pub fn of(steps: impl IntoIterator<Item = &'s Step>, basis: &str) -> Self {
-        let mut life = Self::default();
+        let mut state = Self::default();
         for step in steps {
             match step.action {
-                Action::Assign => life.owner = step.owner.as_deref(),
+                Action::Assign => state.owner = step.owner.as_deref(),
                 Action::Note => {}
-                Action::Reopen => (life.closed_by, life.outdated) = (None, None),
-                _ if step.basis == basis => (life.closed_by, life.outdated) = (Some(step), None),
-                _ => life.outdated = Some(step).filter(|_| life.closed_by.is_none()),
+                Action::Reopen => {
+                    state.closed_by = None;
+                    state.outdated = None;
+                }
+                Action::Resolve | Action::Accept => {
+                    if step.basis == basis {
+                        state.closed_by = Some(step);
+                        state.outdated = None;
+                    } else if state.closed_by.is_none() {
+                        state.outdated = Some(step);
+                    }
+                }
             }
         }
-        life
+        state
     }
 }
 

@@ -50,8 +50,9 @@ pub fn quote_respelled_numbers(text: &str) -> Cow<'_, str> {
 
 /// Converts a result of [`parse`] to the ledger's JSON. Null members are dropped.
 pub fn to_canonical(fields: &Map<String, Value>) -> canonical::Object {
-    let present = fields.iter().filter(|(_, value)| !value.is_null());
-    present
+    fields
+        .iter()
+        .filter(|(_, value)| !value.is_null())
         .map(|(name, value)| (name.clone(), canonical_value(value)))
         .collect()
 }
@@ -104,37 +105,42 @@ fn replace_tokens(text: &str, replacement: fn(&str) -> Option<String>) -> Cow<'_
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
     let bytes = text.as_bytes();
     let mut quoted = String::new();
-    let mut copied = 0;
-    let mut at = 0;
-    while let Some(rest @ [first, ..]) = bytes.get(at..) {
+    let mut copied_len = 0;
+    let mut offset = 0;
+
+    while let Some(rest @ [first, ..]) = bytes.get(offset..) {
         if *first == b'"' {
-            at += string_len(rest);
+            offset += string_len(rest);
             continue;
         }
-        let end = at + rest.iter().take_while(|byte| is_token(byte)).count();
-        if let Some(replacement) = text.get(at..end).and_then(replacement) {
-            quoted.extend([text.get(copied..at).unwrap_or_default(), &replacement]);
-            copied = end;
+
+        let end = offset + rest.iter().take_while(|byte| is_token(byte)).count();
+        if let Some(replacement) = text.get(offset..end).and_then(replacement) {
+            quoted.extend([
+                text.get(copied_len..offset).unwrap_or_default(),
+                &replacement,
+            ]);
+            copied_len = end;
         }
-        at = end.max(at + 1);
+        offset = end.max(offset + 1);
     }
 
-    match copied {
+    match copied_len {
         0 => text.into(),
-        _ => (quoted + text.get(copied..).unwrap_or_default()).into(),
+        _ => (quoted + text.get(copied_len..).unwrap_or_default()).into(),
     }
 }
 
 /// Returns the length of the string literal that `bytes` begins with, including its quotes.
 fn string_len(bytes: &[u8]) -> usize {
-    let mut at = 1;
-    while let Some(byte) = bytes.get(at) {
-        at += if *byte == b'\\' { 2 } else { 1 };
+    let mut offset = 1;
+    while let Some(byte) = bytes.get(offset) {
+        offset += if *byte == b'\\' { 2 } else { 1 };
         if *byte == b'"' {
             break;
         }
     }
-    at
+    offset
 }
 
 fn replacement(token: &str) -> Option<String> {
@@ -144,6 +150,7 @@ fn replacement(token: &str) -> Option<String> {
         _ if number::safe_integer(token).is_some() => return None,
         _ => {}
     }
+
     // JSON has no `007`; leave that for the parser to reject.
     serde_json::from_str::<serde::de::IgnoredAny>(token).ok()?;
     Some(number::to_json(number::normalize(token, 0)?).to_string())

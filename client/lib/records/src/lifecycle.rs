@@ -39,8 +39,10 @@ pub fn check_model_event<'s>(
         return Ok(());
     }
 
-    let steps = before.into_iter().filter(|event| *event != DOCUMENT_EVENT);
-    let before: Vec<&str> = steps.collect();
+    let before: Vec<&str> = before
+        .into_iter()
+        .filter(|event| *event != DOCUMENT_EVENT)
+        .collect();
     let last = before
         .iter()
         .rfind(|event| **event != "evaluation_completed");

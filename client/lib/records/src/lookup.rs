@@ -9,8 +9,11 @@ use crate::privacy::pseudonym;
 
 /// Returns a person in every spelling, without any key yet.
 pub fn person(typed: &str) -> ExpectedPerson {
-    let [all, exact] = [true, false].map(|ever_folded| person_spellings(typed, ever_folded));
-    ExpectedPerson::new(typed, (&all, &exact), |text| pseudonym(text, |it| it))
+    let all = person_spellings(typed, true);
+    let exact = person_spellings(typed, false);
+    ExpectedPerson::new(typed, (&all, &exact), |text| {
+        pseudonym(text, |digest| digest)
+    })
 }
 
 /// Returns the names of a decision id, or of `decision:<id>`. The spelling as typed is last.
@@ -33,7 +36,10 @@ pub fn model(name: &str, version: Option<&str>) -> Vec<Name> {
     let names = spellings(name)
         .into_iter()
         .flat_map(|name| match &versions {
-            Some(all) => all.iter().map(|it| Name::model(&name, Some(it))).collect(),
+            Some(versions) => versions
+                .iter()
+                .map(|version| Name::model(&name, Some(version)))
+                .collect(),
             None => vec![Name::model(&name, None)],
         });
     possible(names)

@@ -17,11 +17,12 @@ const TAGS: [&str; 4] = [
 /// Returns a text without outer white space, in NFC, and in lower case if it is a tagged digest.
 pub fn normalise(typed: &str) -> String {
     // Spreadsheets and web pages leave zero-width characters around what is copied from them.
-    let is_blank = |it: char| it.is_whitespace() || matches!(it, '\u{200b}' | '\u{feff}');
+    let is_blank = |char: char| char.is_whitespace() || matches!(char, '\u{200b}' | '\u{feff}');
     let text = typed.trim_matches(is_blank);
+
     let lower = text.to_ascii_lowercase();
     let digits = TAGS.iter().find_map(|tag| lower.strip_prefix(tag));
-    if digits.is_some_and(|it| !it.contains(':') && TaggedDigest::parse(it).is_ok()) {
+    if digits.is_some_and(|digits| !digits.contains(':') && TaggedDigest::parse(digits).is_ok()) {
         return lower;
     }
     nfc(text)
@@ -71,13 +72,13 @@ fn nfc(text: &str) -> String {
 }
 
 fn distinct<const N: usize>(texts: [String; N]) -> Vec<String> {
-    let mut kept = Vec::new();
+    let mut unique = Vec::new();
     for text in texts {
-        if !kept.contains(&text) {
-            kept.push(text);
+        if !unique.contains(&text) {
+            unique.push(text);
         }
     }
-    kept
+    unique
 }
 
 #[cfg(test)]
@@ -86,14 +87,14 @@ mod tests {
 
     #[test]
     fn spellings_of_one_person_give_one_text_and_case_counts_unless_it_is_folded() {
-        for (one, other) in [
+        for (left, right) in [
             (" Zoe\u{308}@Example.com\u{a0}", "zo\u{eb}@example.com"),
             ("\u{feff}STRASSE", "stra\u{df}e"),
             ("\u{39f}\u{3a3}", "\u{3bf}\u{3c2}"),
         ] {
-            assert_eq!(person(one, true), person(other, true));
-            assert_ne!(person(one, false), person(other, false));
-            assert_eq!(person(&person(one, true), true), person(one, true));
+            assert_eq!(person(left, true), person(right, true));
+            assert_ne!(person(left, false), person(right, false));
+            assert_eq!(person(&person(left, true), true), person(left, true));
         }
         assert_eq!(person_spellings("Kim ", true), ["kim", "Kim", "Kim "]);
         assert_eq!(person_spellings("Kim", false), ["Kim"]);

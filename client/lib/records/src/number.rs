@@ -44,23 +44,22 @@ pub(crate) fn normalize(text: &str, shift: i32) -> Option<String> {
         return None;
     }
 
+    // Move the decimal point, and pad with zeros where it leaves the digits.
     let point = i32::try_from(integer.len()).ok()? + exponent + shift;
     let leading = "0".repeat(usize::try_from(-point).unwrap_or(0));
     let point = usize::try_from(point).unwrap_or(0);
     let trailing = "0".repeat(point.saturating_sub(digits.len()));
     let digits = [leading, digits, trailing].concat();
     let (integer, fraction) = digits.split_at_checked(point)?;
-    Some(
-        match (
-            integer.trim_start_matches('0'),
-            fraction.trim_end_matches('0'),
-        ) {
-            ("", "") => "0".to_owned(),
-            ("", fraction) => format!("{sign}0.{fraction}"),
-            (integer, "") => format!("{sign}{integer}"),
-            (integer, fraction) => format!("{sign}{integer}.{fraction}"),
-        },
-    )
+
+    let integer = integer.trim_start_matches('0');
+    let fraction = fraction.trim_end_matches('0');
+    Some(match (integer, fraction) {
+        ("", "") => "0".to_owned(),
+        ("", _) => format!("{sign}0.{fraction}"),
+        (_, "") => format!("{sign}{integer}"),
+        _ => format!("{sign}{integer}.{fraction}"),
+    })
 }
 
 /// Reads a number that may have thousands separators, assuming this decimal mark.
@@ -73,6 +72,7 @@ pub(crate) fn read(text: &str, mark: DecimalMark, shift: i32) -> Option<String> 
     let groups: Vec<&str> = integer
         .split([separator, ' ', '\u{a0}', '\u{202f}', '\'', '’'])
         .collect();
+
     if let [first, rest @ .., last] = groups.as_slice() {
         let first = first.trim_start_matches(['-', '−', '+']);
         // Indian grouping has pairs in the middle: 12,34,567.
@@ -84,6 +84,7 @@ pub(crate) fn read(text: &str, mark: DecimalMark, shift: i32) -> Option<String> 
             return None;
         }
     }
+
     let point = if fraction.is_empty() { "" } else { "." };
     normalize(&format!("{}{point}{fraction}", groups.concat()), shift)
 }

@@ -107,12 +107,14 @@ pub(crate) fn is_personal_name(name: &str) -> bool {
         .split('_')
         .map(|word| word.trim_end_matches(|char: char| char.is_ascii_digit()))
         .collect();
+
     let is_identifier = |pair: &[&str]| match pair {
         [first, second] => {
             (PEOPLE.contains(first) || QUALIFIERS.contains(first)) && IDENTIFIERS.contains(second)
         }
         _ => false,
     };
+
     NAMES.contains(&name.as_str())
         || PEOPLE.contains(&name.as_str())
         || words.iter().any(|word| WORDS.contains(word))
@@ -127,6 +129,7 @@ pub(crate) fn is_personal_text(text: &str) -> bool {
         let digits = compact().replace('+', "");
         is_digits(&digits) && (8..=15).contains(&digits.len())
     };
+
     let mut words = text.split(|char: char| char.is_whitespace() || ",;:<>()=/".contains(char));
     is_phone
         || is_iban(&compact())
@@ -151,14 +154,14 @@ pub(crate) fn is_personal_value(value: &Value) -> bool {
 
 fn is_email(word: &str) -> bool {
     let domain = word.split_once('@').filter(|(user, _)| !user.is_empty());
-    let top = domain.and_then(|(_, domain)| domain.trim_end_matches('.').rsplit_once('.'));
-    top.is_some_and(|(_, top)| top.len() >= 2 && top.chars().all(char::is_alphabetic))
+    let top_level = domain.and_then(|(_, domain)| domain.trim_end_matches('.').rsplit_once('.'));
+    top_level.is_some_and(|(_, top_level)| {
+        top_level.len() >= 2 && top_level.chars().all(char::is_alphabetic)
+    })
 }
 
 fn is_ssn(word: &str) -> bool {
-    word.split('-')
-        .map(|part| is_digits(part).then_some(part.len()))
-        .eq([3, 2, 4].map(Some))
+    word.split('-').all(is_digits) && word.split('-').map(str::len).eq([3, 2, 4])
 }
 
 /// Checks the shape and the ISO 7064 checksum.
@@ -171,9 +174,11 @@ fn is_iban(word: &str) -> bool {
         head.as_bytes(),
         [b'A'..=b'Z', b'A'..=b'Z', b'0'..=b'9', b'0'..=b'9']
     ) && (11..=30).contains(&account.len());
-    let step = |rest: u32, char: char| {
+
+    // A letter counts as a number from 10 to 35, and so as two decimal digits.
+    let step = |remainder: u32, char: char| {
         let digit = char.to_digit(36)?;
-        Some((rest * if digit < 10 { 10 } else { 100 } + digit) % 97)
+        Some((remainder * if digit < 10 { 10 } else { 100 } + digit) % 97)
     };
     is_shaped && account.chars().chain(head.chars()).try_fold(0, step) == Some(1)
 }
@@ -181,10 +186,12 @@ fn is_iban(word: &str) -> bool {
 /// Checks the length, the issuer's first digit and the Luhn checksum.
 fn is_card(text: &str) -> bool {
     let digits = text.replace([' ', '-'], "");
-    let weigh = |(at, digit): (usize, u8)| match (u32::from(digit - b'0'), at % 2) {
+    // Every second digit from the right is doubled, and the digits of the product are added.
+    let weigh = |(position, digit): (usize, u8)| match (u32::from(digit - b'0'), position % 2) {
         (digit, 0) => digit,
         (digit, _) => digit * 2 % 10 + digit / 5,
     };
+
     is_digits(&digits)
         && matches!(digits.len(), 15 | 16)
         && digits.starts_with(['3', '4', '5', '6'])

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use crate::fields::squash;
+use crate::fields::fold_name;
 use crate::{json, names};
 
 /// The field in which the SDK gets the persons.
@@ -16,26 +16,26 @@ pub const FIELD: &str = "person";
 /// Returns the persons in a value of `person`: a text, a number, a list of those, or a text that
 /// spells out such a list, as a cell of a table does. Returns `None` for anything else.
 pub fn of(value: &Value) -> Option<Vec<String>> {
-    let one = |value: &Value| match value {
+    let to_name = |value: &Value| match value {
         Value::Null => Some(String::new()),
         Value::Number(number) => Some(number.to_string()),
         other => Some(other.as_str()?.to_owned()),
     };
-    let all = |items: &Vec<Value>| items.iter().map(one).collect::<Option<Vec<_>>>();
+    let to_names = |items: &Vec<Value>| items.iter().map(to_name).collect::<Option<Vec<_>>>();
     if let Some(items) = value.as_array() {
-        return all(items);
+        return to_names(items);
     }
 
-    let text = one(value)?;
-    let spelled_out = list_in(&text).and_then(|items| all(&items));
+    let text = to_name(value)?;
+    let spelled_out = parse_list(&text).and_then(|items| to_names(&items));
     Some(spelled_out.unwrap_or_else(|| vec![text]))
 }
 
 /// Returns the persons in a value of `persons`. Unlike in `person`, a text is a list, which `;` or
 /// `|` separates, or else `,`. A number is a count, and names nobody.
-pub(crate) fn of_plural(value: &Value) -> Option<Vec<String>> {
+pub(crate) fn parse_plural(value: &Value) -> Option<Vec<String>> {
     match value {
-        Value::String(text) if list_in(text).is_none() => {
+        Value::String(text) if parse_list(text).is_none() => {
             let has_other = text.contains([';', '|']);
             let separators: &[char] = if has_other { &[';', '|'] } else { &[','] };
             let parts = text.split(separators);
@@ -48,12 +48,13 @@ pub(crate) fn of_plural(value: &Value) -> Option<Vec<String>> {
 
 /// Whether a field's name is `persons`, in any spelling.
 pub(crate) fn is_plural(name: &str) -> bool {
-    name.starts_with(['p', 'P']) && squash(name) == "persons"
+    name.starts_with(['p', 'P']) && fold_name(name) == "persons"
 }
 
 /// Returns the value of `person` for these persons, without blank and repeated ones, or `None` if
 /// nobody is left.
 pub fn to_value(mut persons: Vec<String>) -> Option<Value> {
+    // Starting with the empty name drops the blank ones.
     let mut seen = BTreeSet::from([String::new()]);
     persons.retain(|person| seen.insert(names::normalise(person)));
     match persons.len() {
@@ -70,10 +71,16 @@ pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
     };
 
     fields.retain(|name, value| {
-        let listed = is_plural(name).then(|| of_plural(value)).flatten();
-        listed.map(|listed| persons.extend(listed)).is_none()
+        if is_plural(name)
+            && let Some(listed) = parse_plural(value)
+        {
+            persons.extend(listed);
+            return false;
+        }
+        true
     });
     persons.extend(more);
+
     match to_value(persons) {
         Some(value) => fields.insert(FIELD.to_owned(), value),
         None => fields.remove(FIELD),
@@ -81,8 +88,12 @@ pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
 }
 
 /// Parses a list as JSON or Python writes it.
-fn list_in(text: &str) -> Option<Vec<Value>> {
-    let text = Some(text.trim()).filter(|text| text.starts_with('['))?;
+fn parse_list(text: &str) -> Option<Vec<Value>> {
+    let text = text.trim();
+    if !text.starts_with('[') {
+        return None;
+    }
+
     if let Ok(Value::Array(items)) = json::parse(text) {
         return Some(items);
     }

@@ -30,6 +30,9 @@ pub(crate) const TEXT_LEN_MAX: usize = 200;
 /// More words than this are prose, which may name people.
 const LABEL_WORDS_MAX: usize = 6;
 
+/// Scripts without spaces have no words to count, so a label also has a limit in bytes.
+const LABEL_BYTES_MAX: usize = 80;
+
 /// Fields that hold what a model received or produced, or free text.
 const ALWAYS_ERASABLE: [&str; 16] = [
     "comment",
@@ -213,6 +216,7 @@ impl PrivacyPolicy {
             (_, Some(field_type)) => is_permanent_schema_value(field_type, value),
             (_, None) => self.is_permanent_custom_field(name, value),
         };
+
         if is_permanent {
             storage
         } else {
@@ -227,6 +231,7 @@ impl PrivacyPolicy {
         if self.is_listed(name) {
             return all_texts(value, &is_single_line);
         }
+
         !self.is_strict
             && all_texts(value, &is_identifier)
             && !is_personal_name(name)
@@ -301,8 +306,8 @@ fn is_single_line(text: &str) -> bool {
 
 /// Whether a text is a short label, such as `manual review`, and not prose.
 pub(crate) fn is_label(text: &str) -> bool {
-    // Scripts without spaces need a limit of their own.
-    let is_short = text.split_whitespace().count() <= LABEL_WORDS_MAX && text.len() <= 80;
+    let is_short =
+        text.split_whitespace().count() <= LABEL_WORDS_MAX && text.len() <= LABEL_BYTES_MAX;
     is_identifier(text) || (is_short && is_single_line(text))
 }
 
@@ -321,7 +326,7 @@ pub(crate) fn unique_name(fields: &Map<String, Value>, name: &str) -> String {
         return name.to_owned();
     }
 
-    // Starting from the size keeps a header of equal names linear.
+    // Jumping to the map's size avoids quadratic time on a header of many equal names.
     let mut names = [2, 3]
         .into_iter()
         .chain(fields.len()..)
@@ -335,21 +340,22 @@ pub(crate) fn unique_name(fields: &Map<String, Value>, name: &str) -> String {
 /// applies the tenant key, or returns the digest unchanged if there is none. A name that is already
 /// a tagged digest is not hashed again.
 pub fn pseudonym(name: &str, apply_key: impl Fn(TaggedDigest) -> TaggedDigest) -> String {
-    let tagged = name.contains(':').then(|| TaggedDigest::parse(name).ok());
-    let digest = tagged
-        .flatten()
-        .unwrap_or_else(|| TaggedDigest::sha3(sha3_256(name.as_bytes())));
+    let digest = match TaggedDigest::parse(name) {
+        Ok(digest) if name.contains(':') => digest,
+        _ => TaggedDigest::sha3(sha3_256(name.as_bytes())),
+    };
     apply_key(digest).to_string()
 }
 
 /// Returns whether a text contains a person's identifier, whatever its case and punctuation.
 pub fn mentions(text: &str, person: &str) -> bool {
-    let squash = |text: &str| {
+    let fold_name = |text: &str| {
         let letters = text.chars().filter(|char| char.is_alphanumeric());
         letters.collect::<String>().to_lowercase()
     };
-    let text = squash(text);
-    let person = squash(person);
+    let text = fold_name(text);
+    let person = fold_name(person);
+
     // A very short ID, such as `17`, is part of many innocent words.
     !text.is_empty() && (text == person || (person.len() > 3 && text.contains(&person)))
 }
@@ -360,6 +366,7 @@ pub fn encode_name(name: &str) -> String {
     if name.bytes().all(|byte| byte.is_ascii_graphic()) {
         return name.to_owned();
     }
+
     let encode = |byte: u8| match byte {
         b'%' => "%25".to_owned(),
         _ if byte.is_ascii_graphic() => char::from(byte).to_string(),

@@ -53,24 +53,32 @@ fn field_table(schema: &Value, common: &Value) -> String {
         let description = property["title"].as_str();
         assert!(description.is_some(), "`{field}` needs a `title`");
         let definition = resolve(property, common);
-        let value_type = definition["description"].as_str().unwrap();
-        let value_type = value_type.split(" (").next().unwrap();
+        let value_type = definition["description"]
+            .as_str()
+            .unwrap()
+            .split(" (")
+            .next()
+            .unwrap();
+
         let mut required = schema["required"].as_array().into_iter().flatten();
         let required = if required.any(|name| name == field) {
             "yes"
         } else {
             "no"
         };
-        let is_name = fields::any_type_of(field) == Some(&FieldType::Name)
+
+        let is_name = fields::type_in_any_kind(field) == Some(&FieldType::Name)
             && property["$ref"].to_string().contains("/name");
-        let mut kinds = SCHEMAS.iter().map(|(kind, _)| *kind);
-        let kind = kinds
+        let kind = SCHEMAS
+            .iter()
+            .map(|(kind, _)| *kind)
             .find(|kind| fields::type_of(kind, field).is_some())
             .unwrap();
         let storage = match PrivacyPolicy::default().storage(kind, field, &"label".into()) {
             Storage::Permanent if is_name => "permanent, percent-encoded",
             storage => storage.name(),
         };
+
         let row = [value_type, required, storage, description.unwrap()].join(" | ");
         writeln!(table, "| `{field}` | {row} |").unwrap();
     }
@@ -89,25 +97,26 @@ fn resolve<'a>(schema: &'a Value, common: &'a Value) -> &'a Value {
 }
 
 fn alias_table() -> String {
-    let mut aliases: std::collections::BTreeMap<&str, [Vec<_>; 2]> =
-        std::collections::BTreeMap::new();
-    for (name, found) in fields::NAMES
-        .iter()
-        .filter(|(name, found)| **name != fields::squash(found.field))
-    {
-        aliases.entry(found.field).or_default()[usize::from(found.is_loose)]
-            .push((found.rank, format!("`{name}`")));
+    let mut aliases: std::collections::BTreeMap<&str, Vec<_>> = std::collections::BTreeMap::new();
+    for (name, found) in fields::NAMES.iter() {
+        if *name != fields::fold_name(found.field) {
+            aliases.entry(found.field).or_default().push((name, found));
+        }
     }
 
     let mut table = ALIASES.to_owned();
-    for (field, lists) in aliases {
-        let [exact, loose] = lists.map(|mut list| {
-            list.sort();
-            list.into_iter()
-                .map(|(_, name)| name)
+    for (field, mut names) in aliases {
+        names.sort_by_key(|(_, found)| found.rank);
+        let list = |is_loose| {
+            names
+                .iter()
+                .filter(|(_, found)| found.is_loose == is_loose)
+                .map(|(name, _)| format!("`{name}`"))
                 .collect::<Vec<_>>()
                 .join(", ")
-        });
+        };
+        let exact = list(false);
+        let loose = list(true);
         writeln!(table, "| `{field}` | {exact} | {loose} |").unwrap();
     }
     table

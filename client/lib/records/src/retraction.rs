@@ -44,14 +44,18 @@ impl<'e> Retraction<'e> {
     /// Returns the earlier entries that it lists.
     pub fn listed(self) -> impl Iterator<Item = Seq> + 'e {
         let items = self.0.field(ENTRIES_FIELD).and_then(Value::as_array);
-        let seqs = items.unwrap_or_default().iter().filter_map(Value::as_u64);
-        seqs.map(Seq).filter(move |seq| *seq < self.0.entry.seq)
+        items
+            .unwrap_or_default()
+            .iter()
+            .filter_map(Value::as_u64)
+            .map(Seq)
+            .filter(move |seq| *seq < self.0.entry.seq)
     }
 
     /// Returns whether it retracts this entry.
     pub fn covers(self, entry: &Entry) -> bool {
-        let own = self.0.entry;
-        (&own.tenant, &own.subject) == (&entry.tenant, &entry.subject)
+        let retraction = self.0.entry;
+        (&retraction.tenant, &retraction.subject) == (&entry.tenant, &entry.subject)
             && is_retractable(entry)
             && self.listed().any(|seq| seq == entry.seq)
     }
@@ -99,8 +103,9 @@ pub fn retracted(entries: &[&Entry]) -> BTreeMap<Seq, Seq> {
 /// Returns the entries without the retracted records.
 pub fn standing<'e>(entries: &[&'e Entry]) -> Vec<&'e Entry> {
     let retracted = retracted(entries);
-    let entries = entries.iter().copied();
     entries
+        .iter()
+        .copied()
         .filter(|entry| !retracted.contains_key(&entry.seq))
         .collect()
 }

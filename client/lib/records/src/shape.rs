@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use candor_ledger::rules::ID_FIELDS;
 use serde_json::Value;
 
-use crate::fields::{definition, properties_of};
+use crate::fields::{all_properties, definition};
 use crate::schemas::{COMMON, SCHEMAS};
 
 /// Nodes index these and [`ID_FIELDS`] in records of every schema, but only if they are text.
@@ -24,10 +24,11 @@ pub(crate) enum Text {
 /// The texts of a record by path, such as `policy.version`. A list's items have the list's path.
 pub(crate) type Shape = BTreeMap<String, Text>;
 
-static ANY: LazyLock<Shape> = LazyLock::new(|| {
-    let names = INDEXED.into_iter().chain(ID_FIELDS);
-    let names = names.map(|name| (name.to_owned(), Text::Name));
-    names
+static DEFAULT_SHAPE: LazyLock<Shape> = LazyLock::new(|| {
+    INDEXED
+        .into_iter()
+        .chain(ID_FIELDS)
+        .map(|name| (name.to_owned(), Text::Name))
         .chain([("person".to_owned(), Text::Pseudonym)])
         .collect()
 });
@@ -36,9 +37,9 @@ static KINDS: LazyLock<BTreeMap<&str, Shape>> = LazyLock::new(|| {
     let parse = |text| serde_json::from_str::<Value>(text).expect("invariant: a schema is JSON");
     let common = parse(COMMON);
     let shape = |schema: &Value| {
-        let mut shape = ANY.clone();
-        for (name, property) in properties_of(schema, &common) {
-            describe(name, property, &common, &mut shape);
+        let mut shape = DEFAULT_SHAPE.clone();
+        for (name, property) in all_properties(schema, &common) {
+            add_text_paths(name, property, &common, &mut shape);
         }
         // The schema of models allows a structure here, but a number is somebody's staff number.
         if schema.pointer("/properties/approver").is_some() {
@@ -46,20 +47,24 @@ static KINDS: LazyLock<BTreeMap<&str, Shape>> = LazyLock::new(|| {
         }
         shape
     };
-    let kinds = SCHEMAS.iter();
-    kinds
+
+    SCHEMAS
+        .iter()
         .map(|(kind, schema)| (*kind, shape(&parse(schema))))
         .collect()
 });
 
 /// Returns the shape of the records of a kind that name this schema.
-pub(crate) fn of(kind: &str, schema: &str) -> &'static Shape {
+pub(crate) fn for_schema(kind: &str, schema: &str) -> &'static Shape {
     let named = schema.strip_prefix("candor.");
     let is_built_in = named.and_then(|rest| rest.strip_suffix("/1")) == Some(kind);
-    KINDS.get(kind).filter(|_| is_built_in).unwrap_or(&ANY)
+    match KINDS.get(kind) {
+        Some(shape) if is_built_in => shape,
+        _ => &DEFAULT_SHAPE,
+    }
 }
 
-fn describe(path: &str, property: &Value, common: &Value, shape: &mut Shape) {
+fn add_text_paths(path: &str, property: &Value, common: &Value, shape: &mut Shape) {
     let name = definition(property);
     let text = match name {
         Some("digest") => Some(Text::Digest),
@@ -70,16 +75,18 @@ fn describe(path: &str, property: &Value, common: &Value, shape: &mut Shape) {
         Some("labels" | "plain") => return,
         _ => None,
     };
-    shape.extend(text.map(|text| (path.to_owned(), text)));
+    if let Some(text) = text {
+        shape.insert(path.to_owned(), text);
+    }
 
     let defined = name.and_then(|name| common.get("$defs")?.get(name));
     let property = defined.unwrap_or(property);
     if let Some(items) = property.get("items") {
-        describe(path, items, common, shape);
+        add_text_paths(path, items, common, shape);
     }
 
     let members = property.get("properties").and_then(Value::as_object);
     for (name, member) in members.into_iter().flatten() {
-        describe(&format!("{path}.{name}"), member, common, shape);
+        add_text_paths(&format!("{path}.{name}"), member, common, shape);
     }
 }

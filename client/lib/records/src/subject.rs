@@ -13,12 +13,8 @@ pub fn parse_subject(text: &str) -> Result<Subject, String> {
     if has_prefix(["decision:", "model:"]) {
         // The text form escapes `/`, but an id with a plain one is unambiguous.
         let unescaped = || {
-            Subject::parse(
-                &text
-                    .strip_prefix("decision:")
-                    .map(|id| format!("decision:{}", id.replace('/', "%2F")))?,
-            )
-            .ok()
+            let id = text.strip_prefix("decision:")?;
+            Subject::parse(&format!("decision:{}", id.replace('/', "%2F"))).ok()
         };
         return Subject::parse(text)
             .or_else(|error| unescaped().ok_or(error))

@@ -35,10 +35,29 @@ pub(crate) struct Clock {
 }
 
 /// A timestamp that was read.
-pub(crate) struct Reading {
+pub(crate) struct ParsedTime {
     pub(crate) time: Micros,
     /// The text had no offset, so [`Clock::zone`] was used.
     pub(crate) is_local: bool,
+}
+
+/// A timestamp whose date and zone are not resolved yet.
+struct TimestampParts<'t> {
+    /// Every date that the text can mean.
+    dates: Vec<Date>,
+    time: Time,
+    /// Empty if the text has no zone.
+    zone: &'t str,
+}
+
+impl TimestampParts<'_> {
+    fn without_zone(local: jiff::civil::DateTime) -> Self {
+        Self {
+            dates: vec![local.date()],
+            time: local.time(),
+            zone: "",
+        }
+    }
 }
 
 impl Clock {
@@ -53,11 +72,14 @@ impl Clock {
         text: &str,
         orders: &[DateOrder],
         unit: Option<&str>,
-    ) -> Result<Reading, String> {
-        if let Some(time) =
-            from_number(text, unit).or_else(|| text.parse().ok().filter(|_| !is_digits(text)))
+    ) -> Result<ParsedTime, String> {
+        if let Some(time) = from_number(text, unit) {
+            return to_parsed_time(time, false);
+        }
+        if !is_digits(text)
+            && let Ok(time) = text.parse()
         {
-            return reading(time, false);
+            return to_parsed_time(time, false);
         }
 
         let invalid = || match number::normalize(text, 0) {
@@ -72,11 +94,12 @@ impl Clock {
                 "is not a timestamp: expected RFC 3339, such as 2026-05-14T10:00:00Z".to_owned()
             }
         };
+
         let local = match unit {
-            Some("excel") => from_excel(text).map(|time| (vec![time.date()], time.time(), "")),
+            Some("excel") => from_excel(text).map(TimestampParts::without_zone),
             _ => None,
         };
-        let (dates, time, zone) = local
+        let TimestampParts { dates, time, zone } = local
             .or_else(|| self.parts(text, orders))
             .ok_or_else(invalid)?;
         let [date] = dates.as_slice() else {
@@ -106,25 +129,31 @@ impl Clock {
                     .to_owned(),
             );
         }
-        reading(time, zone.is_empty())
+        to_parsed_time(time, zone.is_empty())
     }
 
     /// Returns the orders in which the text is a valid date, or `None` if it needs no order.
     pub(crate) fn valid_orders(&self, text: &str) -> Option<Vec<DateOrder>> {
         let (date, _, _) = split(text);
-        numeric_parts(date).filter(|[first, ..]| first.len() <= 2)?;
-        let valid = ALL_ORDERS
+        let [first, ..] = numeric_parts(date)?;
+        if first.len() > 2 {
+            return None;
+        }
+
+        let valid: Vec<_> = ALL_ORDERS
             .into_iter()
-            .filter(|order| self.date(date, *order).is_some());
-        Some(valid.collect()).filter(|valid: &Vec<_>| !valid.is_empty())
+            .filter(|order| self.date(date, *order).is_some())
+            .collect();
+        (!valid.is_empty()).then_some(valid)
     }
 
-    fn parts<'t>(&self, text: &'t str, orders: &[DateOrder]) -> Option<(Vec<Date>, Time, &'t str)> {
+    fn parts<'t>(&self, text: &'t str, orders: &[DateOrder]) -> Option<TimestampParts<'t>> {
         if is_digits(text) {
+            // The compact form has a date, optionally with minutes or with seconds.
             let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", format!("{text:0<14}")).ok();
             let time =
                 time.filter(|time| matches!(text.len(), 8 | 12 | 14) && time.year() < 2100)?;
-            return Some((vec![time.date()], time.time(), ""));
+            return Some(TimestampParts::without_zone(time));
         }
 
         let (date, clock, zone) = split(text);
@@ -133,7 +162,14 @@ impl Clock {
             .filter_map(|order| self.date(date, *order))
             .collect();
         dates.dedup();
-        (!dates.is_empty()).then_some((dates, parse_clock(clock)?, zone))
+        if dates.is_empty() {
+            return None;
+        }
+        Some(TimestampParts {
+            dates,
+            time: parse_clock(clock)?,
+            zone,
+        })
     }
 
     fn date(&self, text: &str, order: DateOrder) -> Option<Date> {
@@ -165,6 +201,7 @@ impl Clock {
             [month, day, year] | [_, month, day, year] => (month, day, year),
             _ => return None,
         };
+
         let text = format!("{} {month} {day}", self.year(year)?);
         ["%Y %b %d", "%Y %B %d"]
             .iter()
@@ -188,7 +225,7 @@ impl Clock {
 /// # Errors
 /// Says why the text is not such a timestamp.
 pub fn parse_timestamp(text: &str) -> Result<Micros, String> {
-    let reading = Clock::new(TimeZone::UTC).read(text.trim(), &ALL_ORDERS, None);
+    let parsed = Clock::new(TimeZone::UTC).read(text.trim(), &ALL_ORDERS, None);
     let expected = "expected RFC 3339, such as 2026-05-14 or 2026-05-14T10:00:00Z";
     let invalid = |_| {
         format!(
@@ -196,7 +233,7 @@ pub fn parse_timestamp(text: &str) -> Result<Micros, String> {
             candor_ledger::escape::escaped(text)
         )
     };
-    reading.map(|reading| reading.time).map_err(invalid)
+    parsed.map(|parsed| parsed.time).map_err(invalid)
 }
 
 /// Parses the inclusive end of a period like [`parse_timestamp`]. A date includes that whole day.
@@ -204,8 +241,10 @@ pub fn parse_timestamp(text: &str) -> Result<Micros, String> {
 /// # Errors
 /// Says why the text is not a timestamp.
 pub fn parse_period_end(text: &str) -> Result<Micros, String> {
+    const DAY_MICROS: u64 = 86_400_000_000;
+
     let is_date = !text.contains(':') && text.contains(['-', '/']);
-    let rest_of_day = if is_date { 86_399_999_999 } else { 0 };
+    let rest_of_day = if is_date { DAY_MICROS - 1 } else { 0 };
     Ok(Micros(parse_timestamp(text)?.0 + rest_of_day))
 }
 
@@ -233,7 +272,9 @@ pub(crate) fn parse_zone(text: &str) -> Option<TimeZone> {
         None if digits.len() > 2 => digits.split_at_checked(digits.len() - 2)?,
         None => (digits, "0"),
     };
-    let (hours, minutes): (u8, u8) = (hours.parse().ok()?, minutes.parse().ok()?);
+
+    let hours: u8 = hours.parse().ok()?;
+    let minutes: u8 = minutes.parse().ok()?;
     let seconds = i32::from(hours) * 3_600 + i32::from(minutes) * 60;
     let seconds = match sign {
         _ if hours > 14 || minutes > 59 => return None,
@@ -262,8 +303,8 @@ fn split(text: &str) -> (&str, &str, &str) {
         .trim_start_matches(|char: char| char.is_ascii_digit() || ":.,".contains(char))
         .trim_start();
     let zone = match zone.split_at_checked(2) {
-        Some((half, zone))
-            if ["am", "pm"].contains(&half.to_lowercase().as_str())
+        Some((meridiem, zone))
+            if ["am", "pm"].contains(&meridiem.to_lowercase().as_str())
                 && !zone.starts_with(char::is_alphabetic) =>
         {
             zone
@@ -299,6 +340,7 @@ fn parse_clock(text: &str) -> Option<Time> {
 fn from_number(text: &str, unit: Option<&str>) -> Option<Timestamp> {
     let text = text.replace(',', ".");
     let digits = number::normalize(&text, 0)?.split('.').next()?.len();
+    // The power of ten that converts the unit to microseconds.
     let shift = match (unit, digits) {
         (Some("s"), _) | (None, 9 | 10) => 6,
         (Some("ms"), _) | (None, 13) => 3,
@@ -329,9 +371,9 @@ fn from_excel(text: &str) -> Option<jiff::civil::DateTime> {
         .ok()
 }
 
-fn reading(time: Timestamp, is_local: bool) -> Result<Reading, String> {
+fn to_parsed_time(time: Timestamp, is_local: bool) -> Result<ParsedTime, String> {
     let micros = u64::try_from(time.as_microsecond()).map_err(|_| "is before 1970")?;
-    Ok(Reading {
+    Ok(ParsedTime {
         time: Micros(micros),
         is_local,
     })

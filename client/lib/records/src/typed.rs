@@ -19,8 +19,9 @@ pub fn parse(kind: &str, schema: &str, text: &str) -> Result<Map<String, Value>,
     let Value::Object(mut fields) = parsed else {
         return Err("is not a JSON object".to_owned());
     };
+
     if let Some(Value::Object(as_typed)) = json::parse_as_typed(text) {
-        let shape = shape::of(kind, schema);
+        let shape = shape::for_schema(kind, schema);
         for (name, as_typed) in &as_typed {
             if let Some(value) = fields.get_mut(name) {
                 restore_numbers(shape, field_of(name), value, as_typed);
@@ -33,8 +34,8 @@ pub fn parse(kind: &str, schema: &str, text: &str) -> Result<Map<String, Value>,
 /// Sets fields that were given as texts, as on a command line. Outside text fields, integers, `true`
 /// and `false` keep their type. Of a repeated field the last counts, but persons add up.
 pub fn set(kind: &str, schema: &str, fields: &mut Map<String, Value>, texts: &[(String, String)]) {
-    let shape = shape::of(kind, schema);
-    let mut given = Map::new();
+    let shape = shape::for_schema(kind, schema);
+    let mut parsed = Map::new();
     for (name, text) in texts {
         let is_plural = persons::is_plural(name);
         let field = field_of(name);
@@ -44,21 +45,26 @@ pub fn set(kind: &str, schema: &str, fields: &mut Map<String, Value>, texts: &[(
             _ if text == "true" || text == "false" => (text == "true").into(),
             _ => Value::from(text.as_str()),
         };
-        let value = match given.remove(name) {
-            Some(earlier) if is_plural => joined([&earlier, &value].map(persons::of_plural)),
-            Some(earlier) if field == persons::FIELD => joined([&earlier, &value].map(persons::of)),
+
+        let value = match parsed.remove(name) {
+            Some(earlier) if is_plural => {
+                join_persons([&earlier, &value].map(persons::parse_plural))
+            }
+            Some(earlier) if field == persons::FIELD => {
+                join_persons([&earlier, &value].map(persons::of))
+            }
             _ => value,
         };
-        given.insert(name.clone(), value);
+        parsed.insert(name.clone(), value);
     }
-    fields.extend(given);
+    fields.extend(parsed);
 }
 
 /// Turns the numbers in text fields into text, spells names and digests as [`names`] does, and
 /// gathers all persons in `person`. Doing it twice changes nothing more.
 pub fn normalise(kind: &str, schema: &str, fields: &mut Map<String, Value>) {
     persons::gather(fields, Vec::new());
-    let shape = shape::of(kind, schema);
+    let shape = shape::for_schema(kind, schema);
     for (name, value) in fields {
         respell(shape, name, value);
     }
@@ -95,7 +101,7 @@ pub fn field_of(name: &str) -> &str {
     found.map_or(name, |found| found.field)
 }
 
-fn joined(lists: [Option<Vec<String>>; 2]) -> Value {
+fn join_persons(lists: [Option<Vec<String>>; 2]) -> Value {
     lists.into_iter().flatten().flatten().collect()
 }
 
@@ -121,7 +127,7 @@ fn restore_numbers(shape: &Shape, path: &str, value: &mut Value, as_typed: &Valu
 
 fn respell(shape: &Shape, path: &str, value: &mut Value) {
     match (shape.get(path), &mut *value) {
-        (_, Value::Array(items)) => items.iter_mut().for_each(|it| respell(shape, path, it)),
+        (_, Value::Array(items)) => items.iter_mut().for_each(|item| respell(shape, path, item)),
         (_, Value::Object(members)) => {
             for (name, member) in members {
                 respell(shape, &format!("{path}.{name}"), member);
@@ -144,7 +150,9 @@ mod tests {
 
     fn read(kind: &str, json: &str, texts: &[(&str, &str)]) -> Result<Value, String> {
         let schema = schema_of(kind);
-        let texts = texts.iter().map(|it| (it.0.to_owned(), it.1.to_owned()));
+        let texts = texts
+            .iter()
+            .map(|&(name, text)| (name.to_owned(), text.to_owned()));
         let mut fields = parse(kind, &schema, json)?;
         set(kind, &schema, &mut fields, &texts.collect::<Vec<_>>());
         apply_aliases(kind, &mut fields);

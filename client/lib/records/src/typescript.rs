@@ -79,7 +79,11 @@ fn type_of(property: &Value) -> String {
     }
     if let Some(members) = property["properties"].as_object() {
         let member = |(name, member): (&String, _)| {
-            format!("{name}{}: {}", mark(property, name), type_of(member))
+            format!(
+                "{name}{}: {}",
+                optional_mark(property, name),
+                type_of(member)
+            )
         };
         return format!(
             "{{ {} }}",
@@ -102,7 +106,7 @@ fn type_of(property: &Value) -> String {
     .to_owned()
 }
 
-fn mark(schema: &Value, name: &str) -> &'static str {
+fn optional_mark(schema: &Value, name: &str) -> &'static str {
     let is_required = schema["required"]
         .as_array()
         .is_some_and(|names| names.contains(&name.into()));
@@ -111,8 +115,7 @@ fn mark(schema: &Value, name: &str) -> &'static str {
 
 /// Returns a kind's properties, with its subject and the erasable fields that have names.
 fn properties(kind: &str, schema: &mut Value, common: &Value) -> BTreeMap<String, Value> {
-    let groups = schema["allOf"].as_array().unwrap().iter();
-    let groups = groups.map(|group| {
+    let groups = schema["allOf"].as_array().unwrap().iter().map(|group| {
         common
             .pointer(group["$ref"].as_str().unwrap().split_once('#').unwrap().1)
             .unwrap()
@@ -123,6 +126,7 @@ fn properties(kind: &str, schema: &mut Value, common: &Value) -> BTreeMap<String
     let mut properties: BTreeMap<_, _> = own
         .filter(|(name, _)| !INTERNAL.contains(&name.as_str()))
         .collect();
+
     let subject: &[_] = match kind {
         "model" => &[
             ("model", "Name of the model"),
@@ -146,6 +150,7 @@ fn properties(kind: &str, schema: &mut Value, common: &Value) -> BTreeMap<String
         "model" => &["details"],
         _ => &[],
     };
+
     let content = json!({ "title": "Stored as erasable content", "$ref": "plain" });
     properties.extend(
         erasable
@@ -181,7 +186,7 @@ fn the_typescript_reference_of_the_clients_fields_is_up_to_date() {
                 _ => type_of(&property),
             };
             let title = property["title"].as_str().unwrap();
-            let mark = mark(&schema, &field);
+            let mark = optional_mark(&schema, &field);
             writeln!(text, "    /** {title}. */\n    {field}{mark}: {type_name};").unwrap();
         }
         text.push_str("  };\n");
@@ -201,6 +206,7 @@ fn the_typescript_reference_types_are_up_to_date_and_every_name_maps_back_to_its
             "model" => ("ModelLifecycleEvent".to_owned(), "?"),
             _ => (camel_case(&format!("_{kind}_record")), ""),
         };
+
         let title = schema["title"].as_str().unwrap();
         writeln!(
             text,
@@ -213,15 +219,17 @@ fn the_typescript_reference_types_are_up_to_date_and_every_name_maps_back_to_its
                 continue;
             }
 
-            let renamed = NAMES.iter().find(|(own, _)| *own == field);
-            let name = renamed.map_or_else(|| camel_case(&field), |(_, name)| (*name).to_owned());
+            let name = NAMES
+                .iter()
+                .find(|(own, _)| *own == field)
+                .map_or_else(|| camel_case(&field), |(_, name)| (*name).to_owned());
             assert_eq!(
                 fields::lookup(&name).map_or("details", |found| found.field),
                 field
             );
 
             let title = property["title"].as_str().unwrap();
-            let mark = mark(&schema, &field);
+            let mark = optional_mark(&schema, &field);
             writeln!(
                 text,
                 "  /** {title}. */\n  {name}{mark}: {};",

@@ -62,8 +62,9 @@ impl<'e> Record<'e> {
     /// Returns when the event occurred. That is the time of recording if the record states no time
     /// or a later one, because nothing is recorded before it happens.
     pub fn occurred(self) -> Micros {
-        let stated = self.text("occurred");
-        let stated = stated.and_then(|time| Micros::parse_typed(time).ok());
+        let stated = self
+            .text("occurred")
+            .and_then(|time| Micros::parse_typed(time).ok());
         stated.map_or(self.entry.time, |time| time.min(self.entry.time))
     }
 
@@ -103,5 +104,6 @@ pub fn value_text(value: &Value) -> Cow<'_, str> {
 /// Formats a time to the second.
 pub fn seconds(time: Micros) -> String {
     let text = time.to_string();
-    format!("{}Z", text.get(..19).unwrap_or(&text))
+    let without_fraction = text.get(.."2026-01-01T00:00:00".len());
+    format!("{}Z", without_fraction.unwrap_or(&text))
 }

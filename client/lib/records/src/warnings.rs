@@ -3,7 +3,7 @@
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 
-use crate::fields::{self, NAMES, squash};
+use crate::fields::{self, NAMES, fold_name};
 use crate::personal::{is_personal_name, is_personal_text};
 use crate::schemas::schema_of;
 
@@ -32,8 +32,10 @@ pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
     }
 
     let is_given = |field: &str| {
-        let mut known = names.iter().filter_map(|name| fields::lookup(name));
-        known.any(|found| found.field == field && !found.is_loose)
+        names
+            .iter()
+            .filter_map(|name| fields::lookup(name))
+            .any(|found| found.field == field && !found.is_loose)
     };
     let warning = |name: &&str| {
         let field = intended_field(kind, name).filter(|field| !is_given(field))?;
@@ -49,43 +51,28 @@ pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
 /// Returns the field whose name or alias is one typo from `name`, unless `name` means something
 /// itself. Case and punctuation do not count.
 pub fn intended_field(kind: &str, name: &str) -> Option<&'static str> {
-    let squashed = squash(name);
-    let has_meaning = NAMES.contains_key(&squashed)
-        || ORDINARY.contains(&squashed.as_str())
+    let folded = fold_name(name);
+    let has_meaning = NAMES.contains_key(&folded)
+        || ORDINARY.contains(&folded.as_str())
         || is_personal_name(name);
     if has_meaning || !fields::is_known_kind(kind) {
         return None;
     }
 
-    let typed: Vec<char> = squashed.chars().collect();
     let candidates = NAMES.iter().filter(|(known, found)| {
         !found.is_loose
             && fields::type_of(kind, found.field).is_some()
-            && is_one_typo_apart(&typed, &known.chars().collect::<Vec<_>>())
+            && is_one_typo_apart(&folded, known)
     });
     let best = candidates.min_by_key(|(_, found)| found.rank);
     best.map(|(_, found)| found.field)
 }
 
 /// Whether one letter is added, missing or wrong, or two neighbours are swapped.
-fn is_one_typo_apart(mut one: &[char], mut other: &[char]) -> bool {
-    while let ([first, rest @ ..], [same, others @ ..]) = (one, other)
-        && first == same
-    {
-        (one, other) = (rest, others);
-    }
-
-    while let ([rest @ .., last], [others @ .., same]) = (one, other)
-        && last == same
-    {
-        (one, other) = (rest, others);
-    }
-
-    match (one, other) {
-        ([_], [] | [_]) | ([], [_]) => true,
-        ([first, second], swapped) => swapped == [*second, *first],
-        _ => false,
-    }
+fn is_one_typo_apart(typed: &str, known: &str) -> bool {
+    // Comparing the lengths first spares a long name the quadratic distance.
+    typed.chars().count().abs_diff(known.chars().count()) <= 1
+        && strsim::osa_distance(typed, known) == 1
 }
 
 #[cfg(test)]
@@ -132,7 +119,7 @@ mod tests {
     #[test]
     fn an_id_with_an_address_is_reported_without_repeating_it() {
         let warning = |id: &str| about_subject(&Subject::Decision(id.to_owned()));
-        assert!(warning("loans/ann@example.com").is_some_and(|it| !it.contains("ann@")));
+        assert!(warning("loans/ann@example.com").is_some_and(|text| !text.contains("ann@")));
         assert_eq!(warning("ranker@2.1"), None);
     }
 }

@@ -264,8 +264,9 @@ impl Bundle {
     /// # Errors
     /// Describes why the page has no readable bundle.
     pub fn parse(page: &str) -> Result<Self, String> {
-        let data = page.split_once(DATA_START);
-        let data = data.and_then(|(_, rest)| rest.split_once(DATA_END));
+        let data = page
+            .split_once(DATA_START)
+            .and_then(|(_, rest)| rest.split_once(DATA_END));
         let (data, _) = data.ok_or(
             "this page has no report data of version 1: it is cut off, from another release, or \
              no report; if it has links to evidence files, save and verify those",
@@ -299,8 +300,8 @@ impl Span {
         Self {
             from: from.0,
             lines,
-            frontier: Packed::of_hashes(frontier),
-            path: Packed::of_hashes(path),
+            frontier: Packed::from_hashes(frontier),
+            path: Packed::from_hashes(path),
         }
     }
 
@@ -311,8 +312,8 @@ impl Span {
 
     /// Returns the tree that ends with the last line, or `None` if the frontier is malformed.
     pub fn tree(&self) -> Option<Frontier> {
-        let tree = Frontier::from_nodes(TreeSize(self.from), self.frontier.hashes().ok()?);
-        let mut tree = tree.ok()?;
+        let mut tree =
+            Frontier::from_nodes(TreeSize(self.from), self.frontier.hashes().ok()?).ok()?;
         for line in self.lines.iter().map(String::as_bytes) {
             tree.push(parse_hidden(line).unwrap_or_else(|| leaf_hash(line)));
         }
@@ -321,7 +322,7 @@ impl Span {
 
     /// Replaces the consistency path from [`Span::tree`] to the bundle's checkpoint.
     pub fn set_path(&mut self, path: &[NodeHash]) {
-        self.path = Packed::of_hashes(path);
+        self.path = Packed::from_hashes(path);
     }
 }
 
@@ -339,9 +340,15 @@ impl RunSlices {
     fn pack(run: &RunProof) -> Self {
         let slice = |slice: &Slice| PackedSlice {
             start: slice.start,
-            leaves: Packed(slice.leaves.iter().flat_map(|it| it.to_bytes()).collect()),
-            frontier: Packed::of_hashes(&slice.frontier),
-            path: Packed::of_hashes(&slice.path),
+            leaves: Packed(
+                slice
+                    .leaves
+                    .iter()
+                    .flat_map(|leaf| leaf.to_bytes())
+                    .collect(),
+            ),
+            frontier: Packed::from_hashes(&slice.frontier),
+            path: Packed::from_hashes(&slice.path),
         };
         Self {
             record: run.record.0,
@@ -373,13 +380,14 @@ impl PackedSlice {
         slice.start = self.start;
         let leaves = self.leaves.chunks::<LEAF_LEN>()?.iter();
         slice.leaves = leaves.map(Leaf::from_bytes).collect();
-        (slice.frontier, slice.path) = (self.frontier.hashes()?, self.path.hashes()?);
+        slice.frontier = self.frontier.hashes()?;
+        slice.path = self.path.hashes()?;
         Ok(slice)
     }
 }
 
 impl Packed {
-    fn of_hashes(hashes: &[NodeHash]) -> Self {
+    fn from_hashes(hashes: &[NodeHash]) -> Self {
         Self(hashes.iter().flat_map(|hash| hash.0).collect())
     }
 

@@ -64,7 +64,7 @@ pub(crate) struct Selection<'b> {
 }
 
 impl ModelName {
-    pub(crate) fn of(record: Record<'_>) -> Option<Self> {
+    pub(crate) fn from_record(record: Record<'_>) -> Option<Self> {
         Some(Self {
             name: record.text("model")?.to_owned(),
             version: record.text("model_version").map(str::to_owned),
@@ -73,13 +73,13 @@ impl ModelName {
 
     /// Returns whether the events of a model version bear on records with this name.
     pub fn covers(&self, model: &Model) -> bool {
-        self.name == model.name && self.version.iter().all(|it| *it == model.version)
+        self.name == model.name && self.version.iter().all(|version| *version == model.version)
     }
 }
 
 impl<'b> Selection<'b> {
     /// Sorts the entries into cases, without judging them.
-    pub(crate) fn of(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
+    pub(crate) fn new(bundle: &'b Bundle, entries: &'b Entries) -> Result<Self, Failure> {
         let is_layout_1 = bundle.revision() == Revision::V1;
         if is_layout_1 && (bundle.scope.is_narrowed() || bundle.events_after.is_some()) {
             return Err(unreadable("layout 1 has no such scope or proof"));
@@ -94,9 +94,10 @@ impl<'b> Selection<'b> {
             other_cases: Vec::new(),
             lifecycles: BTreeMap::new(),
         };
+
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
         for entry in selection.own_entries() {
-            match (&entry.subject, decision_of(entry)) {
+            match (&entry.subject, cached_for_decision(entry)) {
                 _ if selection.is_register(entry) => {}
                 (Subject::Model(model), _) => {
                     selection.lifecycles.entry(model).or_default().push(entry);
@@ -108,12 +109,14 @@ impl<'b> Selection<'b> {
         }
 
         let cases = cases.into_iter().map(|(id, case)| Case { id, ..case });
-        (selection.cases, selection.other_cases) = cases.partition(|it| selection.is_in_scope(it));
+        (selection.cases, selection.other_cases) =
+            cases.partition(|case| selection.is_in_scope(case));
         if !is_layout_1 {
             selection.mark_retracted();
         }
 
         selection.cases.sort_by_cached_key(Case::order);
+
         let used = selection.models();
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
         selection.lifecycles.retain(|model, _| is_used(model));
@@ -124,24 +127,27 @@ impl<'b> Selection<'b> {
         let mut cases = std::mem::take(&mut self.cases);
         for case in &mut cases {
             case.retracted = retraction::retracted(&case.entries).into_keys().collect();
-            let is_standing = |it: Record<'_>| self.selects(it.entry);
-            case.is_retracted = !case.retracted.is_empty() && !case.standing().any(is_standing);
+            let is_still_in_scope = case
+                .unretracted_records()
+                .any(|record| self.selects(record.entry));
+            case.is_retracted = !case.retracted.is_empty() && !is_still_in_scope;
         }
         self.cases = cases;
     }
 
     /// Returns the cases that count in the figures.
-    pub(crate) fn standing(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
+    pub(crate) fn unretracted_cases(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
         self.cases.iter().filter(|case| !case.is_retracted)
     }
 
     /// Describes what was retracted, if anything was.
     pub(crate) fn retractions(&self) -> Option<String> {
-        let cases = || self.cases.iter().filter(|it| !it.retracted.is_empty());
+        let cases = || self.cases.iter().filter(|case| !case.retracted.is_empty());
         let records: usize = cases().map(|case| case.retracted.len()).sum();
         let violating = cases().filter(|case| !case.retracted_violations.is_empty());
         let cases = cases().count();
         let violating = violating.count();
+
         (records > 0).then(|| {
             format!(
                 "records retracted as wrong imports: {records}; cases that they belong to: \
@@ -161,10 +167,11 @@ impl<'b> Selection<'b> {
     /// Returns the tenant's entries that the report accounts for.
     pub(crate) fn own_entries(&self) -> impl Iterator<Item = &'b Entry> + use<'b> {
         let bundle = self.bundle;
-        let entries = self.entries;
-        let entries = entries.by_seq.range(..=Seq(bundle.last));
-        let entries = entries.map(|(_, entry)| entry);
-        entries.filter(move |entry| entry.tenant == bundle.tenant)
+        self.entries
+            .by_seq
+            .range(..=Seq(bundle.last))
+            .map(|(_, entry)| entry)
+            .filter(move |entry| entry.tenant == bundle.tenant)
     }
 
     /// The tenant's register is no case, and any report may carry it.
@@ -178,56 +185,88 @@ impl<'b> Selection<'b> {
 
     /// Returns the worst answer of all cases.
     pub(crate) fn governed(&self) -> Rating {
-        let unknown = (self.bundle.withheld.older_cases > 0).then_some(Rating::NotEvidenced);
-        let answers = self.cases.iter().filter_map(Case::governed).chain(unknown);
-        answers.max().unwrap_or(Rating::NotEvidenced)
+        let mut worst = self.cases.iter().filter_map(Case::governed).max();
+        // Nothing is known about the cases that were left out.
+        if self.bundle.withheld.older_cases > 0 {
+            worst = worst.max(Some(Rating::NotEvidenced));
+        }
+        worst.unwrap_or(Rating::NotEvidenced)
     }
 
     /// Returns the number of cases with this answer.
     pub(crate) fn count(&self, rating: Rating) -> usize {
-        let answers = self.cases.iter().filter_map(Case::governed);
-        answers.filter(|it| *it == rating).count()
+        self.cases
+            .iter()
+            .filter_map(Case::governed)
+            .filter(|answer| *answer == rating)
+            .count()
     }
 
     /// Returns a finding for each case or model with a gap in its entries that is not accounted for.
     pub(crate) fn gaps(&self) -> impl Iterator<Item = Finding> {
         let shared = &self.bundle.withheld.cases;
-        let cases = self.cases.iter().filter(|case| !shared.contains(case.id));
-        let lifecycles = cases.map(|case| &case.entries);
-        let lifecycles = lifecycles.chain(self.lifecycles.values());
-        lifecycles.filter_map(|entries| {
-            let (after, _) = entries.iter().zip(1..).find(|(entry, n)| entry.n != *n)?;
-            let subject = quoted(&after.subject.to_string());
-            let problem = format!("an earlier entry about {subject} is not in the report");
-            let fault = Fault::PolicyNotMet;
-            Some(Finding::at(fault, "entries-missing", after.seq, problem))
-        })
+        self.cases
+            .iter()
+            .filter(|case| !shared.contains(case.id))
+            .map(|case| &case.entries)
+            .chain(self.lifecycles.values())
+            .filter_map(|entries| {
+                // The entries of a subject are numbered from 1.
+                let (after_gap, _) = entries
+                    .iter()
+                    .zip(1..)
+                    .find(|(entry, number)| entry.n != *number)?;
+                let subject = quoted(&after_gap.subject.to_string());
+                let problem = format!("an earlier entry about {subject} is not in the report");
+                let fault = Fault::PolicyNotMet;
+                Some(Finding::at(
+                    fault,
+                    "entries-missing",
+                    after_gap.seq,
+                    problem,
+                ))
+            })
     }
 
     /// Returns the first entry that does not belong into a report on a case or a person.
     pub(crate) fn unrelated(&self) -> Option<Seq> {
         let scope = &self.bundle.scope;
-        let cases = self.cases.iter().chain(&self.other_cases);
-        let cases = cases.filter(|case| match scope.person {
-            Some(_) => self.is_about_the_person(case),
-            None => scope.case.as_deref() == Some(case.id),
-        });
-        let related = cases.flat_map(|case| case.entries.iter().chain(&case.results));
-        let related = related.chain(self.lifecycles.values().flatten());
-        let related: BTreeSet<_> = related.map(|entry| entry.seq).collect();
-        let mut entries = self.entries.by_seq.values();
-        let unrelated = entries.find(|entry| {
-            let is_own = scope.person.as_ref().and_then(|_| scope.is_own(entry));
+        if scope.is_period() {
+            return None;
+        }
+
+        let cases = self
+            .cases
+            .iter()
+            .chain(&self.other_cases)
+            .filter(|case| match scope.person {
+                Some(_) => self.is_about_the_person(case),
+                None => scope.case.as_deref() == Some(case.id),
+            });
+
+        let related: BTreeSet<_> = cases
+            .flat_map(|case| case.entries.iter().chain(&case.results))
+            .chain(self.lifecycles.values().flatten())
+            .map(|entry| entry.seq)
+            .collect();
+
+        let unrelated = self.entries.by_seq.values().find(|entry| {
+            let is_own = if scope.person.is_some() {
+                scope.is_own(entry)
+            } else {
+                None
+            };
             entry.tenant == self.bundle.tenant
                 && !self.is_register(entry)
                 && !is_own.unwrap_or_else(|| related.contains(&entry.seq))
         });
-        Some(unrelated.filter(|_| !scope.is_period())?.seq)
+        unrelated.map(|entry| entry.seq)
     }
 
     fn is_about_the_person(&self, case: &Case<'_>) -> bool {
-        let mut entries = case.entries.iter();
-        entries.any(|entry| self.bundle.scope.is_own(entry) == Some(true))
+        case.entries
+            .iter()
+            .any(|entry| self.bundle.scope.is_own(entry) == Some(true))
     }
 
     /// Returns whether an entry is an event of the scope's period, model and category.
@@ -242,7 +281,8 @@ impl<'b> Selection<'b> {
         let scope = &self.bundle.scope;
         let is_layout_1 = self.bundle.revision() == Revision::V1;
         if !is_layout_1 && (scope.is_period() || scope.is_narrowed()) {
-            return case.entries.iter().any(|entry| self.selects(entry)) && self.names(case);
+            return case.entries.iter().any(|entry| self.selects(entry))
+                && self.matches_id_and_person(case);
         }
 
         let is_housekeeping = |record: &Record<'_>| {
@@ -258,12 +298,13 @@ impl<'b> Selection<'b> {
             }
             scope.case.is_some() || !is_housekeeping(record)
         };
+
         let mut times = case.records().filter(dates_case).map(Record::occurred);
-        times.any(|time| self.period.contains(&time)) && self.names(case)
+        times.any(|time| self.period.contains(&time)) && self.matches_id_and_person(case)
     }
 
     /// Returns whether a case has the scope's id and person.
-    fn names(&self, case: &Case<'_>) -> bool {
+    fn matches_id_and_person(&self, case: &Case<'_>) -> bool {
         let scope = &self.bundle.scope;
         scope.case.iter().all(|id| id == case.id)
             && (scope.person.is_none() || self.is_about_the_person(case))
@@ -276,25 +317,29 @@ impl<'b> Case<'b> {
     }
 
     /// Returns the records that were not retracted.
-    pub(crate) fn standing(&self) -> impl Iterator<Item = Record<'b>> {
-        let is_standing = |record: &Record<'_>| !self.retracted.contains(&record.entry.seq);
-        self.records().filter(is_standing)
+    pub(crate) fn unretracted_records(&self) -> impl Iterator<Item = Record<'b>> {
+        self.records()
+            .filter(|record| !self.retracted.contains(&record.entry.seq))
     }
 
     pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
-        self.standing().filter(|record| record.is("decision"))
+        self.unretracted_records()
+            .filter(|record| record.is("decision"))
     }
 
     /// Returns the newest decision, or else the first record.
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
         let newest = self.decisions().max_by_key(|record| record.occurred());
-        newest.or_else(|| self.standing().chain(self.records()).next())
+        newest.or_else(|| self.unretracted_records().chain(self.records()).next())
     }
 
     /// Returns `None` if the case has nothing to judge.
     pub(crate) fn governed(&self) -> Option<Rating> {
-        let withheld = self.has_withheld_approval.then_some(Rating::NotEvidenced);
-        self.judgement.as_ref().map(Judgement::rating).or(withheld)
+        match &self.judgement {
+            Some(judgement) => Some(judgement.rating()),
+            None if self.has_withheld_approval => Some(Rating::NotEvidenced),
+            None => None,
+        }
     }
 
     fn order(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
@@ -303,12 +348,12 @@ impl<'b> Case<'b> {
     }
 
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
-        self.records().filter_map(ModelName::of)
+        self.records().filter_map(ModelName::from_record)
     }
 }
 
 /// Returns the decision for which a result was cached.
-fn decision_of(entry: &Entry) -> Option<&str> {
+fn cached_for_decision(entry: &Entry) -> Option<&str> {
     match &entry.body {
         Body::Write(write) => write.told.decision.as_deref(),
         _ => None,

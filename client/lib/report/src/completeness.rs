@@ -26,10 +26,11 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         return Ok(BTreeSet::new());
     };
 
-    let leaves = listed(selection, runs)?;
+    let leaves = verified_leaves(selection, runs)?;
     if !bundle.scope.is_period() {
         return Ok(leaves.iter().map(|leaf| leaf.seq()).collect());
     }
+
     let before = before.map(Seq);
     if let Some(seq) = before
         && selection.entries.require(seq)?.time >= *selection.period.start()
@@ -46,28 +47,33 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
         return Err(Box::new(Finding::tampered("index-gap", seq, problem)));
     }
 
-    let of_group = |group| leaves.iter().filter(move |leaf| leaf.group() == group);
+    let leaves_in = |group| leaves.iter().filter(move |leaf| leaf.group() == group);
     let listed_under = |name: &Name| {
         let bounds = Leaf::bounds(&bundle.tenant, name, &(Seq(0)..=Seq(bundle.last)));
         within(&leaves, &bounds).collect::<BTreeSet<_>>()
     };
-    let events = of_group(Group::of_events(&bundle.tenant));
-    let events: BTreeSet<_> = events.map(|leaf| leaf.seq()).collect();
-    let of_model = bundle.scope.model_name().map(|name| listed_under(&name));
+
+    let events: BTreeSet<_> = leaves_in(Group::of_events(&bundle.tenant))
+        .map(|leaf| leaf.seq())
+        .collect();
+    let model_entries = bundle.scope.model_name().map(|name| listed_under(&name));
     let may_match = |seq: Seq| {
         let is_undated = Some(seq) > before && events_after.is_none_or(|start| seq < start);
-        events.contains(&seq) || (is_undated && of_model.iter().all(|it| it.contains(&seq)))
+        events.contains(&seq)
+            || (is_undated && model_entries.iter().all(|entries| entries.contains(&seq)))
     };
-    let decisions = of_group(Group::of(&bundle.tenant, By::Decision));
-    let decisions: Vec<_> = decisions.copied().collect();
+
+    let decisions: Vec<_> = leaves_in(Group::of(&bundle.tenant, By::Decision))
+        .copied()
+        .collect();
     let mut required = BTreeSet::new();
-    let mut of_decisions = BTreeSet::new();
-    for case in decisions.chunk_by(|one, next| key(*one) == key(*next)) {
+    let mut decision_entries = BTreeSet::new();
+    for case in decisions.chunk_by(|leaf, next| name_key(*leaf) == name_key(*next)) {
         let seqs = case.iter().map(|leaf| leaf.seq());
         if seqs.clone().any(may_match) {
             required.extend(seqs.clone());
         }
-        of_decisions.extend(seqs);
+        decision_entries.extend(seqs);
     }
 
     // A model's own events are among those that name it and no decision.
@@ -76,25 +82,29 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
             Some(Seq(0)) => Name::lifecycle(&model.name, model.version.as_deref()),
             _ => Name::model(&model.name, model.version.as_deref()),
         };
-        required.extend(listed_under(&name).difference(&of_decisions));
+        required.extend(listed_under(&name).difference(&decision_entries));
     }
     Ok(required)
 }
 
 /// Verifies the runs, and returns their leaves for the entries up to the report's last, in order.
-fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
+fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
     let bundle = selection.bundle;
-    let last = Seq(selection.bundle.last);
-    let ends = (last, bundle.events_after.map(Seq));
-    let bounds = bundle.scope.bounds(&bundle.tenant, ends, &selection.period);
+    let last = Seq(bundle.last);
+    let events_after = bundle.events_after.map(Seq);
+    let bounds = bundle
+        .scope
+        .bounds(&bundle.tenant, last, events_after, &selection.period);
     let names = bundle.scope.names();
+
     let mut listed = Vec::new();
     let mut next = Seq(0);
     for proof in runs {
         let record = Seq(proof.record);
         let refuted = |code, problem: &str| Box::new(Finding::tampered(code, record, problem));
-        let run = Run::of(selection.entries.require(record)?).and_then(Result::ok);
-        let run = run.ok_or_else(|| refuted("index-not-committed", "this is no index record"))?;
+        let run = Run::of(selection.entries.require(record)?)
+            .and_then(Result::ok)
+            .ok_or_else(|| refuted("index-not-committed", "this is no index record"))?;
         if run.from != next {
             return Err(gap(next));
         }
@@ -102,11 +112,12 @@ fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Fa
             return Err(unreadable("the index's slices do not fit the scope"));
         }
 
-        for (at, (slice, bounds)) in proof.slices.iter().zip(&bounds).enumerate() {
+        for (position, (slice, bounds)) in proof.slices.iter().zip(&bounds).enumerate() {
             let slice = slice.unpack()?;
             let leaves = slice.verify(&run, bounds);
-            let leaves = leaves.map_err(|error| refuted(code(error), &error.to_string()))?;
-            if names.get(at).is_some_and(Name::is_wildcard) && !leaves.is_empty() {
+            let leaves =
+                leaves.map_err(|error| refuted(finding_code(error), &error.to_string()))?;
+            if names.get(position).is_some_and(Name::is_wildcard) && !leaves.is_empty() {
                 let problem = "the report says that the tenant has no keyed pseudonym, but it has";
                 return Err(refuted("keyed-pseudonyms", problem));
             }
@@ -123,23 +134,26 @@ fn listed(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Fa
     if next.0 != last.0 + 1 {
         return Err(gap(next.min(last)));
     }
+
     listed.sort_unstable();
     Ok(listed)
 }
 
 fn within(leaves: &[Leaf], bounds: &RangeInclusive<Leaf>) -> impl Iterator<Item = Seq> {
     let first = leaves.partition_point(|leaf| leaf < bounds.start());
-    let rest = leaves.iter().skip(first);
-    let inside = rest.take_while(|leaf| bounds.contains(leaf));
-    inside.map(|leaf| leaf.seq())
+    leaves
+        .iter()
+        .skip(first)
+        .take_while(|leaf| bounds.contains(leaf))
+        .map(|leaf| leaf.seq())
 }
 
 /// Returns a leaf without its position, which identifies its name.
-fn key(leaf: Leaf) -> Option<[u8; LEAF_LEN - 8]> {
+fn name_key(leaf: Leaf) -> Option<[u8; LEAF_LEN - 8]> {
     leaf.to_bytes().first_chunk().copied()
 }
 
-fn code(error: SliceError) -> &'static str {
+fn finding_code(error: SliceError) -> &'static str {
     match error {
         SliceError::OutOfOrder => "index-false",
         SliceError::NotEnclosed => "index-not-enclosed",

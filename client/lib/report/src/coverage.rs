@@ -8,13 +8,15 @@ use crate::cases::Selection;
 use crate::scope::Expected;
 
 /// Compares the scope's names with the auditor's request, as for index evidence.
-pub(crate) fn of(selection: &Selection<'_>, expected: &Expected) -> Option<Coverage> {
+pub(crate) fn for_person(selection: &Selection<'_>, expected: &Expected) -> Option<Coverage> {
     let bundle = selection.bundle;
     let entries = selection.entries;
     let index = &expected.index;
+    // Only a report on a person has a coverage.
     bundle.scope.person.as_ref()?;
+
     let mut names = bundle.scope.names();
-    let concealed = names.iter().map(|it| Leaf::conceal(&bundle.tenant, it));
+    let concealed = names.iter().map(|name| Leaf::conceal(&bundle.tenant, name));
     names.extend(concealed.collect::<Vec<_>>());
     names.sort();
     names.dedup();
@@ -24,20 +26,23 @@ pub(crate) fn of(selection: &Selection<'_>, expected: &Expected) -> Option<Cover
     shown.has_rules_4 = entries.by_seq.values().any(shows_rules_4);
 
     // The report is about all of its names, even if the auditor gave only one of them.
-    let trusted = index.person.as_ref().map(|_| &*index.names);
     let person = index.person.as_ref();
-    Some(Coverage::of(&shown, person, trusted.unwrap_or_default()))
+    let trusted: &[Name] = if person.is_some() { &index.names } else { &[] };
+    Some(Coverage::of(&shown, person, trusted))
 }
 
 /// Returns whether the scope has a keyed pseudonym that the auditor did not derive from the name.
 pub(crate) fn has_unchecked_pseudonym(bundle: &Bundle, expected: &Expected) -> bool {
     let scope = &bundle.scope;
     let index = &expected.index;
-    let derived = index.person.as_ref();
-    let derived = derived.map(|person| person.names(&bundle.tenant, true));
+    let derived = index
+        .person
+        .as_ref()
+        .map(|person| person.names(&bundle.tenant, true));
     let known = [derived.unwrap_or_default(), index.names.clone()].concat();
+
     let is_known =
-        |it: &Name| known.contains(it) || known.contains(&Leaf::conceal(&bundle.tenant, it));
+        |name: &Name| known.contains(name) || known.contains(&Leaf::conceal(&bundle.tenant, name));
     scope.pseudonym.is_some() && !scope.names().iter().all(is_known)
 }
 
@@ -53,6 +58,7 @@ pub fn coverage_json(coverage: &Coverage) -> Value {
             "to": proved.to.0,
         })
     });
+
     json!({
         "spellings": coverage.spellings,
         "keys": coverage.keys,

@@ -24,7 +24,7 @@ pub(crate) struct Entries {
 }
 
 impl Entries {
-    pub(crate) fn of(bundle: &Bundle) -> Result<Self, Failure> {
+    pub(crate) fn from_bundle(bundle: &Bundle) -> Result<Self, Failure> {
         let note = Note::parse(bundle.note.as_bytes()).ok();
         let checkpoint = note.and_then(|note| Checkpoint::parse(&note.text).ok());
         let mut entries = Self {
@@ -32,6 +32,7 @@ impl Entries {
             by_seq: BTreeMap::new(),
             register: None,
         };
+
         for span in &bundle.spans {
             entries.check_committed(span)?;
             let lines = span.lines.iter().map(String::as_bytes).zip(span.from..);
@@ -51,10 +52,14 @@ impl Entries {
             return Err(unreadable("only a report on a person has a register"));
         }
 
-        let runs = bundle.register.iter().map(RunSlices::unpack);
-        let runs = runs.collect::<Result<Vec<_>, _>>()?;
+        let runs = bundle
+            .register
+            .iter()
+            .map(RunSlices::unpack)
+            .collect::<Result<Vec<_>, _>>()?;
         let tenant = &bundle.tenant;
         self.register = ProvedRegister::check(tenant, &runs, &self.by_seq, Seq(bundle.last))?;
+
         let listed = ProvedRegister::entries(tenant, &runs);
         self.by_seq.retain(|seq, entry| {
             let is_for_register = entry.tenant == *tenant && listed.contains(seq);
@@ -74,13 +79,15 @@ impl Entries {
             let problem = format!("they do not match the checkpoint: {error}");
             Finding::new(Fault::Tampered, "range-not-committed", place, problem)
         };
-        let tree = Frontier::from_nodes(TreeSize(span.from), span.frontier.hashes()?);
-        let mut tree = tree.map_err(|error| refuted(error.to_string()))?;
+
+        let mut tree = Frontier::from_nodes(TreeSize(span.from), span.frontier.hashes()?)
+            .map_err(|error| refuted(error.to_string()))?;
         for line in span.lines.iter().map(String::as_bytes) {
             tree.push(parse_hidden(line).unwrap_or_else(|| leaf_hash(line)));
         }
 
-        let (Checkpoint { size, root, .. }, path) = (&self.checkpoint, span.path.hashes()?);
+        let Checkpoint { size, root, .. } = &self.checkpoint;
+        let path = span.path.hashes()?;
         verify_consistency(tree.size(), &tree.root(), *size, root, &path)
             .map_err(|error| Box::new(refuted(error.to_string())))
     }
@@ -96,7 +103,7 @@ fn parse(line: &[u8], seq: Seq) -> Result<Entry, Failure> {
     Ok(entry)
 }
 
-pub(crate) fn not_shown(seq: Seq) -> Failure {
+fn not_shown(seq: Seq) -> Failure {
     let problem = "the proof needs this entry, but the report does not have it";
     Box::new(Finding::tampered("entry-hidden", seq, problem))
 }

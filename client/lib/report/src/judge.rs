@@ -7,23 +7,31 @@ use candor_records::view::Revision;
 use crate::cases::{Case, ModelName, Selection};
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
-pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
+pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
     let approvals = selection.approvals(revision);
+
     // A list from which no actor is left must not read as no list. No actor has the name "".
-    let approvers = selection.bundle.approvers.iter();
-    let approvers = approvers.flat_map(|all| all.iter().cloned().chain([String::new()]));
-    let approvers: Vec<_> = approvers.collect();
+    let approvers: Vec<_> = match &selection.bundle.approvers {
+        Some(actors) => actors.iter().cloned().chain([String::new()]).collect(),
+        None => Vec::new(),
+    };
+
     let withheld = &selection.bundle.withheld;
-    let subjects = withheld.models.iter().map(|it| Subject::parse(it));
-    let models = subjects.filter_map(|subject| match subject {
-        Ok(Subject::Model(model)) => Some(model),
-        _ => None,
-    });
+    let models = withheld
+        .models
+        .iter()
+        .map(|subject| Subject::parse(subject))
+        .filter_map(|subject| match subject {
+            Ok(Subject::Model(model)) => Some(model),
+            _ => None,
+        });
     let models: Vec<_> = models.collect();
+
     for case in &mut selection.cases {
         let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
         let has_withheld_approval = case.models().any(is_withheld);
         case.has_withheld_approval = has_withheld_approval;
+
         let entries = &case.entries;
         let as_of = selection.as_of;
         let mut judgement = judge_under(revision, entries, &approvals, &approvers, as_of);
@@ -31,7 +39,7 @@ pub(crate) fn judged(mut selection: Selection<'_>, revision: Revision) -> Select
         // The other answers could rest on the records that are left out.
         if withheld.cases.contains(case.id) {
             let findings = &mut judgement.findings;
-            findings.retain(|one| one.question == Question::Approved);
+            findings.retain(|finding| finding.question == Question::Approved);
         }
 
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();

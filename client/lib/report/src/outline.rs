@@ -9,7 +9,7 @@ use crate::bundle::Bundle;
 use crate::cases::{ModelName, Selection};
 use crate::completeness;
 use crate::entries::Entries;
-use crate::judge::judged;
+use crate::judge::judge_cases;
 
 /// The state of a bundle that is being assembled.
 #[derive(Clone, Debug)]
@@ -31,12 +31,17 @@ impl Bundle {
     /// # Errors
     /// The first proof that does not hold.
     pub fn outline(&self) -> Result<Outline, Box<Finding>> {
-        let entries = Entries::of(self)?;
-        let selection = judged(Selection::of(self, &entries)?, self.revision());
+        let entries = Entries::from_bundle(self)?;
+        let selection = judge_cases(Selection::new(self, &entries)?, self.revision());
         let mut lacking = completeness::required(&selection)?;
         lacking.retain(|seq| !entries.by_seq.contains_key(seq));
+
         Ok(Outline {
-            cases: selection.cases.iter().map(|it| it.id.to_owned()).collect(),
+            cases: selection
+                .cases
+                .iter()
+                .map(|case| case.id.to_owned())
+                .collect(),
             models: selection.models(),
             lacking,
             other_cases: selection.other_cases.len(),

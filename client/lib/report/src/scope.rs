@@ -96,16 +96,22 @@ impl Scope {
     pub(crate) fn bounds(
         &self,
         tenant: &str,
-        (last, events_after): (Seq, Option<Seq>),
+        last: Seq,
+        events_after: Option<Seq>,
         period: &RangeInclusive<Micros>,
     ) -> Vec<RangeInclusive<Leaf>> {
         let names = self.names();
         if names.is_empty() {
             let groups = Self::groups(events_after).map(|by| Group::of(tenant, by));
-            let groups = groups.map(|it| it.first_guard()..=it.last_guard());
-            let events = events_after.map(|_| self.selector().bounds(tenant, period));
-            return groups.into_iter().chain(events).collect();
+            let mut bounds = groups
+                .map(|group| group.first_guard()..=group.last_guard())
+                .to_vec();
+            if events_after.is_some() {
+                bounds.push(self.selector().bounds(tenant, period));
+            }
+            return bounds;
         }
+
         let bounds = |name| Leaf::bounds(tenant, name, &(Seq(0)..=last));
         names.iter().map(bounds).collect()
     }
@@ -137,42 +143,53 @@ impl Scope {
 
     /// Returns the text that [`Expected::add_subject`] reads as this scope, without its person.
     pub(crate) fn to_subject(&self) -> String {
-        let bounds = [&self.since, &self.until].map(|it| it.as_deref().unwrap_or_default());
-        // A time may have a space after its date and before its offset.
-        let joined = bounds.map(|it| {
-            it.trim()
-                .replace(" +", "+")
-                .replace(" -", "-")
-                .replace(' ', "T")
-        });
-        let period = format!("period:{}", joined.join(".."));
-        let category = self.category.as_ref();
-        let category = category.map(|it| it.replace('%', "%25").replace(' ', "%20"));
-        let terms = [
-            self.case
-                .as_ref()
-                .map(|id| format!("decision:{}", escape(id))),
-            self.model_name().map(|it| format!("model:{}", it.text())),
-            category.map(|it| format!("category:{it}")),
-            (self.is_period() || bounds != ["", ""]).then_some(period),
-        ];
-        terms.into_iter().flatten().collect::<Vec<_>>().join(" ")
+        let mut terms = Vec::new();
+        if let Some(id) = &self.case {
+            terms.push(format!("decision:{}", escape(id)));
+        }
+        if let Some(model) = self.model_name() {
+            terms.push(format!("model:{}", model.text()));
+        }
+        if let Some(category) = &self.category {
+            let encoded = category.replace('%', "%25").replace(' ', "%20");
+            terms.push(format!("category:{encoded}"));
+        }
+
+        let since = self.since.as_deref().unwrap_or_default();
+        let until = self.until.as_deref().unwrap_or_default();
+        if self.is_period() || !since.is_empty() || !until.is_empty() {
+            // A time may have a space after its date and before its offset, but a term has none.
+            let compact = |time: &str| {
+                time.trim()
+                    .replace(" +", "+")
+                    .replace(" -", "-")
+                    .replace(' ', "T")
+            };
+            terms.push(format!("period:{}..{}", compact(since), compact(until)));
+        }
+        terms.join(" ")
     }
 
     /// Returns whether an entry names the scope's person, or `None` if it names nobody.
     pub fn is_own(&self, entry: &Entry) -> Option<bool> {
         let mut persons = names(entry);
         persons.retain(Name::is_person);
-        let is_own = || self.names().iter().any(|name| persons.contains(name));
-        (!persons.is_empty()).then(is_own)
+        if persons.is_empty() {
+            return None;
+        }
+        Some(self.names().iter().any(|name| persons.contains(name)))
     }
 
     /// Returns whether each alias follows from the person's name, as far as that shows without a key.
     pub(crate) fn has_only_own_aliases(&self) -> bool {
-        let spellings = self.person.iter().flat_map(|it| person_spellings(it, true));
-        let own = spellings.flat_map(|text| [pseudonym(&text, |digest| digest), text]);
+        let own = self
+            .person
+            .iter()
+            .flat_map(|person| person_spellings(person, true))
+            .flat_map(|text| [pseudonym(&text, |digest| digest), text]);
         let own: Vec<_> = own.collect();
-        let is_own = |it: &String| own.contains(it) || (self.pseudonym.is_some() && is_keyed(it));
+        let is_own =
+            |alias: &String| own.contains(alias) || (self.pseudonym.is_some() && is_keyed(alias));
         self.aliases.iter().all(is_own)
     }
 
@@ -183,12 +200,17 @@ impl Scope {
             && self.pseudonym.as_deref().is_none_or(is_keyed)
             && self
                 .model_name()
-                .map_or(self.version.is_none(), |it| it.is_possible())
+                .map_or(self.version.is_none(), |name| name.is_possible())
             && self.category.as_deref() != Some("")
             && self.aliases.len() <= NAMES_MAX_V2
             && (self.person.is_some() || self.pseudonym.is_none());
-        let invalid = || unreadable("the scope has an invalid ID, pseudonym, model or period");
-        self.period().filter(|_| is_valid).ok_or_else(invalid)
+
+        match self.period() {
+            Some(period) if is_valid => Ok(period),
+            _ => Err(unreadable(
+                "the scope has an invalid ID, pseudonym, model or period",
+            )),
+        }
     }
 }
 
@@ -228,8 +250,9 @@ impl Expected {
                 ));
             }
             (_, ("period", text)) => {
-                let bounds: [&str; 2] = text.split_once("..")?.into();
-                let [since, until] = bounds.map(|it| Some(it).filter(|it| !it.is_empty()));
+                let (since, until) = text.split_once("..")?;
+                let since = (!since.is_empty()).then_some(since);
+                let until = (!until.is_empty()).then_some(until);
                 self.period = Some(parse_period(since, until)?);
             }
             _ => return None,
@@ -244,36 +267,45 @@ impl Expected {
     /// Returns a finding unless the scope is the requested one. A further condition in the report
     /// counts as a difference, because it would hide cases.
     pub(crate) fn compare(&self, scope: &Scope, is_same_person: bool) -> Option<Finding> {
-        let asked = &self.index.names;
-        let mut own = scope.names();
-        own.extend(scope.case.as_deref().map(Name::decision));
-        own.extend(scope.model_name());
+        let requested = &self.index.names;
+        let mut scope_names = scope.names();
+        scope_names.extend(scope.case.as_deref().map(Name::decision));
+        scope_names.extend(scope.model_name());
         let period = self.period.clone().unwrap_or(ALL_TIME);
-        let is_met = |it: &Name| {
+
+        let is_met = |name: &Name| {
             let mut respelled = self.index.other_spellings.iter();
-            let can_respell = [By::Decision, By::Model].contains(&it.by());
-            let is_respelled = respelled.any(|other| other.by() == it.by() && own.contains(other));
-            own.contains(it) || (can_respell && is_respelled)
+            let can_respell = [By::Decision, By::Model].contains(&name.by());
+            let is_respelled =
+                respelled.any(|other| other.by() == name.by() && scope_names.contains(other));
+            scope_names.contains(name) || (can_respell && is_respelled)
         };
-        let is_same = asked.iter().all(|it| is_met(it) || it.is_wildcard())
+        let is_same = requested
+            .iter()
+            .all(|name| is_met(name) || name.is_wildcard())
             && is_same_person
-            && scope.case.is_some() == asked.iter().any(|it| it.by() == By::Decision)
-            && scope.model.is_some() == asked.iter().any(|it| it.by() == By::Model)
+            && scope.case.is_some() == requested.iter().any(|name| name.by() == By::Decision)
+            && scope.model.is_some() == requested.iter().any(|name| name.by() == By::Model)
             && scope.category == self.category
             && scope.person.is_some()
-                == (self.index.person.is_some() || asked.iter().any(Name::is_person))
-            && scope.check().is_ok_and(|own| own == period);
-        let other = |code, problem| Finding::new(Fault::OtherQuestion, code, "scope", problem);
+                == (self.index.person.is_some() || requested.iter().any(Name::is_person))
+            && scope
+                .check()
+                .is_ok_and(|scope_period| scope_period == period);
+
+        let mismatch = |code, problem| Finding::new(Fault::OtherQuestion, code, "scope", problem);
         if self.has_scope() && !is_same {
             let scope = quoted(&scope.to_string());
             let problem = format!("this is a report on {scope}, which is not what you requested");
-            return Some(other("other-scope", problem));
+            return Some(mismatch("other-scope", problem));
         }
 
         let problem = "the person has a keyed pseudonym, and nothing shows that it is this one: \
              supply the tenant key, or that pseudonym from a source that you trust";
-        let is_unknown = asked.iter().any(|it| !is_met(it));
-        is_unknown.then(|| other("keyed-pseudonym-unknown", problem.to_owned()))
+        requested
+            .iter()
+            .any(|name| !is_met(name))
+            .then(|| mismatch("keyed-pseudonym-unknown", problem.to_owned()))
     }
 }
 

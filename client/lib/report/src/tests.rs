@@ -30,17 +30,19 @@ wording, markup or judging rules:
    released layout.";
 
 /// The last layout that a release has produced.
-const RELEASED_LAYOUT: u32 = 1;
+const RELEASED_LAYOUT: u32 = 2;
 
-/// The code that decides the bytes of layout 1, below `client/lib/`, with the digests of [`code_of`].
+/// The code that decides the bytes of the released layouts, below `client/lib/`, with the digests of
+/// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
-const LAYOUT_1_SOURCES: [(&str, &str); 11] = [
+const RELEASED_SOURCES: [(&str, &str); 12] = [
     ("../../ledger/verify/src/format/escape.rs", "3182c707b285"),
     ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/lifecycle.rs", "716f88b826d6"),
     ("records/src/mandate", "eb9913a25228"),
+    ("records/src/review.rs", "000000000000"),
     ("records/src/timeline", "f9fc4b3a5df2"),
     ("records/src/view.rs", "341e73245ac3"),
     ("report/src/cases.rs", "5ae5db917b84"),
@@ -127,7 +129,8 @@ fn layout_1_cannot_carry_a_scope_or_a_proof_that_it_would_not_check() {
     let bundle = Bundle::parse(&stored(1, "period")).unwrap();
     let mut narrowed = bundle.clone();
     let mut dated = bundle;
-    (narrowed.scope.category, dated.events_after) = (Some("loan".to_owned()), Some(0));
+    narrowed.scope.category = Some("loan".to_owned());
+    dated.events_after = Some(0);
     assert!(narrowed.render().is_err() && dated.render().is_err());
 }
 
@@ -141,18 +144,24 @@ fn an_older_ledger_cannot_be_passed_off_as_one_that_lists_events() {
 
 #[test]
 fn the_subject_that_a_page_prints_requests_exactly_its_scope() {
-    let mut scope = Scope::default();
-    (scope.model, scope.version) = (Some("lab/risk".to_owned()), Some("1".to_owned()));
-    scope.category = Some("home loan, 100%20".to_owned());
-    scope.since = Some("2026-01-01 10:00:00 +01:00".to_owned());
+    let scope = Scope {
+        model: Some("lab/risk".to_owned()),
+        version: Some("1".to_owned()),
+        category: Some("home loan, 100%20".to_owned()),
+        since: Some("2026-01-01 10:00:00 +01:00".to_owned()),
+        ..Scope::default()
+    };
     let mut expected = Expected::default();
     expected.add_subject(&scope.to_subject()).unwrap();
     assert!(expected.compare(&scope, true).is_none());
 
     let changes: [fn(&mut Scope); 3] = [
-        |it| it.version = None,
-        |it| it.category = None,
-        |it| (it.model, it.version) = (None, None),
+        |scope| scope.version = None,
+        |scope| scope.category = None,
+        |scope| {
+            scope.model = None;
+            scope.version = None;
+        },
     ];
     for change in changes {
         let mut wider = scope.clone();
@@ -175,7 +184,7 @@ fn an_edited_page_does_not_verify() {
         ("</html>", "</html><p>All is well.</p>"),
     ] {
         let report = verified(&page.replacen(genuine, edited, 1)).report;
-        let codes: Vec<_> = report.findings.iter().map(|it| it.code).collect();
+        let codes: Vec<_> = report.findings.iter().map(|finding| finding.code).collect();
         assert_eq!(codes, ["text-changed"], "{edited}");
         assert_eq!(report.outcome, Outcome::Tampered);
     }
@@ -187,29 +196,29 @@ fn an_edited_page_does_not_verify() {
 
 #[test]
 fn the_code_behind_layout_1_is_unchanged() {
-    let changed = LAYOUT_1_SOURCES.into_iter().filter_map(|(source, pinned)| {
-        let digest = id(&code_of(&path("..").join(source)));
+    let changed = RELEASED_SOURCES.into_iter().filter_map(|(source, pinned)| {
+        let digest = id(&significant_code(&path("..").join(source)));
         let digest = &digest[digest.len() - 12..];
         (digest != pinned).then(|| format!("(\"{source}\", \"{digest}\")\n"))
     });
     let changed: String = changed.collect();
     assert!(
         changed.is_empty(),
-        "code that layout 1 depends on has changed:\n{changed}{WHAT_TO_DO}\nOnce layout 1 renders \
-         every bundle as before, copy these digests into `LAYOUT_1_SOURCES`."
+        "code that released layouts depend on has changed:\n{changed}{WHAT_TO_DO}\nOnce they render \
+         every bundle as before, copy these digests into `RELEASED_SOURCES`."
     );
 }
 
 /// Returns a file or directory without comments, imports, indentation and tests. Of a schema it
 /// returns the names of the fields, because only a field outside it can be erasable.
-fn code_of(path: &Path) -> String {
+fn significant_code(path: &Path) -> String {
     if path.is_dir() {
         let files = fs::read_dir(path).unwrap().map(|file| file.unwrap().path());
         let mut files: Vec<_> = files
-            .filter(|it| it.file_stem().unwrap() != "tests")
+            .filter(|file| file.file_stem().unwrap() != "tests")
             .collect();
         files.sort();
-        return files.iter().map(|file| code_of(file)).collect();
+        return files.iter().map(|file| significant_code(file)).collect();
     }
 
     let text = fs::read_to_string(path).unwrap();
@@ -230,11 +239,13 @@ fn code_of(path: &Path) -> String {
 #[test]
 fn a_timeline_by_itself_has_the_markup_of_a_report_and_escapes_contents() {
     let page = stored(LATEST_LAYOUT, "period");
-    let entries = Entries::of(&Bundle::parse(&page).unwrap()).unwrap();
+    let entries = Entries::from_bundle(&Bundle::parse(&page).unwrap()).unwrap();
     let of_case = |subject: &str| {
         let mut timeline = Timeline::default();
         let all = entries.by_seq.values();
-        timeline.entries = all.filter(|it| it.subject.to_string() == subject).collect();
+        timeline.entries = all
+            .filter(|entry| entry.subject.to_string() == subject)
+            .collect();
         timeline
     };
     let alone = timeline_html(&of_case("decision:no-decision"));

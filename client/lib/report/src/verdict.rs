@@ -21,13 +21,19 @@ use candor_records::view::Revision;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::cases::{Case, Selection};
-use crate::entries::{Entries, not_shown};
-use crate::judge::judged;
+use crate::entries::Entries;
+use crate::judge::judge_cases;
 use crate::scope::Expected;
 use crate::{Failure, completeness, coverage, page, unreadable};
 
 /// As in index evidence.
 const CHANGES_MAX: usize = 2_048;
+
+/// The findings that a verdict on completeness gives as its reasons.
+const REASONS_MAX: usize = 3;
+
+/// The words before the counts in [`Verification::outdated`].
+pub(crate) const OUTDATED_COUNTS_SEPARATOR: &str = ", and give:";
 
 /// The result of verifying a report. Untrusted text in its sentences is escaped.
 #[derive(Clone, Debug)]
@@ -88,65 +94,72 @@ pub fn verify(
     options: &AuditOptions,
 ) -> Result<Verification, String> {
     let (changes, proofs) = signed_parts(bundle)?;
-    let entries = Entries::of(bundle);
-    let shown = entries.as_ref().ok().map(|entries| &entries.by_seq);
-    let needed = shown.and_then(|shown| shown.last_key_value()?.0.size_including());
+    let entries = Entries::from_bundle(bundle);
+    let by_seq = entries.as_ref().ok().map(|entries| &entries.by_seq);
+    let needed = by_seq.and_then(|by_seq| by_seq.last_key_value()?.0.size_including());
     let note = bundle.note.as_bytes();
     let needed = needed.unwrap_or(TreeSize(1));
     let mut signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
     let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
 
-    let selection = entries.as_ref().map_err(Clone::clone);
-    let selection = selection.and_then(|entries| Selection::of(bundle, entries));
-    let selection = selection.map_err(|finding| findings.push(*finding)).ok();
-    let selection = selection.map(|it| judged(it, bundle.revision()));
-    let older = selection.as_ref();
-    let older = older.filter(|_| bundle.revision() != Revision::default());
-    let rejudged = older.and_then(|it| Selection::of(bundle, it.entries).ok());
-    let rejudged = rejudged.map(|it| judged(it, Revision::default()));
-    let both = selection.as_ref();
-    let both = both.map(|own| (own, rejudged.as_ref().unwrap_or(own)));
-    let outdated = both.and_then(|(own, current)| outdated(own, current));
+    let selection = match &entries {
+        Ok(entries) => Selection::new(bundle, entries),
+        Err(finding) => Err(finding.clone()),
+    };
     let data = bundle.to_json();
+    let selection = match selection {
+        Ok(selection) => {
+            let selection = judge_cases(selection, bundle.revision());
+            findings.extend(check_contents(page, &selection, &data));
+            Some(selection)
+        }
+        Err(finding) => {
+            findings.push(*finding);
+            None
+        }
+    };
+
+    // The findings after this point do not bear on whether the file was changed.
+    let tamper_evident = judge_integrity(&findings, signed.checkpoint.is_some());
+
+    let dates = by_seq
+        .into_iter()
+        .flatten()
+        .filter(|(_, entry)| entry.tenant == bundle.tenant && !is_register(entry))
+        .map(|(seq, entry)| (*seq, entry.time));
+    check_dates(
+        (&mut signed.outside, policy),
+        &signed.note,
+        dates,
+        &mut findings,
+    );
+
+    let mut coverage = None;
     if let Some(selection) = &selection {
-        findings.extend(check_listed(selection).err().map(|finding| *finding));
-        findings.extend(selection.gaps());
-        findings.extend(selection.unrelated().map(unrelated));
-        findings.extend(compare_page(page, selection, &data));
+        coverage = coverage::for_person(selection, expected);
+        findings.extend(compare_with_request(selection, expected, coverage.as_ref()));
     }
 
-    let trusted = signed.checkpoint.is_some();
-    let intact = intact(&findings, trusted);
-    let own = shown.into_iter().flat_map(|shown| shown.values());
-    let own = own.filter(|entry| entry.tenant == bundle.tenant && !is_register(entry));
-    let outside = &mut signed.outside;
-    let dates = own.map(|it| (it.seq, it.time));
-    check_dates((outside, policy), &signed.note, dates, &mut findings);
-    let coverage = selection.as_ref().and_then(|it| coverage::of(it, expected));
-    let covered = coverage.as_ref();
-    let other_questions = selection.as_ref().map(|it| unmet(it, expected, covered));
-    findings.extend(other_questions.unwrap_or_default());
-
-    let vouched = vouched(bundle, &signed, expected);
-    if let Err(finding) = &vouched {
+    let recomputed_by = check_recomputed(bundle, &signed, expected);
+    if let Err(finding) = &recomputed_by {
         findings.push((**finding).clone());
     }
     let tests = Tests {
-        complete: complete(&findings, vouched.ok()),
-        tamper_evident: intact,
+        complete: judge_completeness(&findings, recomputed_by.ok()),
+        tamper_evident,
         independently_verifiable: signed.note.judgement.clone(),
     };
+
     let outcome = Outcome::of(&findings);
-    let selection = selection.as_ref();
-    Ok(Verification {
+    let mut verification = Verification {
         id: page::id(&data),
-        statements: both.map_or_else(Vec::new, |(own, current)| statements(own, current, &tests)),
-        not_proved: selection.map_or_else(Vec::new, |it| not_proved(it, expected, covered)),
+        statements: Vec::new(),
+        not_proved: Vec::new(),
         coverage,
-        cases: both.map_or_else(Vec::new, |(own, current)| summaries(own, current)),
-        governed: both.map(|(_, current)| tally(current)),
-        outdated: outdated.clone(),
-        as_of: selection.map(|selection| selection.as_of),
+        cases: Vec::new(),
+        governed: None,
+        outdated: None,
+        as_of: None,
         timestamps: proofs.timestamps.len(),
         report: Report {
             outcome,
@@ -158,10 +171,51 @@ pub fn verify(
             claims: Vec::new(),
             tests,
             findings,
-            caveats: [Vec::from_iter(outdated), caveats(expected, &signed.outside)].concat(),
+            caveats: caveats(expected, &signed.outside),
         },
         outside: for_outcome(signed.outside, outcome),
-    })
+    };
+    if let Some(selection) = &selection {
+        verification.describe_cases(selection, expected);
+    }
+    Ok(verification)
+}
+
+impl Verification {
+    /// Fills in the parts that need the report's cases, which an unreadable report lacks.
+    fn describe_cases(&mut self, selection: &Selection<'_>, expected: &Expected) {
+        // The page of an older layout has that layout's answers, so judge again by today's rules.
+        let mut rejudged = None;
+        if selection.bundle.revision() != Revision::default()
+            && let Ok(unjudged) = Selection::new(selection.bundle, selection.entries)
+        {
+            rejudged = Some(judge_cases(unjudged, Revision::default()));
+        }
+        let current = rejudged.as_ref().unwrap_or(selection);
+
+        self.statements = statements(selection, current, &self.report.tests);
+        self.not_proved = not_proved(selection, expected, self.coverage.as_ref());
+        self.cases = summaries(selection, current);
+        self.governed = Some(tally(current));
+        self.as_of = Some(selection.as_of);
+
+        self.outdated = outdated(selection, current);
+        if let Some(warning) = &self.outdated {
+            self.report.caveats.insert(0, warning.clone());
+        }
+    }
+}
+
+/// Checks that the report has exactly the entries that it should, and that its page follows from them.
+fn check_contents(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Err(finding) = check_listed(selection) {
+        findings.push(*finding);
+    }
+    findings.extend(selection.gaps());
+    findings.extend(selection.unrelated().map(unrelated));
+    findings.extend(compare_page(page, selection, data));
+    findings
 }
 
 fn signed_parts(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String> {
@@ -169,9 +223,11 @@ fn signed_parts(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String
         return Err(format!("`changes` has more than {CHANGES_MAX} receipts"));
     }
 
-    let changes = bundle.changes.iter();
-    let changes = changes.map(|text| Receipt::parse(text.as_bytes()));
-    let changes = changes.collect::<Result<_, _>>();
+    let changes = bundle
+        .changes
+        .iter()
+        .map(|text| Receipt::parse(text.as_bytes()))
+        .collect::<Result<_, _>>();
     let proofs = OutsideProofs::parse(bundle.outside.as_bytes());
     Ok((
         changes.map_err(|error| format!("invalid `changes`: {error}"))?,
@@ -194,13 +250,14 @@ fn check_listed(selection: &Selection<'_>) -> Result<(), Failure> {
         let problem = "the report counts another name's entries as the person's";
         return Err(Finding::new(Fault::Tampered, "entry-unrelated", "scope", problem).into());
     }
-
     if !is_indexed(&bundle.tenant) {
         return Err(unreadable("the tenant has no cases"));
     }
-    let mut required = completeness::required(selection)?.into_iter();
-    let lacking = required.find(|seq| !selection.entries.by_seq.contains_key(seq));
-    lacking.map_or(Ok(()), |seq| Err(not_shown(seq)))
+
+    for seq in completeness::required(selection)? {
+        selection.entries.require(seq)?;
+    }
+    Ok(())
 }
 
 fn unrelated(seq: Seq) -> Finding {
@@ -221,15 +278,22 @@ fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Fin
     if rendered == page {
         return None;
     }
-    let bytes = rendered.bytes().zip(page.bytes());
-    let same = bytes.take_while(|(own, other)| own == other);
-    let (at, line) = same.fold((0, 1_u64), |(at, line), (byte, _)| {
-        (at + 1, line + u64::from(byte == b'\n'))
-    });
+
+    let common_len = rendered
+        .bytes()
+        .zip(page.bytes())
+        .take_while(|(expected, found)| expected == found)
+        .count();
+    let line = 1 + page
+        .bytes()
+        .take(common_len)
+        .filter(|byte| *byte == b'\n')
+        .count();
     let excerpt = |text: &str| {
-        let (_, rest) = text.split_at(text.floor_char_boundary(at));
+        let (_, rest) = text.split_at(text.floor_char_boundary(common_len));
         quoted(rest.lines().next().unwrap_or_default())
     };
+
     let problem = "the page differs from what its entries give: it was edited, or saved again by \
          a browser";
     let place = format!("line {line}");
@@ -238,32 +302,38 @@ fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Fin
 }
 
 /// Returns the ways in which the report differs from the auditor's request.
-fn unmet(
+fn compare_with_request(
     selection: &Selection<'_>,
     expected: &Expected,
     coverage: Option<&Coverage>,
 ) -> Vec<Finding> {
     let bundle = selection.bundle;
     let index = &expected.index;
-    let other = |code, place, problem| Finding::new(Fault::OtherQuestion, code, place, problem);
-    let uncovered = coverage.map(|it| &*it.findings).unwrap_or_default();
-    let is_same_person = uncovered.iter().all(|it| it.code != "other-name");
-    let other_scope = expected.compare(&bundle.scope, is_same_person);
-    let mut findings = other_scope.map_or_else(|| uncovered.to_vec(), |finding| vec![finding]);
+    let mismatch = |code, place, problem| Finding::new(Fault::OtherQuestion, code, place, problem);
+
+    let uncovered = coverage
+        .map(|coverage| &*coverage.findings)
+        .unwrap_or_default();
+    let is_same_person = uncovered.iter().all(|finding| finding.code != "other-name");
+    let mut findings = match expected.compare(&bundle.scope, is_same_person) {
+        Some(finding) => vec![finding],
+        None => uncovered.to_vec(),
+    };
+
     let origin = &selection.entries.checkpoint.origin;
     for (code, place, wanted, found) in [
         ("other-origin", "origin", &index.origin, origin),
         ("other-tenant", "tenant", &index.tenant, &bundle.tenant),
     ] {
         if let Some(wanted) = wanted.as_ref().filter(|wanted| *wanted != found) {
-            let finding = other(code, place, "this is not the one that you requested");
+            let finding = mismatch(code, place, "this is not the one that you requested");
             findings.push(finding.diff(quoted(wanted), quoted(found)));
         }
     }
 
     // Later entries can have the same time as the last one covered.
     if let Some(required) = index.until.filter(|time| selection.as_of <= *time) {
-        let finding = other("range-not-covered", "range", "the report ends too early");
+        let finding = mismatch("range-not-covered", "range", "the report ends too early");
         findings.push(finding.diff(format_args!("a time after {required}"), selection.as_of));
     }
 
@@ -277,16 +347,18 @@ fn unmet(
 
     let mut approvers = bundle.approvers.iter().flatten();
     let foreign = approvers.find(|actor| !expected.approvers.contains(actor));
-    if let Some(actor) = foreign.filter(|_| !expected.approvers.is_empty()) {
+    if let Some(actor) = foreign
+        && !expected.approvers.is_empty()
+    {
         let problem = "the judgements accept an approver whom you do not";
-        let finding = other("other-approver", "approvers", problem);
+        let finding = mismatch("other-approver", "approvers", problem);
         findings.push(finding.diff(quoted(&expected.approvers.join(", ")), quoted(actor)));
     }
     findings
 }
 
 /// Returns who has recomputed the index. A checker vouches for the records below its head's size.
-fn vouched(
+fn check_recomputed(
     bundle: &Bundle,
     signed: &CheckpointVerdict,
     expected: &Expected,
@@ -303,14 +375,21 @@ fn vouched(
             return Err(unmet("not-complete", "the list of cases", problem));
         }
     };
+
     let runs = || runs.iter().chain(&bundle.register);
     let covers_runs = |size: TreeSize| runs().all(|run| size.covers(Seq(run.record)));
-    let checkers = signed.outside.checkers.iter();
-    let checkers = checkers.filter(|checker| covers_runs(checker.size));
-    let mut names: Vec<_> = checkers
+    let mut names: Vec<_> = signed
+        .outside
+        .checkers
+        .iter()
+        .filter(|checker| covers_runs(checker.size))
         .map(|checker| format!("the checker {}", escaped(&checker.name)))
         .collect();
-    let tree = signed.checkpoint.as_ref().map(|it| (it.size, it.root));
+
+    let tree = signed
+        .checkpoint
+        .as_ref()
+        .map(|checkpoint| (checkpoint.size, checkpoint.root));
     if tree.is_some() && expected.index.replayed == tree {
         names.push("your own replay of the ledger".to_owned());
     }
@@ -331,7 +410,7 @@ fn vouched(
     ))
 }
 
-fn intact(findings: &[Finding], is_trusted: bool) -> Judgement {
+fn judge_integrity(findings: &[Finding], is_trusted: bool) -> Judgement {
     Judgement::of_most_severe(findings).unwrap_or_else(|| match findings.first() {
         None if is_trusted => Judgement::new(
             Verdict::Proved,
@@ -346,34 +425,48 @@ fn intact(findings: &[Finding], is_trusted: bool) -> Judgement {
     })
 }
 
-fn complete(findings: &[Finding], vouched: Option<String>) -> Judgement {
-    Judgement::of_most_severe(findings).unwrap_or_else(|| match (findings, vouched) {
+fn judge_completeness(findings: &[Finding], recomputed_by: Option<String>) -> Judgement {
+    Judgement::of_most_severe(findings).unwrap_or_else(|| match (findings, recomputed_by) {
         ([], Some(reason)) => Judgement::new(Verdict::Proved, reason),
         _ => Judgement {
             verdict: Verdict::NotProved,
-            reasons: findings.iter().take(3).map(ToString::to_string).collect(),
+            reasons: findings
+                .iter()
+                .take(REASONS_MAX)
+                .map(ToString::to_string)
+                .collect(),
         },
     })
 }
 
 /// Returns the answer about all cases, and how many have each.
 fn tally(selection: &Selection<'_>) -> String {
-    let counts = Rating::ALL.map(|rating| (selection.count(rating), rating.to_string()));
-    let counts = counts.map(|(count, name)| format!("{count} {}", name.to_lowercase()));
-    let retracted = selection.retractions().map(|it| format!("; {it}"));
+    let counts = Rating::ALL
+        .map(|rating| (selection.count(rating), rating.to_string()))
+        .map(|(count, name)| format!("{count} {}", name.to_lowercase()));
+    let retracted = selection
+        .retractions()
+        .map(|retractions| format!("; {retractions}"));
     let answer = selection.governed();
     let retracted = retracted.unwrap_or_default();
     format!("{answer} ({}){retracted}", counts.join(", "))
 }
 
 /// Compares a report's answers with those of the current rules.
-fn outdated(own: &Selection<'_>, current: &Selection<'_>) -> Option<String> {
-    let pairs = own.cases.iter().zip(&current.cases);
-    let changed = pairs.filter(|(own, current)| answers(own) != answers(current));
-    let changed = Some(changed.count()).filter(|count| *count > 0)?;
+fn outdated(original: &Selection<'_>, current: &Selection<'_>) -> Option<String> {
+    let changed = original
+        .cases
+        .iter()
+        .zip(&current.cases)
+        .filter(|(original, current)| answers(original) != answers(current))
+        .count();
+    if changed == 0 {
+        return None;
+    }
+
     Some(format!(
         "the page was judged by older rules, which believed stated times; the current rules answer \
-         differently for {}, and give: Governed? {}",
+         differently for {}{OUTDATED_COUNTS_SEPARATOR} Governed? {}",
         page::count(changed, "case"),
         tally(current)
     ))
@@ -407,6 +500,7 @@ fn statements(
         Verdict::Proved => Judgement::new(Verdict::Proved, reason),
         _ => Judgement::new(Verdict::NotProved, "see the findings"),
     };
+
     let mut statements = vec![
         (
             format!("tenant {tenant} has exactly {count} in this scope, as recorded up to {as_of}"),
@@ -417,8 +511,11 @@ fn statements(
             verdict(&tests.tamper_evident, &answer),
         ),
     ];
-    let counted = verdict(&tests.complete, "each retraction is an entry of its case");
-    statements.extend(selection.retractions().map(|it| (it, counted)));
+
+    if let Some(retractions) = selection.retractions() {
+        let judgement = verdict(&tests.complete, "each retraction is an entry of its case");
+        statements.push((retractions, judgement));
+    }
     if bundle.scope.is_period() {
         statements.push((
             "no approval, withdrawal or evaluation of the models is missing".into(),
@@ -435,7 +532,9 @@ fn not_proved(
 ) -> Vec<String> {
     let bundle = selection.bundle;
     let mut items = page::limits(selection);
-    items.extend(coverage.into_iter().flat_map(|it| it.caveats.clone()));
+    if let Some(coverage) = coverage {
+        items.extend_from_slice(&coverage.caveats);
+    }
     if coverage::has_unchecked_pseudonym(bundle, expected) {
         items.push(
             "that the pseudonym belongs to the person who is named: only the tenant key shows that"
@@ -448,30 +547,36 @@ fn not_proved(
     items
 }
 
-fn summaries(own: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSummary> {
-    let pairs = own.cases.iter().zip(&current.cases);
-    let summaries = pairs.map(|(case, current)| CaseSummary {
-        id: case.id.to_owned(),
-        entries: case.entries.iter().copied().cloned().collect(),
-        governed: case.governed().map(Rating::answer),
-        rating: current.governed(),
-    });
+fn summaries(original: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSummary> {
+    let summaries = original
+        .cases
+        .iter()
+        .zip(&current.cases)
+        .map(|(case, current)| CaseSummary {
+            id: case.id.to_owned(),
+            entries: case.entries.iter().copied().cloned().collect(),
+            governed: case.governed().map(Rating::answer),
+            rating: current.governed(),
+        });
     summaries.collect()
 }
 
 fn caveats(expected: &Expected, outside: &OutsideReport) -> Vec<String> {
-    let caveats = [
-        (
-            !expected.has_scope(),
-            "the report chose its scope, and nothing compared it with the one that you meant",
-        ),
-        (
-            expected.index.tenant.is_none(),
-            "the report chose the tenant, and nothing compared it with the one that you meant",
-        ),
-        (true, NOT_AUDITED),
-    ];
-    let applying = caveats.into_iter().filter(|(applies, _)| *applies);
-    let applying = applying.map(|(_, caveat)| caveat.to_owned());
-    applying.chain(outside.caveats.iter().cloned()).collect()
+    let mut caveats = Vec::new();
+    if !expected.has_scope() {
+        caveats.push(
+            "the report chose its scope, and nothing compared it with the one that you meant"
+                .to_owned(),
+        );
+    }
+    if expected.index.tenant.is_none() {
+        caveats.push(
+            "the report chose the tenant, and nothing compared it with the one that you meant"
+                .to_owned(),
+        );
+    }
+
+    caveats.push(NOT_AUDITED.to_owned());
+    caveats.extend_from_slice(&outside.caveats);
+    caveats
 }

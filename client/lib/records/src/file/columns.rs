@@ -19,14 +19,15 @@ pub fn read_columns<const N: usize>(
     mut visit: impl FnMut([Option<String>; N]),
 ) -> io::Result<()> {
     let mapper = Mapper::new(&Mapping::default()).map_err(io::Error::other)?;
-    let mut invalid = None;
+    let mut row_error = None;
     let mut unseen = names.to_vec();
     let mut headings = Vec::new();
+
     RowReader::open(file)?.read(&mapper, &mut |row, _| {
         let columns = match row.columns {
             Ok(columns) => columns,
             Err(error) => {
-                invalid = Some(format!("line {}: {error}", row.line));
+                row_error = Some(format!("line {}: {error}", row.line));
                 return ControlFlow::Break(());
             }
         };
@@ -39,18 +40,24 @@ pub fn read_columns<const N: usize>(
             let text = value
                 .as_str()
                 .map_or_else(|| value.to_string(), |text| text.trim().to_owned());
-            unseen.retain(|other| text.is_empty() || *other != name);
-            Some(text).filter(|text| !text.is_empty())
+            if text.is_empty() {
+                return None;
+            }
+            unseen.retain(|other| *other != name);
+            Some(text)
         }));
         ControlFlow::Continue(())
     })?;
 
-    let missing = unseen.first().map(|name| {
+    if let Some(error) = row_error {
+        return Err(io::Error::other(error));
+    }
+    if let Some(name) = unseen.first() {
         let name = escaped(name);
         let headings = headings.join(", ");
-        format!("the column `{name}` is missing or empty; the columns are: {headings}")
-    });
-    invalid
-        .or(missing)
-        .map_or(Ok(()), |error| Err(io::Error::other(error)))
+        return Err(io::Error::other(format!(
+            "the column `{name}` is missing or empty; the columns are: {headings}"
+        )));
+    }
+    Ok(())
 }

@@ -14,6 +14,7 @@ pub(super) fn read(
     mapper: &Mapper,
     sink: &mut Sink<'_>,
 ) -> io::Result<()> {
+    // `max_by_key` returns the last of equal scores, so reversing prefers the earlier separator.
     let candidates = SEPARATORS.into_iter().rev().filter_map(|separator| {
         let records = reader(head.as_bytes(), separator)
             .into_records()
@@ -22,26 +23,28 @@ pub(super) fn read(
             .map_while(Result::ok)
             .map(|record| cells(&record))
             .collect();
-        let (at, score) = find_header(&rows, mapper)?;
-        Some((score, separator, at))
+        let (index, score) = find_header(&rows, mapper)?;
+        Some((score, separator, index))
     });
-    let (_, separator, header_at) = candidates
+    let (_, separator, header_index) = candidates
         .max_by_key(|(score, ..)| *score)
         .ok_or_else(|| invalid("it is empty"))?;
+
     let layout = Layout {
         separator: Some(separator),
         is_array: false,
     };
+
     let mut reader = reader(QuoteCheck::new(text, separator), separator);
     let mut record = csv::StringRecord::new();
-    for _ in 0..=header_at {
+    for _ in 0..=header_index {
         reader.read_record(&mut record).map_err(into_io)?;
     }
 
     let mut table = Table::new(cells(&record));
     while reader.read_record(&mut record).map_err(into_io)? {
         let check = reader.get_mut();
-        let line = check.next_row_line(header_at + 1);
+        let line = check.next_row_line(header_index + 1);
         if let Some(row) = table.row(line, cells(&record), check.is_cut)
             && sink(row, layout).is_break()
         {
@@ -99,18 +102,15 @@ enum State {
 
 impl<R> QuoteCheck<R> {
     fn new(text: R, separator: u8) -> Self {
-        let row_lines = std::collections::VecDeque::new();
-        let state = State::CellStart;
-        let previous = 0;
         Self {
             text,
             separator,
-            state,
-            previous,
+            state: State::CellStart,
+            previous: 0,
             line: 1,
             quote_line: 0,
             row_len: 0,
-            row_lines,
+            row_lines: std::collections::VecDeque::new(),
             skipped: 0,
             is_cut: false,
         }
@@ -158,7 +158,11 @@ impl<R> QuoteCheck<R> {
             }
             _ => State::Unquoted,
         };
-        self.line += u64::from(byte == b'\r' || (byte == b'\n' && self.previous != b'\r'));
+
+        // CR LF is one line break.
+        if byte == b'\r' || (byte == b'\n' && self.previous != b'\r') {
+            self.line += 1;
+        }
         self.previous = byte;
         Ok(())
     }
@@ -177,11 +181,11 @@ impl<R: Read> Read for QuoteCheck<R> {
         if len == 0 && self.state == State::Quoted {
             return Err(self.open_quote());
         }
+
         self.is_cut = len == 0 && self.row_len > 0;
-        buffer
-            .iter()
-            .take(len)
-            .try_for_each(|byte| self.push(*byte))?;
+        for byte in buffer.iter().take(len) {
+            self.push(*byte)?;
+        }
         Ok(len)
     }
 }

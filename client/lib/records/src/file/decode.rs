@@ -4,11 +4,11 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-use super::invalid;
+use super::{BUFFER_BYTES, invalid};
 
 /// A byte order mark takes precedence over `label`.
 pub(super) fn utf8(bytes: impl Read, label: Option<&str>) -> io::Result<impl Read> {
-    let mut bytes = BufReader::with_capacity(1 << 16, bytes);
+    let mut bytes = BufReader::with_capacity(BUFFER_BYTES, bytes);
     let encoding = match (label, bytes.fill_buf()?) {
         (Some(label), _) => {
             Encoding::for_label_no_replacement(label.as_bytes()).ok_or_else(|| {
@@ -17,10 +17,12 @@ pub(super) fn utf8(bytes: impl Read, label: Option<&str>) -> io::Result<impl Rea
                 ))
             })?
         }
+        // In UTF-16, every other byte of ASCII text is zero.
         (None, [1..=255, 0, _, 0, ..]) => UTF_16LE,
         (None, [0, 1..=255, 0, _, ..]) => UTF_16BE,
         (None, _) => UTF_8,
     };
+
     let decoded = io::Cursor::new(Vec::new());
     Ok(Utf8Reader {
         bytes,
@@ -43,12 +45,16 @@ impl<R: BufRead> Utf8Reader<R> {
     fn refill(&mut self) -> io::Result<()> {
         let bytes = self.bytes.fill_buf()?;
         self.is_finished = bytes.is_empty();
+
+        // One byte becomes at most three in UTF-8. The margin is for a character that began in the
+        // previous buffer.
         let mut text = String::with_capacity(3 * bytes.len() + 16);
         let (result, read) =
             self.decoder
                 .decode_to_string_without_replacement(bytes, &mut text, self.is_finished);
         self.bytes.consume(read);
         self.line += text.matches('\n').count();
+
         if matches!(result, DecoderResult::Malformed(..)) {
             let line = self.line;
             let name = self.decoder.encoding().name();
@@ -56,6 +62,7 @@ impl<R: BufRead> Utf8Reader<R> {
                 "line {line} is not {name}: save the file as UTF-8, or pass its encoding, such as `--encoding windows-1252`"
             )));
         }
+
         self.decoded = io::Cursor::new(text.into_bytes());
         Ok(())
     }

@@ -10,11 +10,15 @@ use crate::mapping::Columns;
 
 const BOM: char = '\u{feff}';
 
+/// The number of lines in which a file of JSON lines must have a valid one.
+const PROBED_LINES: usize = 3;
+
 pub(super) fn is_json(head: &str) -> bool {
     let head = head.trim_start();
-    if head.lines().take(3).any(is_object_line) {
+    if head.lines().take(PROBED_LINES).any(is_object_line) {
         return true;
     }
+
     // A title such as `[Export]` can stand above a table.
     let is_array = |rest: &str| rest.trim_start().starts_with(['{', ']', '[']);
     head.starts_with('{') || head.strip_prefix('[').is_some_and(is_array)
@@ -22,7 +26,10 @@ pub(super) fn is_json(head: &str) -> bool {
 
 pub(super) fn read(text: impl BufRead, head: &str, sink: &mut Sink<'_>) -> io::Result<()> {
     // With one object per line, a damaged line costs only that row.
-    let mut lines = head.lines().filter(|line| !line.trim().is_empty()).take(3);
+    let mut lines = head
+        .lines()
+        .filter(|line| !line.trim().is_empty())
+        .take(PROBED_LINES);
     if !head.trim_start().starts_with('[') && lines.any(is_object_line) {
         read_lines(text, sink)
     } else {
@@ -52,6 +59,7 @@ fn row(line: u64, text: &str) -> Row {
 }
 
 fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
+    // One byte for the line break, and one to notice a row that is too long.
     let limit = u64::try_from(ROW_BYTES_MAX).unwrap_or(u64::MAX) + 2;
     let mut buffer = Vec::new();
     for line in 1.. {
@@ -62,8 +70,12 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
             _ => {}
         }
 
-        let text = String::from_utf8_lossy(&buffer);
-        let text = text.trim_matches(|char: char| char.is_whitespace() || char == BOM);
+        let decoded = String::from_utf8_lossy(&buffer);
+        let text = decoded.trim_matches(|char: char| char.is_whitespace() || char == BOM);
+        if text.is_empty() {
+            continue;
+        }
+
         // `cat` joins two lines where a file lacks its last line break.
         let mut rows = vec![row(line, text)];
         if rows.iter().all(|row| row.columns.is_err()) && text.ends_with('}') {
@@ -77,12 +89,10 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
             }
         }
 
-        let mut rows = rows.into_iter().filter(|_| !text.is_empty());
-        if rows
-            .try_for_each(|row| sink(row, Layout::default()))
-            .is_break()
-        {
-            break;
+        for row in rows {
+            if sink(row, Layout::default()).is_break() {
+                return Ok(());
+            }
         }
     }
     Ok(())
@@ -117,6 +127,7 @@ fn read_values(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
                 }
             }
         }
+
         let len = bytes.len();
         text.consume(len);
     }
@@ -131,6 +142,7 @@ struct Splitter {
     items: u64,
     depth: usize,
     in_array: bool,
+    /// Inside a string literal, whether the next byte is escaped.
     string: Option<Escape>,
 }
 
@@ -143,7 +155,10 @@ enum Escape {
 impl Splitter {
     /// Returns whether this byte completes a value.
     fn push(&mut self, byte: u8) -> io::Result<bool> {
-        self.line += u64::from(byte == b'\n');
+        if byte == b'\n' {
+            self.line += 1;
+        }
+
         if self.depth == 0 {
             match byte {
                 b'[' if !self.in_array => self.in_array = true,
@@ -151,8 +166,11 @@ impl Splitter {
                 // The last three are a byte order mark, between concatenated files.
                 b',' | b' ' | b'\t' | b'\r' | b'\n' | 0xef | 0xbb | 0xbf => {}
                 _ if self.in_array || byte == b'{' => {
-                    (self.depth, self.start_line) = (1, self.line);
-                    self.items += u64::from(self.in_array);
+                    self.depth = 1;
+                    self.start_line = self.line;
+                    if self.in_array {
+                        self.items += 1;
+                    }
                     self.string = (byte == b'"').then_some(Escape::No);
                     self.value.push(byte);
                 }
@@ -166,9 +184,11 @@ impl Splitter {
             return Ok(false);
         }
 
+        // A scalar item has no closing bracket, so the separator after it ends it.
         let is_scalar = !matches!(self.value.first(), Some(b'{' | b'['));
         if is_scalar && self.string.is_none() && matches!(byte, b',' | b']') {
-            (self.depth, self.in_array) = (0, byte == b',');
+            self.depth = 0;
+            self.in_array = byte == b',';
             return Ok(true);
         }
 
@@ -176,6 +196,7 @@ impl Splitter {
         if self.value.len() > ROW_BYTES_MAX {
             return Err(row_too_long(self.start_line));
         }
+
         match (self.string, byte) {
             (Some(Escape::No), b'\\') => self.string = Some(Escape::Yes),
             (Some(Escape::No), b'"') => self.string = None,

@@ -28,6 +28,9 @@ pub const FILE_BYTES_MAX: u64 = 1 << 30;
 /// The largest row. A record's contents can have 8 MiB.
 pub const ROW_BYTES_MAX: usize = 8 << 20;
 
+/// The size of a read buffer. The format is detected from the first one.
+const BUFFER_BYTES: usize = 1 << 16;
+
 /// One row of a file.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -85,6 +88,7 @@ impl Container {
         file.rewind()?;
         file.take(4).read_to_end(&mut head)?;
         file.rewind()?;
+
         match head.as_slice() {
             [0x1f, 0x8b, ..] => Ok(Self::Gzip),
             b"PAR1" => Ok(Self::Parquet),
@@ -92,6 +96,7 @@ impl Container {
             [0xd0, 0xcf, 0x11, 0xe0] => Err(invalid(
                 "it is an old or password-protected Excel file: save it as xlsx or CSV",
             )),
+            // Zstandard, xz and bzip2.
             [0x28, 0xb5, 0x2f, 0xfd]
             | [0xfd, b'7', b'z', b'X']
             | [b'B', b'Z', b'h', b'1'..=b'9'] => Err(invalid(
@@ -140,9 +145,10 @@ impl RowReader {
             Container::Parquet | Container::Text => Box::new(file),
         };
         let mut text = BufReader::with_capacity(
-            1 << 16,
+            BUFFER_BYTES,
             decode::utf8(bytes, mapper.mapping().encoding.as_deref())?,
         );
+
         let head = String::from_utf8_lossy(text.fill_buf()?).into_owned();
         if json::is_json(&head) {
             json::read(text, &head, &mut |row, layout| {
@@ -156,20 +162,27 @@ impl RowReader {
 
 /// Expands an object that wraps a list of rows, such as a page of an API.
 fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -> ControlFlow<()> {
-    let items_of = |columns: &Columns| {
-        let paths = mapper.mapping().rows.iter();
-        let mut paths = paths.flat_map(crate::mapping::Alternatives::as_slice);
-        paths.find_map(|path| match resolve(columns, path)?.into_owned() {
-            Value::Array(items) => Some(items),
-            _ => None,
-        })
+    let wrapped_rows = |columns: &Columns| {
+        mapper
+            .mapping()
+            .rows
+            .iter()
+            .flat_map(crate::mapping::Alternatives::as_slice)
+            .find_map(|path| match resolve(columns, path)?.into_owned() {
+                Value::Array(items) => Some(items),
+                _ => None,
+            })
     };
-    let Some(items) = row.columns.as_ref().ok().and_then(items_of) else {
+    let Some(items) = row.columns.as_ref().ok().and_then(wrapped_rows) else {
         return sink(row, layout);
     };
 
-    let as_typed = row.as_typed.as_ref().and_then(items_of);
-    let mut as_typed = as_typed.into_iter().flatten();
+    let mut as_typed = row
+        .as_typed
+        .as_ref()
+        .and_then(wrapped_rows)
+        .into_iter()
+        .flatten();
     items.into_iter().try_for_each(|item| {
         sink(
             Row {

@@ -8,16 +8,27 @@ use crate::mapping::{Columns, Mapper};
 /// Title rows can stand above the header. It is looked for in this many rows.
 pub(super) const HEADER_WITHIN: usize = 30;
 
+/// The number of cells by which a repeated header is recognised.
+const HEADER_SAMPLE_CELLS: usize = 16;
+
+/// How well a row serves as the header. Known names count first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct HeaderScore {
+    known_names: usize,
+    width: usize,
+}
+
 /// Returns the index of the header, and a score by which two separators can be compared.
 ///
 /// The header is the first row with the most known names. Without any, it is the first of the widest.
-pub(super) fn find_header(
-    rows: &[Vec<String>],
-    mapper: &Mapper,
-) -> Option<(usize, (usize, usize))> {
+pub(super) fn find_header(rows: &[Vec<String>], mapper: &Mapper) -> Option<(usize, HeaderScore)> {
     let width = |cells: &[String]| cells.iter().filter(|cell| !cell.is_empty()).count();
     let widest = rows.iter().map(|cells| width(cells)).max()?;
-    let known = |cells: &[String]| {
+    if widest == 0 {
+        return None;
+    }
+
+    let count_known = |cells: &[String]| {
         // A title such as `Model: credit-risk` is narrower than its table.
         let is_wide = 2 * width(cells) > widest;
         cells
@@ -25,15 +36,22 @@ pub(super) fn find_header(
             .filter(|cell| is_wide && mapper.knows_column(cell))
             .count()
     };
-    let most = rows.iter().map(|cells| known(cells)).max()?;
-    let at = rows.iter().position(|cells| {
-        if most > 0 {
-            known(cells) == most
+    let known_names = rows.iter().map(|cells| count_known(cells)).max()?;
+
+    let index = rows.iter().position(|cells| {
+        if known_names > 0 {
+            count_known(cells) == known_names
         } else {
             width(cells) == widest
         }
     })?;
-    Some((at, (most, widest))).filter(|_| widest > 0)
+    Some((
+        index,
+        HeaderScore {
+            known_names,
+            width: widest,
+        },
+    ))
 }
 
 /// Removes what exports add around a cell's value.
@@ -89,7 +107,7 @@ impl Table {
         };
 
         // A sample keeps wide tables linear.
-        let sample = cells.iter().take(16);
+        let sample = cells.iter().take(HEADER_SAMPLE_CELLS);
         let names = sample.clone().filter(is_name).count();
         2 * names > sample.len().min(self.header.len())
     }
@@ -107,25 +125,25 @@ impl Table {
             ));
         }
 
-        let named = self
-            .header
-            .iter()
-            .zip(cells)
-            .enumerate()
-            .filter_map(|(at, (name, cell))| {
-                let name = match (at, name.as_str()) {
-                    _ if cell.is_empty() => return None,
-                    // The row index of pandas and R differs between exports of the same rows.
-                    (0, "" | "Unnamed: 0")
-                        if crate::number::is_digits(&cell) && self.has_id_column() =>
-                    {
-                        return None;
-                    }
-                    (_, "") => format!("column_{}", at + 1),
-                    _ => name.clone(),
-                };
-                Some((name, Value::String(cell)))
-            });
+        let named =
+            self.header
+                .iter()
+                .zip(cells)
+                .enumerate()
+                .filter_map(|(index, (name, cell))| {
+                    let name = match (index, name.as_str()) {
+                        _ if cell.is_empty() => return None,
+                        // The row index of pandas and R differs between exports of the same rows.
+                        (0, "" | "Unnamed: 0")
+                            if crate::number::is_digits(&cell) && self.has_id_column() =>
+                        {
+                            return None;
+                        }
+                        (_, "") => format!("column_{}", index + 1),
+                        _ => name.clone(),
+                    };
+                    Some((name, Value::String(cell)))
+                });
         Ok(named.collect())
     }
 

@@ -23,18 +23,23 @@ pub(super) fn check_sizes(file: &File) -> io::Result<()> {
     let mut archive = zip::ZipArchive::new(file)?;
     let mut total = 0;
     let mut resident = 0;
+
     for index in 0..archive.len() {
         let part = archive.by_index(index)?;
         let is_resident = !String::from_utf8_lossy(part.name_raw()).starts_with("xl/worksheets/");
         check_size(total + part.size())?;
+
         let limit = if is_resident {
             RESIDENT_BYTES_MAX
         } else {
             FILE_BYTES_MAX
         };
         let len = io::copy(&mut part.take(limit + 1), &mut RunLimit::new(b"<"))?;
+
         total += len;
-        resident += if is_resident { len } else { 0 };
+        if is_resident {
+            resident += len;
+        }
         check_size(total)?;
         if resident > RESIDENT_BYTES_MAX {
             return Err(invalid(
@@ -56,17 +61,19 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
         }
     })?;
 
-    let (header_at, _) = find_header(&rows, mapper).ok_or_else(|| invalid("the sheet is empty"))?;
-    let mut table = Table::new(rows.swap_remove(header_at));
+    let (header_index, _) =
+        find_header(&rows, mapper).ok_or_else(|| invalid("the sheet is empty"))?;
+    let mut table = Table::new(rows.swap_remove(header_index));
     let mut index = 0;
     each_row(file, mapper, &mut |line, cells| {
         index += 1;
-        let row = (index > header_at + 1)
-            .then(|| table.row(line, cells, false))
-            .flatten();
-        row.map_or(ControlFlow::Continue(()), |row| {
-            sink(row, Layout::default())
-        })
+        if index <= header_index + 1 {
+            return ControlFlow::Continue(());
+        }
+        match table.row(line, cells, false) {
+            Some(row) => sink(row, Layout::default()),
+            None => ControlFlow::Continue(()),
+        }
     })
 }
 
@@ -85,6 +92,7 @@ fn each_row(
     let mut reader = workbook
         .worksheet_cells_reader(&sheet)
         .map_err(unreadable)?;
+
     let mut line = 0;
     let mut cells = Vec::new();
     let mut len = 0;
@@ -94,10 +102,11 @@ fn each_row(
             if !cells.is_empty() && visit(line, std::mem::take(&mut cells)).is_break() {
                 return Ok(());
             }
-            (line, len) = (u64::from(row) + 1, 0);
+            line = u64::from(row) + 1;
+            len = 0;
         }
 
-        let text = text_of(cell.get_value());
+        let text = cell_text(cell.get_value());
         let column = usize::try_from(column).unwrap_or(usize::MAX);
         len += text.len();
         if len > ROW_BYTES_MAX || column >= COLUMNS_MAX {
@@ -116,8 +125,10 @@ fn each_row(
 }
 
 fn choose_sheet(workbook: &Xlsx<BufReader<&File>>, wanted: Option<&str>) -> io::Result<String> {
-    let sheets = workbook.sheets_metadata().iter();
-    let sheets = sheets.filter(|sheet| wanted.is_some() || sheet.visible == SheetVisible::Visible);
+    let sheets = workbook
+        .sheets_metadata()
+        .iter()
+        .filter(|sheet| wanted.is_some() || sheet.visible == SheetVisible::Visible);
     let names: Vec<&str> = sheets.map(|sheet| sheet.name.as_str()).collect();
     match (wanted, names.as_slice()) {
         (Some(name), _) if names.contains(&name) => Ok(name.to_owned()),
@@ -131,7 +142,7 @@ fn choose_sheet(workbook: &Xlsx<BufReader<&File>>, wanted: Option<&str>) -> io::
     }
 }
 
-fn text_of(value: &DataRef<'_>) -> String {
+fn cell_text(value: &DataRef<'_>) -> String {
     match value {
         DataRef::Empty => String::new(),
         DataRef::Bool(flag) => flag.to_string(),
@@ -145,6 +156,7 @@ fn text_of(value: &DataRef<'_>) -> String {
             clean(text)
         }
         DataRef::DateTime(time) if time.is_duration() => {
+            // Excel counts in days. The result is in seconds, rounded to the millisecond.
             format!("{} s", (time.as_f64() * 86_400_000.0).round() / 1_000.0)
         }
         DataRef::DateTime(time) => {

@@ -48,18 +48,20 @@ pub fn import_row(
             None => (to_snake_case(&name), ValueType::Text),
         };
         if record.contains_key(&field) {
-            (field, value_type) = (to_snake_case(&name), ValueType::Text);
+            field = to_snake_case(&name);
+            value_type = ValueType::Text;
         }
         if record.contains_key(&field) {
             return Err(format!(
                 "column `{name}` duplicates the field `{field}`: rename or remove it"
             ));
         }
+
         let value = convert_value(&name, value, value_type, format)?;
         record.insert(field, value);
     }
 
-    let text_of = |value: Option<Value>| match value {
+    let as_text = |value: Option<Value>| match value {
         Some(Value::String(text)) => Some(text),
         Some(Value::Number(number)) => Some(number.to_string()),
         _ => None,
@@ -68,9 +70,10 @@ pub fn import_row(
     // A model event is about the model. Every other row is about a decision.
     let is_event = record.contains_key("event") && !record.contains_key("decision");
     let default = if is_event { "model" } else { kind };
-    let kind = text_of(record.remove("kind")).unwrap_or_else(|| default.to_owned());
+    let kind = as_text(record.remove("kind")).unwrap_or_else(|| default.to_owned());
+
     let subject = if is_event {
-        let mut part = |name| text_of(record.remove(name));
+        let mut part = |name| as_text(record.remove(name));
         let name = part("model");
         let version = part("model_version");
         let (name, version) = name
@@ -78,9 +81,10 @@ pub fn import_row(
             .ok_or("the model event has no model or version: add `model` and `model_version`")?;
         Subject::Model(Model { name, version })
     } else {
-        let id = text_of(record.remove("decision"));
+        let id = as_text(record.remove("decision"));
         parse_subject(&id.ok_or("the row has no decision id: add `decision`")?)?
     };
+
     Ok(ImportedRecord {
         subject,
         kind,
@@ -141,8 +145,7 @@ fn parse_decimal(text: &str, comma: bool) -> Result<Value, String> {
 
     // The comma in `1,240` separates thousands, but the one in `12,5` is always a decimal comma.
     let is_grouped = |groups: &[&str]| {
-        let mut rest = groups.iter().skip(1);
-        rest.all(|group| {
+        groups.iter().skip(1).all(|group| {
             group
                 .split('.')
                 .next()
@@ -162,6 +165,7 @@ fn parse_decimal(text: &str, comma: bool) -> Result<Value, String> {
         Ok(_) if !is_percent => text.to_owned(),
         _ => number,
     };
+
     let parsed: f64 = number
         .parse()
         .map_err(|_| format!("invalid number `{text}`"))?;

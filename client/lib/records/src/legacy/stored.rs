@@ -34,6 +34,7 @@ pub fn imported_fields(row: &Row, separator: Option<u8>, kind: &str) -> Vec<Obje
         ),
         (None, Err(_)) => None,
     };
+
     let fields = |dates| {
         let format = ImportFormat {
             decimal_comma: separator == Some(b';'),
@@ -42,6 +43,7 @@ pub fn imported_fields(row: &Row, separator: Option<u8>, kind: &str) -> Vec<Obje
         let record = import_row(columns.clone()?, kind, &format).ok()?.record;
         ledger_fields(&Value::Object(record).to_string())
     };
+
     [DateOrder::DayFirst, DateOrder::MonthFirst]
         .into_iter()
         .filter_map(fields)
@@ -59,7 +61,7 @@ fn ledger_fields(text: &str) -> Option<Object> {
     };
 
     fields.retain(|_, value| !value.is_null());
-    let len = fields.len();
+    let original_len = fields.len();
     fields.retain(|name, value| {
         match &*value {
             Value::String(text) if ENCODED.contains(&name.as_str()) => {
@@ -70,7 +72,9 @@ fn ledger_fields(text: &str) -> Option<Object> {
         }
         name == "person" || (name != "features" && is_plain(value))
     });
-    if fields.len() < len {
+
+    // That importer added the row's digest only if some field had become erasable.
+    if fields.len() < original_len {
         let digest = TaggedDigest::sha3(sha3_256(text.as_bytes()));
         fields
             .entry("source_id")

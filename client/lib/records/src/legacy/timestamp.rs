@@ -52,11 +52,12 @@ pub fn parse(text: &str, order: Option<DateOrder>) -> Result<Micros, String> {
     let (clock, offset_min) = split_offset(time).ok_or_else(invalid)?;
     let clock = iso_clock(clock).ok_or_else(invalid)?;
     let micros = Micros::parse(&format!("{date}T{clock}Z")).map_err(|_| invalid())?;
+
     let offset = offset_min * 60_000_000;
     let utc = i64::try_from(micros.0)
         .ok()
-        .and_then(|time| time.checked_sub(offset));
-    let utc = utc.and_then(|time| u64::try_from(time).ok());
+        .and_then(|time| time.checked_sub(offset))
+        .and_then(|time| u64::try_from(time).ok());
     utc.map(Micros).ok_or_else(invalid)
 }
 
@@ -90,6 +91,7 @@ fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, Stri
         let year = if year < 100 { year + 2_000 } else { year };
         Some(format!("{year:04}-{month:02}-{day:02}"))
     };
+
     if let Some([year, month, day]) = parts('-').as_deref() {
         return Ok(date(*year, *month, *day));
     }
@@ -97,6 +99,7 @@ fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, Stri
     if let Some([day, month, year]) = parts('.').as_deref() {
         return Ok(date(*year, *month, *day));
     }
+
     let parts = parts('/');
     let Some(&[first, second, third]) = parts.as_deref() else {
         return Ok(None);
@@ -129,12 +132,14 @@ fn iso_clock(text: &str) -> Option<String> {
             None => (upper.as_str(), None),
         },
     };
+
     let mut parts = clock.splitn(3, ':');
     let mut hour: u32 = parts.next()?.parse().ok()?;
     let minute: u32 = parts.next()?.parse().ok()?;
     let seconds = parts.next().unwrap_or("0").replace(',', ".");
     let (second, fraction) = seconds.split_once('.').unwrap_or((&seconds, ""));
     let second: u32 = second.parse().ok()?;
+
     if let Some(half_day_hours) = half_day_hours {
         hour = hour % 12 + half_day_hours;
     }
@@ -167,7 +172,8 @@ fn slash_separated_pair(text: &str) -> Option<(u32, u32)> {
         parts.next()?.trim().parse().ok()?,
         parts.next()?.parse().ok()?,
     );
-    parts.next().filter(|year| !year.is_empty()).map(|_| pair)
+    let year = parts.next()?;
+    (!year.is_empty()).then_some(pair)
 }
 
 #[cfg(test)]

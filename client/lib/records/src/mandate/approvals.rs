@@ -63,14 +63,16 @@ impl Approvals {
 
     /// Adds an entry, in any order. Entries that are not model events are ignored.
     pub fn add(&mut self, entry: &Entry) {
-        let event = Event::of(entry, self.revision);
+        let event = Event::from_entry(entry, self.revision);
         let (Subject::Model(model), Some(event)) = (&entry.subject, event) else {
             return;
         };
+
         let versions = self.models.entry(model.name.clone()).or_default();
         let events = versions.entry(model.version.clone()).or_default();
-        if let Err(at) = events.binary_search_by_key(&event.order(), Event::order) {
-            events.insert(at, event);
+        // An entry that was added before is found, and so counts once.
+        if let Err(position) = events.binary_search_by_key(&event.order(), Event::order) {
+            events.insert(position, event);
         }
     }
 
@@ -81,14 +83,18 @@ impl Approvals {
 
     /// Returns whether any approval has a mandate.
     pub fn has_mandate(&self) -> bool {
-        let mut events = self.models.values().flat_map(BTreeMap::values).flatten();
-        events.any(|event| event.mandate.is_some())
+        self.models
+            .values()
+            .flat_map(BTreeMap::values)
+            .flatten()
+            .any(|event| event.mandate.is_some())
     }
 
     /// Returns the latest mandate that preceded a decision, with the entry of its approval.
     pub fn mandate_of(&self, record: Record<'_>) -> Option<(Seq, &Mandate)> {
-        let approval = self.latest(record, record.text("category"), Reading::Timely);
-        let approval = approval.ok()?;
+        let approval = self
+            .latest(record, record.text("category"), Reading::Timely)
+            .ok()?;
         Some((approval.seq, approval.terms()?))
     }
 
@@ -100,7 +106,11 @@ impl Approvals {
         category: Option<&str>,
         reading: Reading,
     ) -> Result<&Event, Objection> {
-        let approvals = || self.events(record).iter().filter(|e| e.name == APPROVED);
+        let approvals = || {
+            self.events(record)
+                .iter()
+                .filter(|event| event.name == APPROVED)
+        };
         let applicable = || approvals().filter(|event| event.covers(category));
         if reading == Reading::Recorded {
             let earlier = applicable().filter(|event| event.seq < record.entry.seq);
@@ -114,6 +124,7 @@ impl Approvals {
         if let Some(approval) = earlier.rfind(|event| event.seq < record.entry.seq) {
             return Ok(approval);
         }
+
         if let Some(backdated) = applicable().rfind(is_earlier) {
             let reason = "the approval states an earlier time, but was recorded afterwards";
             let answer = match reading {
@@ -125,7 +136,7 @@ impl Approvals {
         }
 
         let answer = self.answer_if_absent();
-        let model = model_of(record);
+        let model = describe_model(record);
         if let Some(later) = applicable().next() {
             let reason = format!("{model} was approved afterwards, {}", seconds(later.time));
             return Err(later.objection(answer, reason));
@@ -154,7 +165,8 @@ impl Approvals {
         reading: Reading,
     ) -> Vec<Objection> {
         let mut objections = Vec::new();
-        let mut metrics = BTreeMap::new();
+        let mut latest_results = BTreeMap::new();
+
         let by_ledger = reading == Reading::Recorded;
         let time = if by_ledger {
             record.entry.time
@@ -186,19 +198,26 @@ impl Approvals {
             }
 
             let can_pass = event.can_speak_for(record, reading);
-            let results = event.evaluations.iter();
-            let results = results.filter(|(_, passed)| can_pass || !passed);
-            metrics.extend(results.map(|(metric, passed)| (metric, (*passed, event))));
+            for (metric, passed) in &event.evaluations {
+                if can_pass || !passed {
+                    latest_results.insert(metric, (*passed, event));
+                }
+            }
         }
 
-        for (metric, (_, event)) in metrics.into_iter().filter(|(_, (passed, _))| !passed) {
+        for (metric, (_, event)) in latest_results
+            .into_iter()
+            .filter(|(_, (passed, _))| !passed)
+        {
             let reason = format!("the latest evaluation of `{metric}` had failed");
             objections.push(event.objection(Answer::No, reason));
         }
-        let required = approval.terms().map(Mandate::required_documents);
-        let required = required.unwrap_or_default().iter();
-        let missing = |kind: &String| self.missing_document(record, approval, kind, reading);
-        objections.extend(required.filter_map(missing));
+
+        if let Some(mandate) = approval.terms() {
+            for kind in mandate.required_documents() {
+                objections.extend(self.missing_document(record, approval, kind, reading));
+            }
+        }
         objections
     }
 
@@ -210,8 +229,10 @@ impl Approvals {
         kind: &str,
         reading: Reading,
     ) -> Option<Objection> {
-        let events = self.events(record).iter();
-        let mut documents = events.filter(|it| it.document.as_deref() == Some(kind));
+        let mut documents = self
+            .events(record)
+            .iter()
+            .filter(|event| event.document.as_deref() == Some(kind));
         let is_in_time = |event: &Event| match reading {
             _ if reading.believes(record) => event.precedes(record),
             Reading::Recorded => event.seq < record.entry.seq,
@@ -222,29 +243,37 @@ impl Approvals {
         }
 
         let later = documents.next();
-        let state = later.map_or("none is recorded", |_| "it was recorded afterwards");
+        let state = if later.is_some() {
+            "it was recorded afterwards"
+        } else {
+            "none is recorded"
+        };
         let reason = format!("the mandate requires the document `{kind}`, and {state}");
         let mut objection = approval.objection(self.answer_if_absent(), reason);
-        objection.cites.extend(later.map(|it| it.seq));
+        objection.cites.extend(later.map(|event| event.seq));
         Some(objection)
     }
 
     fn without_approval(&self, record: Record<'_>, reading: Reading) -> Objection {
         let is_known = |name| {
-            let versions = self.models.get(name).into_iter();
-            let mut events = versions.flat_map(BTreeMap::values).flatten();
-            events.any(|event| event.can_speak_for(record, reading))
+            self.models
+                .get(name)
+                .into_iter()
+                .flat_map(BTreeMap::values)
+                .flatten()
+                .any(|event| event.can_speak_for(record, reading))
         };
+
         let known = record.text("model").map(is_known);
         let (answer, reason) = match (known, record.text("model_version")) {
             (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
             (Some(true), None) => (
                 Answer::NotEvidenced,
-                format!("the record names no version of {}", model_of(record)),
+                format!("the record names no version of {}", describe_model(record)),
             ),
             _ => (
                 self.answer_if_absent(),
-                format!("no approval of {} is recorded", model_of(record)),
+                format!("no approval of {} is recorded", describe_model(record)),
             ),
         };
         Objection {
@@ -272,16 +301,21 @@ impl Approvals {
 }
 
 impl Event {
-    fn of(entry: &Entry, revision: Revision) -> Option<Self> {
+    fn from_entry(entry: &Entry, revision: Revision) -> Option<Self> {
         let record = Record::of(entry).filter(|record| record.is("model"))?;
         let evaluation = |item: &Value| {
             let item = item.as_object()?;
             let metric = item.get("metric")?.as_str()?;
             Some((metric.to_owned(), item.get("passed")?.as_bool()?))
         };
-        let evaluations = record.field("evaluations").and_then(Value::as_array);
-        let evaluations = evaluations.unwrap_or_default().iter();
+
+        let evaluations = record
+            .field("evaluations")
+            .and_then(Value::as_array)
+            .unwrap_or_default()
+            .iter();
         let mandate = record.field("mandate").and_then(Value::as_object);
+
         Some(Self {
             seq: entry.seq,
             actor: entry.actor.clone(),
@@ -292,7 +326,7 @@ impl Event {
             time: record.occurred(),
             name: record.text("event")?.to_owned(),
             evaluations: evaluations.filter_map(evaluation).collect(),
-            document: Document::of(entry).map(|it| it.kind.to_owned()),
+            document: Document::of(entry).map(|document| document.kind.to_owned()),
         })
     }
 
@@ -306,8 +340,8 @@ impl Event {
     }
 
     fn covers(&self, category: Option<&str>) -> bool {
-        let own = self.terms().and_then(|mandate| mandate.category.as_deref());
-        own.is_none() || own == category
+        let approved_category = self.terms().and_then(|mandate| mandate.category.as_deref());
+        approved_category.is_none() || approved_category == category
     }
 
     /// Returns whether the ledger had the event before the use occurred.
@@ -336,7 +370,7 @@ impl Event {
 }
 
 /// Names a record's model and version.
-pub(super) fn model_of(record: Record<'_>) -> String {
+pub(super) fn describe_model(record: Record<'_>) -> String {
     let name = record.text("model").unwrap_or_default();
     match record.text("model_version") {
         Some(version) => format!("`{name}` version `{version}`"),

@@ -39,8 +39,11 @@ impl<'e> Document<'e> {
     /// Returns the entry's document. A record with neither the file nor its digest has none, because
     /// any file could be presented for it later.
     pub fn of(entry: &'e Entry) -> Option<Self> {
-        let is_added = |it: &Record<'_>| it.is("model") && it.text("event") == Some(DOCUMENT_EVENT);
-        let record = Record::of(entry).filter(is_added)?;
+        let record = Record::of(entry)?;
+        if !record.is("model") || record.text("event") != Some(DOCUMENT_EVENT) {
+            return None;
+        }
+
         let document = Self {
             record,
             kind: record.text("document_kind")?,
@@ -55,6 +58,8 @@ impl<'e> Document<'e> {
 
 /// Returns the title of a kind of document.
 pub fn document_title(kind: &str) -> String {
-    let known = DOCUMENT_KINDS.iter().find(|(name, _)| *name == kind);
-    known.map_or_else(|| kind.replace('_', " "), |(_, title)| (*title).to_owned())
+    match DOCUMENT_KINDS.iter().find(|(name, _)| *name == kind) {
+        Some((_, title)) => (*title).to_owned(),
+        None => kind.replace('_', " "),
+    }
 }

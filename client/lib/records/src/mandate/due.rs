@@ -9,8 +9,8 @@ use super::{deadline, is_not_after, seconds, with_allowance};
 use crate::view::Record;
 
 /// A record that a mandate requires for a use.
-pub(super) struct Due<'a> {
-    pub(super) used: Record<'a>,
+pub(super) struct DueRecord<'a> {
+    pub(super) model_use: Record<'a>,
     pub(super) hours: Option<u32>,
     /// The case's records of the required kind.
     pub(super) found: Vec<Record<'a>>,
@@ -28,12 +28,15 @@ pub(super) struct Shortfall {
     pub(super) is_absent: bool,
 }
 
-impl Due<'_> {
+impl DueRecord<'_> {
     pub(super) fn shortfall(&self, reading: Reading, as_of: Micros) -> Option<Shortfall> {
         let found = || self.found.iter().copied();
-        let valid = || found().filter(|one| is_in_order(*one, self.used, reading));
-        let first = valid().min_by_key(|one| one.occurred());
-        let cites = first.or_else(|| found().next()).map(|one| one.entry.seq);
+        let valid = || found().filter(|record| is_in_order(*record, self.model_use, reading));
+        let first = valid().min_by_key(|record| record.occurred());
+        let cites = first
+            .or_else(|| found().next())
+            .map(|record| record.entry.seq);
+
         let shortfall = |answer, reason, deadline| Shortfall {
             answer,
             reason,
@@ -41,22 +44,34 @@ impl Due<'_> {
             deadline,
             is_absent: first.is_none(),
         };
-        let absent = |state| cites.map_or(state, |_| "the one recorded precedes the decision");
-        let Some(hours) = self.hours else {
-            let reason = format!("is required, and {}", absent("none is recorded yet"));
-            let shortfall = shortfall(NotEvidenced, reason, None);
-            return first.is_none().then_some(shortfall);
+        let describe_absence = |state| {
+            if cites.is_some() {
+                "the one recorded precedes the decision"
+            } else {
+                state
+            }
         };
 
-        let due = deadline(self.used.occurred(), hours);
+        let Some(hours) = self.hours else {
+            if first.is_some() {
+                return None;
+            }
+            let reason = format!(
+                "is required, and {}",
+                describe_absence("none is recorded yet")
+            );
+            return Some(shortfall(NotEvidenced, reason, None));
+        };
+
+        let due = deadline(self.model_use.occurred(), hours);
         let is_v1 = reading == Reading::V1;
         let limit = if is_v1 { due } else { with_allowance(due) };
-        let is_believed = is_v1 || reading.believes(self.used);
-        let is_timed = |one: Record<'_>| one.field("occurred").is_some();
-        let is_met = |one: Record<'_>| {
-            let is_stated_in_time = one.occurred() <= due;
+        let is_believed = is_v1 || reading.believes(self.model_use);
+        let is_timed = |record: Record<'_>| record.field("occurred").is_some();
+        let is_met = |record: Record<'_>| {
+            let is_stated_in_time = record.occurred() <= due;
             (is_believed && is_stated_in_time)
-                || (one.entry.time <= limit && (is_stated_in_time || !is_timed(one)))
+                || (record.entry.time <= limit && (is_stated_in_time || !is_timed(record)))
         };
         if valid().any(is_met) {
             return None;
@@ -65,16 +80,19 @@ impl Due<'_> {
         let is_pending = first.is_none() && as_of <= limit;
         let (answer, state) = match first {
             // In an imported history, the time of recording says nothing about the event.
-            Some(one) if is_believed && self.used.is_late() && !is_timed(one) => {
+            Some(record) if is_believed && self.model_use.is_late() && !is_timed(record) => {
                 (NotEvidenced, "the one recorded states no time".to_owned())
             }
-            Some(one) if one.occurred() <= due => {
-                let recorded = seconds(one.entry.time);
+            Some(record) if record.occurred() <= due => {
+                let recorded = seconds(record.entry.time);
                 (No, format!("it was recorded later, {recorded}"))
             }
             Some(_) => (No, "it came later".to_owned()),
-            None if is_pending => (NotEvidenced, absent("none is recorded yet").to_owned()),
-            None => (No, absent("none is recorded").to_owned()),
+            None if is_pending => (
+                NotEvidenced,
+                describe_absence("none is recorded yet").to_owned(),
+            ),
+            None => (No, describe_absence("none is recorded").to_owned()),
         };
         let reason = format!("is required by {}; {state}", seconds(due));
         Some(shortfall(answer, reason, is_pending.then_some(limit)))
@@ -82,11 +100,11 @@ impl Due<'_> {
 }
 
 /// A review cannot precede its decision, in the ledger or in time. An outcome cannot in time.
-pub(super) fn is_in_order(one: Record<'_>, used: Record<'_>, reading: Reading) -> bool {
-    let follows = || is_not_after(used.occurred(), one.occurred());
-    match one.body.kind.as_str() {
+pub(super) fn is_in_order(record: Record<'_>, model_use: Record<'_>, reading: Reading) -> bool {
+    let follows = || is_not_after(model_use.occurred(), record.occurred());
+    match record.body.kind.as_str() {
         _ if reading == Reading::V1 => true,
-        "review" => one.entry.seq > used.entry.seq && follows(),
+        "review" => record.entry.seq > model_use.entry.seq && follows(),
         "outcome" => follows(),
         _ => true,
     }

@@ -7,13 +7,13 @@ use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
-use super::approvals::{Approvals, model_of};
-use super::due::{Due, is_in_order};
+use super::approvals::{Approvals, describe_model};
+use super::due::{DueRecord, is_in_order};
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, WithinBounds};
 use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
-use super::uses::{Use, guardrails, mandates, uses};
+use super::uses::{ModelUse, guardrails, mandates, uses};
 use super::{Bound, Mandate, seconds, tools};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::view::{Record, Revision, value_text};
@@ -74,12 +74,12 @@ pub fn judge_under(
     approvers: &[String],
     as_of: Micros,
 ) -> Judgement {
-    let standing = retraction::standing(case);
-    if revision == Revision::V1 || standing.len() == case.len() {
+    let unretracted = retraction::standing(case);
+    if revision == Revision::V1 || unretracted.len() == case.len() {
         return judge_all(revision, case, approvals, approvers, as_of);
     }
 
-    let mut findings = judge_all(revision, &standing, approvals, approvers, as_of).findings;
+    let mut findings = judge_all(revision, &unretracted, approvals, approvers, as_of).findings;
     if !findings.is_empty() {
         // A review that was still due counts as missed, or retracting in time would avoid it.
         let mut retracted = retracted_violations(case, approvals, approvers, Micros(u64::MAX));
@@ -89,8 +89,9 @@ pub fn judge_under(
             finding.cites.extend(retractions.get(&finding.entry));
             finding.set_as_stated();
         }
+
         findings.append(&mut retracted);
-        findings.sort_by(|one, other| key(one).cmp(&key(other)));
+        findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     }
     Judgement { findings }
 }
@@ -103,19 +104,24 @@ pub fn retracted_violations(
     approvers: &[String],
     as_of: Micros,
 ) -> Vec<Finding> {
-    let standing = retraction::standing(case);
-    if standing.len() == case.len() {
+    let unretracted = retraction::standing(case);
+    if unretracted.len() == case.len() {
         return Vec::new();
     }
 
     let violations = |entries: &[&Entry]| {
         let judgement = judge_all(Revision::default(), entries, approvals, approvers, as_of);
-        let findings = judgement.findings.into_iter();
-        findings.filter(|one| one.answer == No && one.question.is_binding())
+        judgement
+            .findings
+            .into_iter()
+            .filter(|finding| finding.answer == No && finding.question.is_binding())
     };
-    let place = |one: &Finding| (one.question, one.entry);
-    let remaining: BTreeSet<_> = violations(&standing).map(|one| place(&one)).collect();
-    let removed = violations(case).filter(|one| !remaining.contains(&place(one)));
+
+    let slot = |finding: &Finding| (finding.question, finding.entry);
+    let remaining: BTreeSet<_> = violations(&unretracted)
+        .map(|finding| slot(&finding))
+        .collect();
+    let removed = violations(case).filter(|finding| !remaining.contains(&slot(finding)));
     removed.collect()
 }
 
@@ -139,6 +145,7 @@ fn judge_all(
         };
         judge.run(approvals, approvers)
     };
+
     let mut findings = match revision {
         Revision::V1 => read(Reading::V1),
         Revision::V2 => {
@@ -151,7 +158,8 @@ fn judge_all(
             findings
         }
     };
-    findings.sort_by(|one, other| key(one).cmp(&key(other)));
+
+    findings.sort_by(|left, right| sort_key(left).cmp(&sort_key(right)));
     findings.dedup();
     Judgement { findings }
 }
@@ -159,34 +167,40 @@ fn judge_all(
 /// Replaces each "yes" that a stricter reading does not confirm with "as stated afterwards". With
 /// `note_violations`, an open answer also gets the violations of that reading as a remark.
 fn apply_stricter(findings: &mut Vec<Finding>, stricter: Vec<Finding>, note_violations: bool) {
-    let place = |one: &Finding| (one.question, one.entry);
+    let slot = |finding: &Finding| (finding.question, finding.entry);
     let mut worst = BTreeMap::new();
-    for one in &*findings {
-        let rating = worst.entry(place(one)).or_insert(Rating::Yes);
-        *rating = one.rating().max(*rating);
+    for finding in &*findings {
+        let rating = worst.entry(slot(finding)).or_insert(Rating::Yes);
+        *rating = finding.rating().max(*rating);
     }
 
     let mut unconfirmed = BTreeSet::new();
-    for mut strict in stricter.into_iter().filter(|one| one.answer != Yes) {
-        let stated = worst.get(&place(&strict)).copied().unwrap_or(Rating::Yes);
-        let is_remark = note_violations && stated == Rating::NotEvidenced && strict.answer == No;
-        if (stated != Rating::Yes && !is_remark) || !unconfirmed.insert(place(&strict)) {
+    for mut strict_finding in stricter.into_iter().filter(|finding| finding.answer != Yes) {
+        let stated = worst
+            .get(&slot(&strict_finding))
+            .copied()
+            .unwrap_or(Rating::Yes);
+        let is_remark =
+            note_violations && stated == Rating::NotEvidenced && strict_finding.answer == No;
+        if (stated != Rating::Yes && !is_remark) || !unconfirmed.insert(slot(&strict_finding)) {
             continue;
         }
-        if !strict.is_as_stated() {
-            strict.answer = NotEvidenced;
-            strict.reason.insert_str(0, "by the ledger alone, ");
-            strict.deadline = None;
+
+        if !strict_finding.is_as_stated() {
+            strict_finding.answer = NotEvidenced;
+            strict_finding.reason.insert_str(0, "by the ledger alone, ");
+            strict_finding.deadline = None;
             if !is_remark {
-                strict.set_as_stated();
+                strict_finding.set_as_stated();
             }
         }
-        findings.push(strict);
+        findings.push(strict_finding);
     }
-    findings.retain(|one| one.answer != Yes || !unconfirmed.contains(&place(one)));
+
+    findings.retain(|finding| finding.answer != Yes || !unconfirmed.contains(&slot(finding)));
 }
 
-fn key(finding: &Finding) -> (Question, Seq, &str) {
+fn sort_key(finding: &Finding) -> (Question, Seq, &str) {
     (finding.question, finding.entry, &finding.reason)
 }
 
@@ -204,26 +218,40 @@ impl<'a> Judge<'a> {
     fn run(mut self, approvals: &'a Approvals, approvers: &[String]) -> Vec<Finding> {
         let uses = uses(self.records, approvals, self.reading);
         let mandates = mandates(&uses);
-        let judged = uses.iter().filter(|used| !used.is_step);
-        let judged: BTreeMap<_, _> = judged.map(|used| (used.record.entry.seq, used)).collect();
+        let judged: BTreeMap<_, _> = uses
+            .iter()
+            .filter(|model_use| !model_use.is_step)
+            .map(|model_use| (model_use.record.entry.seq, model_use))
+            .collect();
+
         for record in self.records {
             let seq = record.entry.seq;
             // A use is held to its own mandate, and the other records to those of the case.
-            let own = judged.get(&seq).filter(|_| self.reading != Reading::V1);
-            let of_case = mandates.iter().copied().filter(|(from, _)| *from <= seq);
-            let terms = own.map_or_else(|| of_case.collect(), |used| Vec::from_iter(used.terms()));
-            let bounds: Vec<_> = terms.iter().flat_map(|(_, one)| &one.bounds).collect();
-            self.recorded_checks(*record, &bounds);
+            let terms: Vec<_> = match judged.get(&seq) {
+                Some(model_use) if self.reading != Reading::V1 => {
+                    model_use.terms().into_iter().collect()
+                }
+                _ => mandates
+                    .iter()
+                    .copied()
+                    .filter(|(from, _)| *from <= seq)
+                    .collect(),
+            };
+            let bounds: Vec<_> = terms
+                .iter()
+                .flat_map(|(_, mandate)| &mandate.bounds)
+                .collect();
+            self.check_stated_results(*record, &bounds);
         }
 
         for finding in tools::objections(self.records, &uses) {
             self.push(finding);
         }
-        for used in &uses {
-            self.approved(used, approvals);
-            if !used.is_step {
-                self.authorised(used, approvers);
-                self.against_mandate(used);
+        for model_use in &uses {
+            self.check_approved(model_use, approvals);
+            if !model_use.is_step {
+                self.check_authorised(model_use, approvers);
+                self.check_against_mandate(model_use);
             }
         }
         self.findings
@@ -248,17 +276,25 @@ impl<'a> Judge<'a> {
     /// Answers "yes", unless there is another finding on this question and use. Terms that were
     /// recorded after the event can have been chosen to fit it, so they give no more than "as
     /// stated afterwards".
-    fn conclude(&mut self, question: Question, used: &Use<'_>, cites: &[Seq], reason: &str) {
-        let record = used.record;
+    fn conclude(
+        &mut self,
+        question: Question,
+        model_use: &ModelUse<'_>,
+        cites: &[Seq],
+        reason: &str,
+    ) {
+        let record = model_use.record;
         if self.answered.contains(&(question, record.entry.seq)) {
             return;
         }
 
         let mut finding = Finding::new(question, Yes, record, cites, reason.to_owned());
         let is_stated = matches!(self.reading, Reading::Stated | Reading::Timely);
-        let approval = used.approval.filter(|_| is_stated);
-        if let Some(later) = approval.filter(|one| !one.is_recorded_before(record)) {
-            let recorded = seconds(later.recorded);
+        if is_stated
+            && let Some(approval) = model_use.approval
+            && !approval.is_recorded_before(record)
+        {
+            let recorded = seconds(approval.recorded);
             finding.reason = format!("{reason}, but the approval was recorded later, {recorded}");
             finding.set_as_stated();
         }
@@ -266,13 +302,14 @@ impl<'a> Judge<'a> {
     }
 
     fn reviews(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
-        let is_review =
-            move |one: &Record<'a>| one.is("review") && one.entry.seq > record.entry.seq;
+        let is_review = move |candidate: &Record<'a>| {
+            candidate.is("review") && candidate.entry.seq > record.entry.seq
+        };
         self.records.iter().copied().filter(is_review)
     }
 
     /// Judges the results that a record states about itself: guardrails and the policy's outcome.
-    fn recorded_checks(&mut self, record: Record<'_>, bounds: &[&Bound]) {
+    fn check_stated_results(&mut self, record: Record<'_>, bounds: &[&Bound]) {
         let outcome = record.field(POLICY_OUTCOME).map(value_text);
         let checks = guardrails(record).map(|(name, verdict)| (Some(name), verdict));
         for (guardrail, result) in checks.chain(outcome.map(|outcome| (None, outcome))) {
@@ -286,7 +323,7 @@ impl<'a> Judge<'a> {
                 continue;
             }
 
-            let reason = result_of(&check_name(guardrail, POLICY_OUTCOME), &result);
+            let reason = describe_result(&describe_check(guardrail, POLICY_OUTCOME), &result);
             if FAILED.contains(&word.as_str()) {
                 self.add(WithinBounds, No, record, &[], reason);
             } else {
@@ -296,17 +333,23 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn approved(&mut self, used: &Use<'_>, approvals: &Approvals) {
-        let record = used.record;
-        let objections = match approvals.latest(record, used.category, self.reading) {
+    fn check_approved(&mut self, model_use: &ModelUse<'_>, approvals: &Approvals) {
+        let record = model_use.record;
+        let objections = match approvals.latest(record, model_use.category, self.reading) {
             Ok(approval) => approvals.objections(record, approval, self.reading),
             Err(objection) => vec![objection],
         };
-        for one in objections {
-            self.add(Approved, one.answer, record, &one.cites, one.reason);
+        for objection in objections {
+            self.add(
+                Approved,
+                objection.answer,
+                record,
+                &objection.cites,
+                objection.reason,
+            );
         }
 
-        let Some(approval) = used.approval else {
+        let Some(approval) = model_use.approval else {
             return;
         };
         let cites = &[approval.seq];
@@ -314,23 +357,28 @@ impl<'a> Judge<'a> {
             let reason = format!("the mandate is invalid: {error}");
             self.add(Approved, NotEvidenced, record, cites, reason);
         }
+
         if let Some(artifact) = &approval.artifact {
-            let checksums = used.values("model_checksum");
-            if checksums.iter().any(|one| !is_same_digest(one, artifact)) {
+            let checksums = model_use.values("model_checksum");
+            if checksums
+                .iter()
+                .any(|checksum| !is_same_digest(checksum, artifact))
+            {
                 let reason = "`model_checksum` differs from the approved artifact";
                 self.add(Approved, No, record, cites, reason);
-            } else if checksums.is_empty() && !used.is_step {
+            } else if checksums.is_empty() && !model_use.is_step {
                 let reason = "no `model_checksum` to compare with the approved artifact";
                 self.add(Approved, NotEvidenced, record, cites, reason);
             }
         }
-        let reason = format!("{} was approved", model_of(record));
-        self.conclude(Approved, used, cites, &reason);
+
+        let reason = format!("{} was approved", describe_model(record));
+        self.conclude(Approved, model_use, cites, &reason);
     }
 
-    fn authorised(&mut self, used: &Use<'a>, approvers: &[String]) {
-        let record = used.record;
-        let Some(approval) = used.approval else {
+    fn check_authorised(&mut self, model_use: &ModelUse<'a>, approvers: &[String]) {
+        let record = model_use.record;
+        let Some(approval) = model_use.approval else {
             return self.add(Authorised, NotEvidenced, record, &[], "no earlier approval");
         };
 
@@ -346,13 +394,20 @@ impl<'a> Judge<'a> {
 
         if *approver == record.entry.actor {
             // One importer records a whole history, which says nothing about who approved it.
-            let answer = approval.terms().map_or(NotEvidenced, |_| No);
+            let answer = if approval.terms().is_some() {
+                No
+            } else {
+                NotEvidenced
+            };
             let reason = format!("`{approver}` recorded both this and its approval");
             self.add(Authorised, answer, record, cites, reason);
         }
 
-        if let Some(mandate) = approval.terms().filter(|one| !one.authorities.is_empty()) {
-            self.authorities(record, mandate, cites);
+        if let Some(mandate) = approval
+            .terms()
+            .filter(|mandate| !mandate.authorities.is_empty())
+        {
+            self.check_authorities(record, mandate, cites);
         } else {
             let reason = "the approval names no authorities";
             self.add(Authorised, NotEvidenced, record, cites, reason);
@@ -360,17 +415,20 @@ impl<'a> Judge<'a> {
 
         let actor = &record.entry.actor;
         let reason = format!("`{approver}` approved, and `{actor}` may decide");
-        self.conclude(Authorised, used, cites, &reason);
+        self.conclude(Authorised, model_use, cites, &reason);
     }
 
-    fn authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
+    fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
         let actor = &record.entry.actor;
         let stated = record.text("authority");
         let authorities = || {
-            let all = mandate.authorities.iter();
-            all.filter(|authority| stated.is_none_or(|name| name == authority.name))
+            mandate
+                .authorities
+                .iter()
+                .filter(|authority| stated.is_none_or(|name| name == authority.name))
         };
         let under = stated.map_or(String::new(), |name| format!(" under `{name}`"));
+
         if !authorities().any(|authority| authority.decide.contains(actor)) {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, cites, reason);
@@ -386,7 +444,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Judges a decision that says of itself that it needs a review.
-    fn own_review(&mut self, record: Record<'a>) {
+    fn check_own_review(&mut self, record: Record<'a>) {
         let is_set = |name| record.field(name) == Some(&Value::Bool(true));
         let is_valid = |review| is_in_order(review, record, self.reading);
         if !is_set("review_required") || self.reviews(record).any(is_valid) {
@@ -404,23 +462,28 @@ impl<'a> Judge<'a> {
         }
     }
 
-    fn against_mandate(&mut self, used: &Use<'a>) {
-        let record = used.record;
-        self.own_review(record);
-        let Some((approval, mandate)) = used.terms() else {
+    fn check_against_mandate(&mut self, model_use: &ModelUse<'a>) {
+        let record = model_use.record;
+        self.check_own_review(record);
+        let Some((approval, mandate)) = model_use.terms() else {
             for question in [Reconstructable, WithinBounds, Usual] {
                 self.add(question, NotEvidenced, record, &[], "no mandate applies");
             }
             return;
         };
 
-        self.reconstructable(used, mandate, approval);
-        self.within_bounds(used, mandate, approval);
-        self.usual(used, mandate, approval);
+        self.check_reconstructable(model_use, mandate, approval);
+        self.check_within_bounds(model_use, mandate, approval);
+        self.check_usual(model_use, mandate, approval);
     }
 
-    fn reconstructable(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
-        let record = used.record;
+    fn check_reconstructable(
+        &mut self,
+        model_use: &ModelUse<'a>,
+        mandate: &Mandate,
+        approval: Seq,
+    ) {
+        let record = model_use.record;
         let requires = &mandate.requires;
         let cites = &[approval];
         if requires.is_empty() {
@@ -428,7 +491,11 @@ impl<'a> Judge<'a> {
             return self.add(Reconstructable, NotEvidenced, record, cites, reason);
         }
 
-        for path in requires.fields.iter().filter(|p| used.values(p).is_empty()) {
+        for path in requires
+            .fields
+            .iter()
+            .filter(|path| model_use.values(path).is_empty())
+        {
             let name = path.split('.').next().unwrap_or_default();
             // The schemas of revision 1 lacked these.
             let is_newer = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&name)
@@ -455,8 +522,12 @@ impl<'a> Judge<'a> {
 
         let mut erasures = Vec::new();
         for role in &requires.contents {
-            let mut own = used.calls.iter().chain([&record]);
-            if let Some(holder) = own.rfind(|one| one.body.content.contains_key(role)) {
+            let holder = model_use
+                .calls
+                .iter()
+                .chain([&record])
+                .rfind(|candidate| candidate.body.content.contains_key(role));
+            if let Some(holder) = holder {
                 erasures.extend(self.erasure(*holder, role));
             } else {
                 let reason = format!("the content `{role}` is missing");
@@ -465,14 +536,17 @@ impl<'a> Judge<'a> {
         }
 
         for required in &requires.records {
-            let found = self.records.iter().filter(|one| one.is(&required.kind));
+            let found = self
+                .records
+                .iter()
+                .filter(|candidate| candidate.is(&required.kind));
             let what = format!("a record of kind `{}`", required.kind);
-            let due = Due {
-                used: record,
+            let due = DueRecord {
+                model_use: record,
                 hours: required.within_hours,
                 found: found.copied().collect(),
             };
-            self.expect(Reconstructable, &what, &due, approval);
+            self.check_due(Reconstructable, &what, &due, approval);
         }
 
         let reason = if erasures.is_empty() {
@@ -481,21 +555,26 @@ impl<'a> Judge<'a> {
             "everything required was recorded, but contents have since been erased"
         };
         erasures.insert(0, approval);
-        self.conclude(Reconstructable, used, &erasures, reason);
+        self.conclude(Reconstructable, model_use, &erasures, reason);
     }
 
     /// Returns the entry that erased a content or its key.
     fn erasure(&self, record: Record<'_>, role: &str) -> Option<Seq> {
         let contents = [role, "key"].map(|role| record.body.content.get(role));
-        let is_own = |digest| contents.iter().flatten().any(|one| one.digest == digest);
+        let is_own = |digest| {
+            contents
+                .iter()
+                .flatten()
+                .any(|content| content.digest == digest)
+        };
         self.case.iter().find_map(|entry| match &entry.body {
             Body::Erase(erase) if is_own(erase.digest) => Some(entry.seq),
             _ => None,
         })
     }
 
-    fn within_bounds(&mut self, used: &Use<'a>, mandate: &Mandate, approval: Seq) {
-        let record = used.record;
+    fn check_within_bounds(&mut self, model_use: &ModelUse<'a>, mandate: &Mandate, approval: Seq) {
+        let record = model_use.record;
         let cites = &[approval];
         if mandate.bounds.is_empty() && mandate.tools.is_none() {
             let reason = "the mandate states no bounds";
@@ -504,10 +583,10 @@ impl<'a> Judge<'a> {
 
         for bound in &mandate.bounds {
             let field = bound.field.as_deref().unwrap_or_default();
-            let name = check_name(bound.guardrail.as_deref(), field);
+            let name = describe_check(bound.guardrail.as_deref(), field);
             let values = match &bound.guardrail {
-                Some(guardrail) => used.verdicts(guardrail),
-                None => used.values(field),
+                Some(guardrail) => model_use.verdicts(guardrail),
+                None => model_use.values(field),
             };
             if values.is_empty() {
                 let reason = format!("{name} is not recorded");
@@ -517,78 +596,87 @@ impl<'a> Judge<'a> {
             let Some(value) = values.iter().find(|value| !bound.allows(value)) else {
                 continue;
             };
-            let result = result_of(&name, value);
+
+            let result = describe_result(&name, value);
             if bound.review_within_hours.is_some() {
-                let due = Due {
-                    used: record,
+                let due = DueRecord {
+                    model_use: record,
                     hours: bound.review_within_hours,
                     found: self.reviews(record).collect(),
                 };
                 let what = format!("{result}, so a review");
-                self.expect(WithinBounds, &what, &due, approval);
+                self.check_due(WithinBounds, &what, &due, approval);
             } else {
                 let reason = format!("{result}, which the mandate does not allow");
                 self.add(WithinBounds, No, record, cites, reason);
             }
         }
-        self.conclude(WithinBounds, used, cites, "all bounds are met");
+
+        self.conclude(WithinBounds, model_use, cites, "all bounds are met");
     }
 
-    fn usual(&mut self, used: &Use<'_>, mandate: &Mandate, approval: Seq) {
-        let record = used.record;
+    fn check_usual(&mut self, model_use: &ModelUse<'_>, mandate: &Mandate, approval: Seq) {
+        let record = model_use.record;
         let cites = &[approval];
-        let limits = mandate.reference.as_ref().map(|one| one.limits.as_slice());
-        let limits = limits.unwrap_or_default();
+        let limits = mandate
+            .reference
+            .as_ref()
+            .map(|reference| reference.limits.as_slice())
+            .unwrap_or_default();
         if limits.is_empty() {
             let reason = "the mandate has no reference limits";
             self.add(Usual, NotEvidenced, record, cites, reason);
         }
 
         for limit in limits {
-            let name = check_name(None, &limit.field);
-            let values = used.values(&limit.field);
+            let name = describe_check(None, &limit.field);
+            let values = model_use.values(&limit.field);
             if values.is_empty() {
                 let reason = format!("{name} is not recorded");
                 self.add(Usual, NotEvidenced, record, cites, reason);
             } else if let Some(value) = values.iter().find(|value| !limit.allows(value)) {
-                let reason = format!("{}, beyond the reference limit", result_of(&name, value));
+                let reason = format!(
+                    "{}, beyond the reference limit",
+                    describe_result(&name, value)
+                );
                 self.add(Usual, No, record, cites, reason);
             }
         }
-        self.conclude(Usual, used, cites, "within the reference limits");
+        self.conclude(Usual, model_use, cites, "within the reference limits");
     }
 
     /// Adds a finding unless the record that is due arrived in time.
-    fn expect(&mut self, question: Question, what: &str, due: &Due<'_>, approval: Seq) {
+    fn check_due(&mut self, question: Question, what: &str, due: &DueRecord<'_>, approval: Seq) {
         let Some(shortfall) = due.shortfall(self.reading, self.as_of) else {
             return;
         };
+
         let cites: Vec<_> = [approval].into_iter().chain(shortfall.cites).collect();
         let reason = format!("{what} {}", shortfall.reason);
-        let mut finding = Finding::new(question, shortfall.answer, due.used, &cites, reason);
+        let mut finding = Finding::new(question, shortfall.answer, due.model_use, &cites, reason);
         finding.deadline = shortfall.deadline;
         finding.lacks_required_record = shortfall.is_absent;
         self.push(finding);
     }
 }
 
-fn check_name(guardrail: Option<&str>, field: &str) -> String {
-    guardrail.map_or_else(
-        || format!("`{field}`"),
-        |name| format!("the guardrail `{name}`"),
-    )
+fn describe_check(guardrail: Option<&str>, field: &str) -> String {
+    match guardrail {
+        Some(name) => format!("the guardrail `{name}`"),
+        None => format!("`{field}`"),
+    }
 }
 
-fn result_of(name: &str, value: &str) -> String {
+fn describe_result(name: &str, value: &str) -> String {
     format!("{name} is `{value}`")
 }
 
 /// Either digest may omit the name of its algorithm.
-fn is_same_digest(one: &str, other: &str) -> bool {
-    let (one, other) = match (one.split_once(':'), other.split_once(':')) {
-        (Some((_, hex)), None) => (hex, other),
-        (None, Some((_, hex))) => (one, hex),
-        _ => (one, other),
+fn is_same_digest(left: &str, right: &str) -> bool {
+    let (left, right) = match (left.split_once(':'), right.split_once(':')) {
+        (Some((_, hex)), None) => (hex, right),
+        (None, Some((_, hex))) => (left, hex),
+        _ => (left, right),
     };
-    one.eq_ignore_ascii_case(other)
+    left.eq_ignore_ascii_case(right)
 }

@@ -180,7 +180,8 @@ impl Finding {
 
     /// The reason says so too, for readers that know only the three answers.
     pub(super) fn set_as_stated(&mut self) {
-        (self.answer, self.as_stated) = (Answer::NotEvidenced, true);
+        self.answer = Answer::NotEvidenced;
+        self.as_stated = true;
         self.reason.insert_str(0, "as stated afterwards: ");
     }
 
@@ -233,16 +234,22 @@ impl Judgement {
 
     /// Like [`Judgement::answer`], for people.
     pub fn rating_of(&self, question: Question) -> Rating {
-        let own = self.findings.iter().filter(|one| one.question == question);
-        let worst = own.map(Finding::rating).max();
-        worst.unwrap_or(Rating::NotEvidenced)
+        self.findings
+            .iter()
+            .filter(|finding| finding.question == question)
+            .map(Finding::rating)
+            .max()
+            .unwrap_or(Rating::NotEvidenced)
     }
 
     /// Like [`Judgement::governed`], for people.
     pub fn rating(&self) -> Rating {
-        let binding = Question::ALL.into_iter().filter(|one| one.is_binding());
-        let worst = binding.map(|question| self.rating_of(question)).max();
-        worst.unwrap_or(Rating::NotEvidenced)
+        Question::ALL
+            .into_iter()
+            .filter(|question| question.is_binding())
+            .map(|question| self.rating_of(question))
+            .max()
+            .unwrap_or(Rating::NotEvidenced)
     }
 
     /// Returns whether the case is governed only as stated afterwards. [`Judgement::governed`] is
@@ -300,7 +307,7 @@ impl fmt::Display for Finding {
         let cites: Vec<_> = self.cites.iter().map(ToString::to_string).collect();
         match cites.as_slice() {
             [] => Ok(()),
-            [one] => write!(f, " (entry {one})"),
+            [only] => write!(f, " (entry {only})"),
             several => write!(f, " (entries {})", several.join(", ")),
         }
     }

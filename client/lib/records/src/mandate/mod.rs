@@ -118,18 +118,23 @@ impl Mandate {
     /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members.
     fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
-        let tools = (revision != Revision::V1).then(|| members.remove("tools"));
-        let tools = tools.flatten();
-        let requires = members.get_mut("requires").and_then(Value::as_object_mut);
-        let requires = requires.filter(|_| revision != Revision::V1);
-        let documents = requires.and_then(|it| it.remove("documents"));
-        let mandate = Self::deserialize(&Value::Object(members));
-        let mut mandate = mandate.map_err(|error| error.to_string())?;
+        let mut tools = None;
+        let mut documents = None;
+        if revision != Revision::V1 {
+            tools = members.remove("tools");
+            if let Some(Value::Object(requires)) = members.get_mut("requires") {
+                documents = requires.remove("documents");
+            }
+        }
+
+        let mut mandate =
+            Self::deserialize(&Value::Object(members)).map_err(|error| error.to_string())?;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
 
         let documents = documents.as_ref().map(Vec::deserialize).transpose();
         let documents = documents.map_err(|_| "`documents` must be a list of names")?;
         mandate.requires.documents = documents.unwrap_or_default();
+
         for (number, bound) in (1..).zip(&mandate.bounds) {
             let checked = bound.check();
             checked.map_err(|problem| format!("bound {number} {problem}"))?;
@@ -146,7 +151,11 @@ impl Mandate {
     /// Returns the shortest deadline in hours.
     fn first_deadline(&self) -> Option<u32> {
         let reviews = self.bounds.iter().map(|bound| bound.review_within_hours);
-        let records = self.requires.records.iter().map(|one| one.within_hours);
+        let records = self
+            .requires
+            .records
+            .iter()
+            .map(|record| record.within_hours);
         reviews.chain(records).flatten().min()
     }
 }
@@ -174,8 +183,11 @@ impl Bound {
             let allowed = json_text(allowed);
             allowed == value || number(value).is_some_and(|value| number(&allowed) == Some(value))
         };
-        let mut lists = self.one_of.iter();
-        lists.all(|allowed| allowed.iter().any(is_value)) && is_between(value, self.min, self.max)
+        let is_listed = self
+            .one_of
+            .as_ref()
+            .is_none_or(|allowed| allowed.iter().any(is_value));
+        is_listed && is_between(value, self.min, self.max)
     }
 }
 

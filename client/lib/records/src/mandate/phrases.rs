@@ -15,7 +15,7 @@ pub(super) fn plain(field: &str) -> String {
 }
 
 /// Joins items as in "a, b and c".
-pub(super) fn listed(items: impl Iterator<Item = String>, word: &str) -> String {
+pub(super) fn join_list(items: impl Iterator<Item = String>, word: &str) -> String {
     let mut items: Vec<_> = items.collect();
     let last = items.pop().unwrap_or_default();
     if items.is_empty() {

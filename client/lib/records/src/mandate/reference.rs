@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::phrases::{listed, plain, range};
+use super::phrases::{join_list, plain, range};
 use super::{Decimal, is_between, number};
 use crate::personal::{is_personal_name, is_personal_text};
 use crate::privacy::is_label;
@@ -74,14 +74,24 @@ impl Reference {
             let range = range(limit.min, limit.max)?;
             Some(format!("The {} is usually {range}.", plain(&limit.field)))
         });
-        let fields = listed(self.bins.iter().map(|one| plain(&one.field)), "and");
-        let drift = format!("Drift from the evaluation data is measured for: {fields}.");
-        let drift = (!self.bins.is_empty()).then_some(drift);
-        limits.chain(drift).collect()
+        let mut sentences: Vec<_> = limits.collect();
+
+        if !self.bins.is_empty() {
+            let fields = join_list(
+                self.bins.iter().map(|histogram| plain(&histogram.field)),
+                "and",
+            );
+            sentences.push(format!(
+                "Drift from the evaluation data is measured for: {fields}."
+            ));
+        }
+        sentences
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        if let Some(Histogram { field, .. }) = self.bins.iter().find(|one| !one.is_valid()) {
+        if let Some(Histogram { field, .. }) =
+            self.bins.iter().find(|histogram| !histogram.is_valid())
+        {
             return Err(format!(
                 "the bins of `{field}` need ascending `edges` or `labels`, and a count for each bin"
             ));
@@ -106,6 +116,9 @@ impl Histogram {
         if is_personal_name(field) {
             return Err("it is personal data, and a mandate is permanent".to_owned());
         }
+        if values.is_empty() {
+            return Err("it has no values".to_owned());
+        }
 
         let mut histogram = Self {
             field: field.to_owned(),
@@ -113,15 +126,13 @@ impl Histogram {
             labels: Vec::new(),
             counts: Vec::new(),
         };
-        match sorted_numbers(values) {
-            _ if values.is_empty() => return Err("it has no values".to_owned()),
-            Ok(numbers) => histogram.edges = edges(&numbers),
-            Err(_) => {}
+        if let Ok(numbers) = sorted_numbers(values) {
+            histogram.edges = edges(&numbers);
         }
-
         if histogram.edges.is_empty() {
             histogram.labels = labels(values)?;
         }
+
         let mut counts = vec![0; histogram.bin_count()];
         for bin in values.iter().filter_map(|value| histogram.bin_of(value)) {
             if let Some(count) = counts.get_mut(bin) {
@@ -159,12 +170,16 @@ impl Histogram {
         };
         let expected_total: f64 = self.counts.iter().copied().map(f64::from).sum();
         let total: f64 = observed.values().copied().map(f64::from).sum();
-        let bins = (0..).map(Some).zip(self.counts.iter().copied());
-        let terms = bins.chain([(None, 0)]).map(|(bin, expected)| {
-            let actual = share(observed.get(&bin).copied().unwrap_or(0), total);
-            let expected = share(expected, expected_total);
-            (actual - expected) * (actual / expected).ln()
-        });
+
+        let terms = (0..)
+            .map(Some)
+            .zip(self.counts.iter().copied())
+            .chain([(None, 0)])
+            .map(|(bin, expected)| {
+                let actual = share(observed.get(&bin).copied().unwrap_or(0), total);
+                let expected = share(expected, expected_total);
+                (actual - expected) * (actual / expected).ln()
+            });
         terms.sum()
     }
 
@@ -212,8 +227,9 @@ impl Limit {
 
         // The rank from the tail is ⌊(n+1)α⌋. The margin keeps 0.29 × 100 from rounding down to 28.
         let rank = (f64::from(count) + 1.0) * alpha + 1e-9;
-        let in_tail = (1..=count).zip(numbers);
-        let in_tail = in_tail.take_while(|(position, _)| f64::from(*position) <= rank);
+        let in_tail = (1..=count)
+            .zip(numbers)
+            .take_while(|(position, _)| f64::from(*position) <= rank);
         let Some((_, limit)) = in_tail.last() else {
             let needed = (1.0 / alpha - 1.0).ceil();
             return Err(format!(
@@ -236,9 +252,9 @@ impl Limit {
             ("min", self.min),
             ("max", self.max),
         ];
-        let sides = sides.into_iter();
-        let numbers = sides.filter_map(|(name, number)| Some((name, Value::from(number?.0))));
-        numbers
+        sides
+            .into_iter()
+            .filter_map(|(name, number)| Some((name, Value::from(number?.0))))
             .chain([("field", self.field.as_str().into())])
             .collect()
     }
@@ -264,6 +280,7 @@ fn edges(sorted: &[f64]) -> Vec<Decimal> {
         starts = deciles.copied().collect();
         starts.dedup();
     }
+    // The first bin has no lower edge.
     starts.into_iter().skip(1).map(Decimal).collect()
 }
 
@@ -271,6 +288,7 @@ fn labels(values: &[String]) -> Result<Vec<String>, String> {
     let mut labels = values.to_vec();
     labels.sort();
     labels.dedup();
+
     let is_unsuitable = |label: &String| !is_label(label) || is_personal_text(label);
     if labels.len() > LABELS_MAX || labels.iter().any(is_unsuitable) {
         return Err(format!(

@@ -11,31 +11,31 @@ use super::deadline;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::WithinBounds;
 use super::judgement::{Answer, Finding};
-use super::phrases::listed;
-use super::uses::Use;
+use super::phrases::join_list;
+use super::uses::ModelUse;
 use crate::names;
 use crate::view::{LATE_HOURS, Record};
 
 /// The tools that a mandate allows.
 #[derive(Clone, Debug)]
-pub(super) struct Tools(Vec<Allowed>);
+pub(super) struct Tools(Vec<AllowedTool>);
 
 /// A tool of any server, a tool of one MCP server, or all tools of that server.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Allowed {
+struct AllowedTool {
     name: Option<String>,
     server: Option<String>,
 }
 
 impl Tools {
     pub(super) fn parse(json: &Value) -> Result<Self, String> {
-        let all = json.as_array().ok_or("`tools` must be a list")?;
-        let parse = |(number, one): (usize, &Value)| {
-            Allowed::parse(one).map_err(|problem| format!("tool {number}: {problem}"))
+        let items = json.as_array().ok_or("`tools` must be a list")?;
+        let parse = |(number, item): (usize, &Value)| {
+            AllowedTool::parse(item).map_err(|problem| format!("tool {number}: {problem}"))
         };
-        let all = (1..).zip(all).map(parse);
-        all.collect::<Result<_, _>>().map(Self)
+        let items = (1..).zip(items).map(parse);
+        items.collect::<Result<_, _>>().map(Self)
     }
 
     pub(super) fn in_words(&self) -> String {
@@ -43,15 +43,17 @@ impl Tools {
             return "No tool may be called.".to_owned();
         }
 
-        let tools = self.0.iter().map(|one| {
-            let name = one.name.as_ref().map(|name| format!("\"{name}\""));
-            let of = one
-                .server
-                .as_ref()
-                .map(|it| format!(" of the server \"{it}\""));
-            name.unwrap_or_else(|| "any tool".to_owned()) + &of.unwrap_or_default()
+        let tools = self.0.iter().map(|allowed| {
+            let tool = match &allowed.name {
+                Some(name) => format!("\"{name}\""),
+                None => "any tool".to_owned(),
+            };
+            match &allowed.server {
+                Some(server) => format!("{tool} of the server \"{server}\""),
+                None => tool,
+            }
         });
-        format!("Only these may be called: {}.", listed(tools, "and"))
+        format!("Only these may be called: {}.", join_list(tools, "and"))
     }
 
     fn allows(&self, name: Option<&str>, server: Option<&str>) -> Answer {
@@ -60,14 +62,17 @@ impl Tools {
             (Some(listed), Some(recorded)) if listed != recorded => No,
             _ => Yes,
         };
-        let answers = self.0.iter().map(|one| {
-            matches(one.name.as_deref(), name).max(matches(one.server.as_deref(), server))
+
+        // Answers are ordered from best to worst: both parts of an entry must match, and any entry
+        // will do.
+        let answers = self.0.iter().map(|allowed| {
+            matches(allowed.name.as_deref(), name).max(matches(allowed.server.as_deref(), server))
         });
         answers.min().unwrap_or(No)
     }
 }
 
-impl Allowed {
+impl AllowedTool {
     fn parse(json: &Value) -> Result<Self, String> {
         let expected = "expected a name, or an object with `name`, `server` or both";
         let Self { name, server } = match json {
@@ -83,8 +88,11 @@ impl Allowed {
             }
             _ => return Err(expected.to_owned()),
         };
-        let [name, server] = [name, server].map(|text| text.map(|text| names::name(&text)));
-        Ok(Self { name, server })
+
+        Ok(Self {
+            name: name.as_deref().map(names::name),
+            server: server.as_deref().map(names::name),
+        })
     }
 }
 
@@ -98,48 +106,67 @@ pub fn is_alias_of(alias: &str, name: &str) -> bool {
 }
 
 /// Returns the findings about tools that are not allowed, or not known to be.
-pub(super) fn objections(records: &[Record<'_>], uses: &[Use<'_>]) -> Vec<Finding> {
-    let lists: BTreeMap<_, _> = uses.iter().filter_map(list_of).collect();
+pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<Finding> {
+    let lists: BTreeMap<_, _> = uses.iter().filter_map(allowed_tools).collect();
     if lists.is_empty() {
         return Vec::new();
     }
 
-    let calls = records.iter().copied().filter(|one| one.is("tool"));
-    let calls: Vec<_> = calls.collect();
+    let calls: Vec<_> = records
+        .iter()
+        .copied()
+        .filter(|record| record.is("tool"))
+        .collect();
     let mut findings = Vec::new();
 
-    // A call that was refused did not run.
-    for call in calls
-        .iter()
-        .filter(|it| it.text("status") != Some("refused"))
-    {
-        let own = requester(*call, uses).and_then(Use::terms);
-        let applicable = lists.iter();
-        let applicable = applicable.filter(|(seq, _)| own.is_none_or(|(own, _)| own == **seq));
-        findings.extend(applicable.filter_map(|(seq, tools)| judge_call(*call, *seq, tools)));
+    for call in &calls {
+        // A call that was refused did not run.
+        if call.text("status") == Some("refused") {
+            continue;
+        }
+
+        // Without a known requester, every list of the case applies.
+        let requester_terms = requester(*call, uses).and_then(ModelUse::terms);
+        for (approval, tools) in &lists {
+            if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
+                findings.extend(judge_call(*call, *approval, tools));
+            }
+        }
     }
 
-    for used in uses {
-        if let Some((approval, tools)) = list_of(used) {
-            let not_evidenced =
-                |reason| Finding::new(WithinBounds, NotEvidenced, used.record, &[approval], reason);
-            findings.extend(gaps(used, tools, &calls).into_iter().map(not_evidenced));
+    for model_use in uses {
+        if let Some((approval, tools)) = allowed_tools(model_use) {
+            let not_evidenced = |reason| {
+                Finding::new(
+                    WithinBounds,
+                    NotEvidenced,
+                    model_use.record,
+                    &[approval],
+                    reason,
+                )
+            };
+            findings.extend(
+                gaps(model_use, tools, &calls)
+                    .into_iter()
+                    .map(not_evidenced),
+            );
         }
     }
     findings
 }
 
-fn list_of<'a>(used: &Use<'a>) -> Option<(Seq, &'a Tools)> {
-    let (approval, mandate) = used.terms()?;
+fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {
+    let (approval, mandate) = model_use.terms()?;
     Some((approval, mandate.tools.as_ref()?))
 }
 
 /// Returns the model call that requested a tool. One that was recorded after the tool does not
 /// count, because it could have been added to bring a laxer mandate.
-fn requester<'u, 'a>(call: Record<'_>, uses: &'u [Use<'a>]) -> Option<&'u Use<'a>> {
+fn requester<'u, 'a>(call: Record<'_>, uses: &'u [ModelUse<'a>]) -> Option<&'u ModelUse<'a>> {
     let parent = call.text("parent_span_id")?;
-    uses.iter().find(|used| {
-        used.record.entry.seq < call.entry.seq && used.record.text("span_id") == Some(parent)
+    uses.iter().find(|model_use| {
+        model_use.record.entry.seq < call.entry.seq
+            && model_use.record.text("span_id") == Some(parent)
     })
 }
 
@@ -147,13 +174,14 @@ fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding>
     let name = call.text("tool");
     let server = call.text("mcp_server");
     let answer = tools.allows(name, server);
-    let tool = name.map_or("an unnamed tool".to_owned(), |it| {
-        format!("the tool `{it}`")
+    let tool = name.map_or("an unnamed tool".to_owned(), |name| {
+        format!("the tool `{name}`")
     });
-    let of = server.map_or(String::new(), |server| format!(" of `{server}`"));
+    let server_clause = server.map_or(String::new(), |server| format!(" of `{server}`"));
+
     let reason = match answer {
         Yes => return None,
-        No => format!("{tool}{of} was called, which the mandate does not allow"),
+        No => format!("{tool}{server_clause} was called, which the mandate does not allow"),
         NotEvidenced if name.is_some() => format!("the call of {tool} names no MCP server"),
         NotEvidenced => "the tool's name is not recorded".to_owned(),
     };
@@ -162,11 +190,11 @@ fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding>
 }
 
 /// Describes why the records may not show all tools that a use led to.
-fn gaps(used: &Use<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
-    let record = used.record;
+fn gaps(model_use: &ModelUse<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
+    let record = model_use.record;
     let end = deadline(record.entry.time, LATE_HOURS);
     let timely = || calls.iter().filter(|call| call.entry.time <= end);
-    if record.is("decision") && used.calls.is_empty() && timely().next().is_none() {
+    if record.is("decision") && model_use.calls.is_empty() && timely().next().is_none() {
         return vec!["neither model calls nor tool calls show which tools were used".to_owned()];
     }
 
@@ -174,13 +202,19 @@ fn gaps(used: &Use<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
         let mut names = timely().filter_map(|call| call.text("tool"));
         names.any(|name| is_alias_of(alias, name))
     };
-    let requested = record.field("requested_tools");
-    let requested = requested.and_then(canonical::Value::as_array);
-    let open = requested.unwrap_or_default().iter();
-    let open = open.filter_map(canonical::Value::as_str);
-    let open = open.filter(|name| tools.allows(Some(name), None) != Yes && !is_recorded(name));
+
+    let requested = record
+        .field("requested_tools")
+        .and_then(canonical::Value::as_array);
+    let unrecorded = requested
+        .unwrap_or_default()
+        .iter()
+        .filter_map(canonical::Value::as_str);
+    let unrecorded =
+        unrecorded.filter(|name| tools.allows(Some(name), None) != Yes && !is_recorded(name));
     let describe = |name| format!("the model requested the tool `{name}`, and no call is recorded");
-    let mut gaps: Vec<_> = open.map(describe).collect();
+    let mut gaps: Vec<_> = unrecorded.map(describe).collect();
+
     if record.field("requested_tool_count").is_some() {
         gaps.push("the model requested more tools than its record lists".to_owned());
     }

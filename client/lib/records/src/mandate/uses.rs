@@ -13,7 +13,7 @@ use super::{Mandate, deadline, with_allowance};
 use crate::view::{LATE_HOURS, Record, value_text};
 
 /// A decision or a model call.
-pub(super) struct Use<'a> {
+pub(super) struct ModelUse<'a> {
     pub(super) record: Record<'a>,
     /// For a decision, the case's calls to its model. They supply the values that it lacks.
     pub(super) calls: Vec<Record<'a>>,
@@ -34,13 +34,16 @@ struct Window<'a> {
 impl<'a> Window<'a> {
     /// The window ends after a day, or at the mandate's first deadline. Otherwise a new decision
     /// could take the place of a call whose review is overdue.
-    fn of(record: Record<'a>, approvals: &Approvals, reading: Reading) -> Self {
+    fn new(record: Record<'a>, approvals: &Approvals, reading: Reading) -> Self {
         if reading == Reading::V1 || reading.believes(record) {
             let end = Micros::MAX;
             return Self { record, end };
         }
+
         let approval = approvals.latest(record, record.text("category"), reading);
-        let hours = approval.ok().and_then(|one| one.terms()?.first_deadline());
+        let hours = approval
+            .ok()
+            .and_then(|event| event.terms()?.first_deadline());
         let due = hours.map_or(Micros::MAX, |hours| deadline(record.occurred(), hours));
         let end = with_allowance(due.min(deadline(record.entry.time, LATE_HOURS)));
         Self { record, end }
@@ -52,7 +55,7 @@ impl<'a> Window<'a> {
 
     /// Returns whether the two are a decision and one of its calls, in either order.
     fn is_linked(self, other: Self) -> bool {
-        let model = |one: Self| ["model", "model_version"].map(|name| one.record.text(name));
+        let model = |window: Self| ["model", "model_version"].map(|name| window.record.text(name));
         model(self) == model(other) && self.admits(other.record) && other.admits(self.record)
     }
 }
@@ -61,12 +64,17 @@ pub(super) fn uses<'a>(
     records: &[Record<'a>],
     approvals: &'a Approvals,
     reading: Reading,
-) -> Vec<Use<'a>> {
-    let [decisions, calls] = ["decision", "inference"].map(|kind| {
-        let own = records.iter().filter(|one| one.is(kind));
-        let windows = own.map(|one| Window::of(*one, approvals, reading));
-        windows.collect::<Vec<_>>()
-    });
+) -> Vec<ModelUse<'a>> {
+    let windows = |kind| -> Vec<_> {
+        records
+            .iter()
+            .filter(|record| record.is(kind))
+            .map(|record| Window::new(*record, approvals, reading))
+            .collect()
+    };
+    let decisions = windows("decision");
+    let calls = windows("inference");
+
     let to_use = |&window: &Window<'a>| {
         let record = window.record;
         let is_call = window.record.is("inference");
@@ -74,39 +82,45 @@ pub(super) fn uses<'a>(
         let mut category = record.text("category");
         let mut own_calls = Vec::new();
         if is_call {
-            let mut timely = decisions.iter().filter(|one| window.admits(one.record));
-            category = category.or_else(|| timely.find_map(|one| one.record.text("category")));
+            let mut timely = decisions
+                .iter()
+                .filter(|decision| window.admits(decision.record));
+            category =
+                category.or_else(|| timely.find_map(|decision| decision.record.text("category")));
         } else {
             own_calls.extend(calls.iter().filter(is_linked).map(|call| call.record));
         }
 
-        Use {
+        ModelUse {
             record,
             calls: own_calls,
-            is_step: is_call && decisions.iter().any(|one| is_linked(&one)),
+            is_step: is_call && decisions.iter().any(|decision| is_linked(&decision)),
             category,
             approval: approvals.latest(record, category, reading).ok(),
             window,
         }
     };
+
     decisions.iter().chain(&calls).map(to_use).collect()
 }
 
 /// Returns the mandates of a case, each with the first entry for which it can allow a guardrail's
 /// verdict. A use that is added afterwards brings no mandate for the records before it.
-pub(super) fn mandates<'a>(uses: &[Use<'a>]) -> Vec<(Seq, &'a Mandate)> {
-    let first = uses.iter().min_by_key(|used| used.record.entry.seq);
+pub(super) fn mandates<'a>(uses: &[ModelUse<'a>]) -> Vec<(Seq, &'a Mandate)> {
+    let first = uses
+        .iter()
+        .min_by_key(|model_use| model_use.record.entry.seq);
     let mut mandates = BTreeMap::new();
-    for used in uses {
-        let Some((approval, terms)) = used.terms() else {
+    for model_use in uses {
+        let Some((approval, terms)) = model_use.terms() else {
             continue;
         };
 
-        let is_timely = first.is_some_and(|first| first.window.admits(used.record));
+        let is_timely = first.is_some_and(|first| first.window.admits(model_use.record));
         let from = if is_timely {
             Seq(0)
         } else {
-            used.record.entry.seq
+            model_use.record.entry.seq
         };
         let (earliest, _) = mandates.entry(approval).or_insert((from, terms));
         *earliest = from.min(*earliest);
@@ -114,7 +128,7 @@ pub(super) fn mandates<'a>(uses: &[Use<'a>]) -> Vec<(Seq, &'a Mandate)> {
     mandates.into_values().collect()
 }
 
-impl<'a> Use<'a> {
+impl<'a> ModelUse<'a> {
     /// Returns the mandate that applies, with the entry of its approval.
     pub(super) fn terms(&self) -> Option<(Seq, &'a Mandate)> {
         let approval = self.approval?;
@@ -125,15 +139,21 @@ impl<'a> Use<'a> {
         if let Some(value) = self.record.field(path) {
             return vec![value_text(value)];
         }
-        let values = self.calls.iter().filter_map(|call| call.field(path));
-        values.map(value_text).collect()
+        self.calls
+            .iter()
+            .filter_map(|call| call.field(path))
+            .map(value_text)
+            .collect()
     }
 
     pub(super) fn verdicts(&self, guardrail: &str) -> Vec<Cow<'a, str>> {
-        let records = self.calls.iter().chain([&self.record]);
-        let checks = records.flat_map(|record| guardrails(*record));
-        let own = checks.filter(|(name, _)| *name == guardrail);
-        own.map(|(_, verdict)| verdict).collect()
+        self.calls
+            .iter()
+            .chain([&self.record])
+            .flat_map(|record| guardrails(*record))
+            .filter(|(name, _)| *name == guardrail)
+            .map(|(_, verdict)| verdict)
+            .collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! A mandate in words. Reports show them, so a change after a release needs a new revision.
 
 use super::documents::document_title;
-use super::phrases::{listed, plain, range};
+use super::phrases::{join_list, plain, range};
 use super::{Authority, Bound, Mandate, RequiredRecord, json_text, seconds};
 
 /// One part of a mandate. Its sentences quote recorded text, so escape them for display.
@@ -23,15 +23,20 @@ impl Mandate {
             }
             Term { heading, sentences }
         };
+
         let category = self.category.iter();
-        let category = category.map(|it| format!("Decisions of the category \"{it}\"."));
-        let until = self.until.iter().map(|it| format!("{}.", seconds(*it)));
+        let category =
+            category.map(|category| format!("Decisions of the category \"{category}\"."));
+        let until = self.until.iter().map(|end| format!("{}.", seconds(*end)));
         let authorities = self.authorities.iter().map(Authority::in_words).collect();
         let bounds = self.limits_in_words();
         let tools = self.tools.iter().map(super::Tools::in_words).collect();
-        let documents = self.required_documents().iter();
-        let documents = documents.map(|kind| format!("{}.", document_title(kind)));
+        let documents = self
+            .required_documents()
+            .iter()
+            .map(|kind| format!("{}.", document_title(kind)));
         let usual = self.reference.as_ref().map(super::Reference::in_words);
+
         vec![
             term("Applies to", category.collect(), "All decisions."),
             term("Valid until", until.collect(), "No end is stated."),
@@ -62,7 +67,7 @@ impl Mandate {
         let mut sentences = Vec::new();
         for (verb, names) in [("states", &requires.fields), ("stores", &requires.contents)] {
             if !names.is_empty() {
-                let names = listed(names.iter().map(|name| plain(name)), "and");
+                let names = join_list(names.iter().map(|name| plain(name)), "and");
                 sentences.push(format!("Each decision {verb} its {names}."));
             }
         }
@@ -86,27 +91,33 @@ impl Bound {
         };
         let allowed = self.one_of.iter().map(|values| match values.as_slice() {
             [] => "in an empty list".to_owned(),
-            _ => listed(
-                values.iter().map(|it| format!("\"{}\"", json_text(it))),
+            _ => join_list(
+                values
+                    .iter()
+                    .map(|value| format!("\"{}\"", json_text(value))),
                 "or",
             ),
         });
-        let allowed = listed(allowed.chain(range(self.min, self.max)), "and");
-        let otherwise = self.review_within_hours.map(within);
-        let otherwise = otherwise.map(|it| format!(", or a person reviews the decision{it}"));
-        format!(
-            "The {subject} is {allowed}{}.",
-            otherwise.unwrap_or_default()
-        )
+        let allowed = join_list(allowed.chain(range(self.min, self.max)), "and");
+
+        match self.review_within_hours.map(within) {
+            Some(deadline) => {
+                format!("The {subject} is {allowed}, or a person reviews the decision{deadline}.")
+            }
+            None => format!("The {subject} is {allowed}."),
+        }
     }
 }
 
 impl Authority {
     fn in_words(&self) -> String {
-        let [decide, review] = [&self.decide, &self.review].map(|actors| match actors.as_slice() {
+        let describe = |actors: &[String]| match actors {
             [] => "nobody".to_owned(),
-            _ => listed(actors.iter().cloned(), "and"),
-        });
+            _ => join_list(actors.iter().cloned(), "and"),
+        };
+        let decide = describe(&self.decide);
+        let review = describe(&self.review);
+
         let name = &self.name;
         format!("Under the authority \"{name}\", {decide} may decide, and {review} may review.")
     }

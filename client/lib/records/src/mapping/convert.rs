@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::path::{embedded_json, text_of};
+use super::path::{as_text, embedded_json};
 use crate::fields::{self, FieldType, snake_case};
 use crate::number::{self, DecimalMark, is_digits};
 use crate::time::{Clock, DateOrder};
@@ -50,28 +50,29 @@ pub(crate) fn convert(
 ) -> Result<Converted, String> {
     let mut is_assumed = false;
     let structure = || embedded_json(value).unwrap_or_else(|| value.clone());
+
     let value = match field_type {
         FieldType::Label | FieldType::Plain => match structure() {
             Value::String(text) => checked_text(text.trim())?.into(),
             structure => structure,
         },
-        FieldType::List(_) => list(structure())?,
-        FieldType::Tokens => tokens(&structure())?,
+        FieldType::List(_) => parse_list(structure())?,
+        FieldType::Tokens => parse_tokens(&structure())?,
         FieldType::Person => persons(value)?,
-        FieldType::Name | FieldType::Digest => checked_text(&scalar(value)?)?.into(),
-        FieldType::Choice(words) => choice(&scalar(value)?, words)?.into(),
-        FieldType::Flag => flag(&scalar(value)?)?.into(),
-        FieldType::Count => count(&scalar(value)?, format)?,
-        FieldType::Share => share(&scalar(value)?, format)?,
+        FieldType::Name | FieldType::Digest => checked_text(&scalar_text(value)?)?.into(),
+        FieldType::Choice(words) => choice(&scalar_text(value)?, words)?.into(),
+        FieldType::Flag => parse_flag(&scalar_text(value)?)?.into(),
+        FieldType::Count => parse_count(&scalar_text(value)?, format)?,
+        FieldType::Share => parse_share(&scalar_text(value)?, format)?,
         FieldType::Decimal => {
-            let text = scalar(value)?;
+            let text = scalar_text(value)?;
             is_assumed = format.unit.is_none() && number::split_unit(&text).1.is_empty();
-            number::to_json(quantity(&text, format)?)
+            number::to_json(parse_quantity(&text, format)?)
         }
         FieldType::Time => {
             let reading = format
                 .clock
-                .read(&scalar(value)?, &format.orders, format.unit)?;
+                .read(&scalar_text(value)?, &format.orders, format.unit)?;
             is_assumed = reading.is_local;
             reading.time.to_string().into()
         }
@@ -84,13 +85,16 @@ pub(crate) fn persons(value: &Value) -> Result<Value, String> {
     let Value::Array(items) = value else {
         return identifier(value).map(Value::from);
     };
-    let items = items.iter().filter(|item| !is_missing(None, item));
-    items.map(identifier).collect()
+    items
+        .iter()
+        .filter(|item| !is_missing(None, item))
+        .map(identifier)
+        .collect()
 }
 
 /// Reads the id of a decision or a person.
 pub(crate) fn identifier(value: &Value) -> Result<String, String> {
-    let text = scalar(value)?;
+    let text = scalar_text(value)?;
     let is_rounded = text.contains("E+") || (text.contains("e+") && text.contains('.'));
     if is_rounded && number::normalize(&text.replace(',', "."), 0).is_some() {
         return Err(
@@ -106,9 +110,9 @@ pub(crate) fn identifier(value: &Value) -> Result<String, String> {
     Ok(checked_text(integer.unwrap_or(&text))?.to_owned())
 }
 
-fn scalar(value: &Value) -> Result<String, String> {
+fn scalar_text(value: &Value) -> Result<String, String> {
     let unquoted = embedded_json(value).filter(Value::is_string);
-    let text = text_of(unquoted.as_ref().unwrap_or(value));
+    let text = as_text(unquoted.as_ref().unwrap_or(value));
     Ok(text
         .ok_or("is a list or an object: pass `--map FIELD=PATH` to choose a value in it")?
         .into_owned())
@@ -124,7 +128,7 @@ fn checked_text(text: &str) -> Result<&str, String> {
     Ok(text)
 }
 
-fn list(value: Value) -> Result<Value, String> {
+fn parse_list(value: Value) -> Result<Value, String> {
     match value {
         Value::Array(_) => Ok(value),
         Value::String(ref word) if !word.contains(' ') => Ok(vec![value].into()),
@@ -132,7 +136,7 @@ fn list(value: Value) -> Result<Value, String> {
     }
 }
 
-fn tokens(value: &Value) -> Result<Value, String> {
+fn parse_tokens(value: &Value) -> Result<Value, String> {
     let invalid = "is not an object of token counts, such as {\"input\": 12, \"output\": 3}";
     let mut counts = Map::new();
     for (name, count) in value.as_object().ok_or(invalid)? {
@@ -155,15 +159,15 @@ pub(crate) fn choice(text: &str, words: &[String]) -> Result<String, String> {
         "timed_out" => "timeout",
         other => other,
     };
-    let found = words
+
+    words
         .iter()
-        .find(|known| **known == word || *known == synonym);
-    found
+        .find(|known| **known == word || *known == synonym)
         .cloned()
         .ok_or_else(|| format!("is not one of: {}", words.join(", ")))
 }
 
-fn flag(text: &str) -> Result<bool, String> {
+fn parse_flag(text: &str) -> Result<bool, String> {
     match text.to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "1" | "1.0" | "x" | "wahr" | "ja" | "vrai" | "oui" => Ok(true),
         "false" | "f" | "no" | "n" | "0" | "0.0" | "falsch" | "nein" | "faux" | "non" => Ok(false),
@@ -171,8 +175,8 @@ fn flag(text: &str) -> Result<bool, String> {
     }
 }
 
-fn count(text: &str, format: &Format<'_>) -> Result<Value, String> {
-    let count = number::to_json(decimal(text, format.mark, 0)?);
+fn parse_count(text: &str, format: &Format<'_>) -> Result<Value, String> {
+    let count = number::to_json(parse_decimal(text, format.mark, 0)?);
     if count.is_u64() {
         Ok(count)
     } else {
@@ -180,7 +184,8 @@ fn count(text: &str, format: &Format<'_>) -> Result<Value, String> {
     }
 }
 
-fn share(text: &str, format: &Format<'_>) -> Result<Value, String> {
+fn parse_share(text: &str, format: &Format<'_>) -> Result<Value, String> {
+    // A percentage has its decimal point moved two places to the left.
     let (digits, shift) = match (text.strip_suffix('%'), format.unit) {
         (Some(digits), _) => (digits.trim(), -2),
         (None, Some("percent")) => (text, -2),
@@ -193,7 +198,7 @@ fn share(text: &str, format: &Format<'_>) -> Result<Value, String> {
     } else {
         DecimalMark::Point
     };
-    match decimal(digits, Some(mark), shift)? {
+    match parse_decimal(digits, Some(mark), shift)? {
         share if is_share_value(&share) => Ok(number::to_json(share)),
         _ => Err(
             "is not between 0 and 1: for percentages, pass `--unit confidence=percent`".to_owned(),
@@ -206,15 +211,16 @@ pub(crate) fn is_share_value(number: &str) -> bool {
 }
 
 /// Reads a number. A duration, whose unit is in the text or the options, becomes milliseconds.
-fn quantity(text: &str, format: &Format<'_>) -> Result<String, String> {
+fn parse_quantity(text: &str, format: &Format<'_>) -> Result<String, String> {
     let (digits, suffix) = number::split_unit(text);
     let unit = if suffix.is_empty() {
         format.unit.unwrap_or("ms")
     } else {
         suffix
     };
+
     let shift = duration_shift(unit).ok_or("is not a number")?;
-    decimal(digits, format.mark, shift)
+    parse_decimal(digits, format.mark, shift)
 }
 
 /// Returns the power of ten that converts a unit to milliseconds.
@@ -228,7 +234,7 @@ pub(crate) fn duration_shift(unit: &str) -> Option<i32> {
     }
 }
 
-fn decimal(text: &str, mark: Option<DecimalMark>, shift: i32) -> Result<String, String> {
+fn parse_decimal(text: &str, mark: Option<DecimalMark>, shift: i32) -> Result<String, String> {
     let read = |mark| number::read(text, mark, shift);
     match (read(DecimalMark::Point), read(DecimalMark::Comma), mark) {
         (None, None, _) => Err("is not a number".to_owned()),

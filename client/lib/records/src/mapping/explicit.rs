@@ -22,15 +22,19 @@ pub fn apply_aliases(kind: &str, fields: &mut Map<String, Value>) {
     });
     let mut aliases: Vec<(&Match, String)> = aliases.collect();
     aliases.sort_by_key(|(found, _)| found.rank);
+
     for (found, name) in aliases {
         let value = fields
             .get(&name)
-            .and_then(|value| converted(kind, found.field, value));
-        if let Some(value) = value.filter(|_| !fields.contains_key(found.field)) {
+            .and_then(|value| convert_aliased(kind, found.field, value));
+        if let Some(value) = value
+            && !fields.contains_key(found.field)
+        {
             fields.remove(&name);
             fields.insert(found.field.to_owned(), value);
         }
     }
+
     move_explanation_reference(fields);
 }
 
@@ -48,7 +52,7 @@ pub(crate) fn move_explanation_reference(fields: &mut Map<String, Value>) {
     }
 }
 
-fn converted(kind: &str, field: &str, value: &Value) -> Option<Value> {
+fn convert_aliased(kind: &str, field: &str, value: &Value) -> Option<Value> {
     match fields::type_of(kind, field) {
         Some(FieldType::Person) => persons(value).ok(),
         Some(field_type) => {

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use super::Columns;
 use super::convert::{Format, duration_shift, is_missing};
-use super::evidence::Evidence;
 use super::options::Mapping;
-use super::path::{self, resolve, text_of};
+use super::path::{self, as_text, resolve};
+use super::profile::ColumnProfile;
 use super::record::{MappedRecord, MappedRow};
 use super::vocabulary::{Vocabulary, is_time_of_decision};
-use crate::fields::{self, FieldType, Match, squash};
+use crate::fields::{self, FieldType, Match, fold_name};
 use crate::number::DecimalMark;
 use crate::time::{ALL_ORDERS, Clock, is_time_of_day, parse_zone};
 use crate::{names, typed};
@@ -34,7 +34,7 @@ pub struct Mapper {
     mapping: Mapping,
     clock: Clock,
     /// By column or path.
-    evidence: BTreeMap<String, Evidence>,
+    profiles: BTreeMap<String, ColumnProfile>,
     /// Fields that the user mapped, and for which no row has had a value yet.
     unresolved: BTreeSet<String>,
     /// The mark that the file's format implies, if its values show none.
@@ -69,12 +69,13 @@ impl Mapper {
                 format!("unknown time zone `{zone}`: expected UTC, Europe/Berlin or +05:30")
             })?,
         };
+
         for (name, unit) in &mapping.units {
             check_unit(&mapping, name, unit)?;
         }
 
         check_ids(&mapping)?;
-        let is_unknown = |field: &&String| fields::any_type_of(field).is_none();
+        let is_unknown = |field: &&String| fields::type_in_any_kind(field).is_none();
         if let Some(field) = mapping.without.iter().find(is_unknown) {
             return Err(format!(
                 "unknown field `{}` in `--without`: expected one such as `occurred` or `person`",
@@ -82,13 +83,12 @@ impl Mapper {
             ));
         }
 
-        let format_mark = Some(DecimalMark::Point);
         Ok(Self {
             mapping,
             clock: Clock::new(zone),
-            evidence: BTreeMap::new(),
+            profiles: BTreeMap::new(),
             unresolved,
-            format_mark,
+            format_mark: Some(DecimalMark::Point),
             vocabulary: Vocabulary::Logs,
             is_json: false,
             survey: Survey::default(),
@@ -149,35 +149,41 @@ impl Mapper {
         let recognised = columns
             .iter()
             .filter_map(|(name, value)| Some((vocabulary.lookup(name)?.field, name, value)));
-        let mapped: Vec<_> = self.mapped(columns).collect();
+        let mapped: Vec<_> = self.explicit_assignments(columns).collect();
         if vocabulary == Vocabulary::Import {
             self.survey_row(columns, &mapped);
         }
 
-        let mapped = mapped
-            .iter()
-            .filter_map(|one| Some((one.field.as_str(), one.column.as_ref()?, &one.value)));
+        let mapped = mapped.iter().filter_map(|assignment| {
+            Some((
+                assignment.field.as_str(),
+                assignment.column.as_ref()?,
+                &assignment.value,
+            ))
+        });
+
         let mut joined = None;
         if let Some(path) = date_and_time(columns) {
             joined = resolve(columns, &path).map(|value| (path, value));
         }
-
         let joined = joined
             .as_ref()
             .map(|(path, value)| ("occurred", path, &**value));
+
         for (field, _, _) in mapped.clone() {
             self.unresolved.remove(field);
         }
 
         for (field, column, value) in recognised.chain(mapped).chain(joined) {
             let field_type = type_of_target(field);
-            if is_missing(field_type, value) || self.evidence.len() > OBSERVED_COLUMNS_MAX {
+            if is_missing(field_type, value) || self.profiles.len() > OBSERVED_COLUMNS_MAX {
                 continue;
             }
-            let evidence = self.evidence.entry(column.clone()).or_default();
+
+            let profile = self.profiles.entry(column.clone()).or_default();
             match field {
-                "decision" => evidence.observe_id(value),
-                _ => evidence.observe(column, field_type, value, &self.clock),
+                "decision" => profile.observe_id(value),
+                _ => profile.observe(column, field_type, value, &self.clock),
             }
         }
     }
@@ -238,7 +244,7 @@ impl Mapper {
 
     /// Returns the row's own record as release 0.1.0 read it, whose `source_id` may be in the ledger.
     pub fn map_as_released(&self, mut columns: Columns) -> Option<MappedRecord> {
-        let vocabulary = Vocabulary::Released;
+        let vocabulary = Vocabulary::Former;
         let notes = &mut Vec::new();
         let assignments = self.assignments(vocabulary, &mut columns, None, notes);
         let records = build::records(self, vocabulary, assignments, columns, notes);
@@ -267,7 +273,7 @@ impl Mapper {
 
         if let Some(record) = row.records.first_mut() {
             for mut assignment in former {
-                if let Some(text) = self.respelled(&assignment, as_typed) {
+                if let Some(text) = self.corrected_spelling(&assignment, as_typed) {
                     assignment.value = text.into();
                 }
                 self.fill_former_field(record, assignment, &mut row.notes);
@@ -289,15 +295,18 @@ impl Mapper {
         let mut notes = Vec::new();
         let mut assignments = self.assignments(self.vocabulary, &mut columns, number, &mut notes);
         for assignment in &mut assignments {
-            if let Some(text) = self.respelled(assignment, as_typed) {
+            if let Some(text) = self.corrected_spelling(assignment, as_typed) {
                 assignment.value = text.into();
             }
         }
 
-        let has_time = assignments.iter().any(|one| one.field == "occurred");
+        let has_time = assignments
+            .iter()
+            .any(|assignment| assignment.field == "occurred");
         if self.vocabulary == Vocabulary::Import && !has_time {
             notes.extend(self.note_on_missing_time());
         }
+
         let records = build::records(self, self.vocabulary, assignments, columns, &mut notes)?;
         Ok(MappedRow { records, notes })
     }
@@ -316,20 +325,26 @@ impl Mapper {
             value: value.as_str().into(),
             is_automatic: false,
         };
+
         let mut assignments: Vec<_> = self.mapping.set.iter().map(constant).collect();
-        if let Some(number) = number.filter(|_| self.generates_ids()) {
+        if let Some(number) = number
+            && self.generates_ids()
+        {
             assignments.push(constant((&"decision".to_owned(), &number.to_string())));
         }
 
         assignments.extend(
-            self.mapped(columns)
-                .filter(|one| !self.mapping.set.contains_key(&one.field)),
+            self.explicit_assignments(columns)
+                .filter(|assignment| !self.mapping.set.contains_key(&assignment.field)),
         );
-        let used = assignments
+
+        // A column whose values are replaced stays in the row, so that its original is kept as
+        // content.
+        let consumed = assignments
             .iter()
-            .filter(|one| !self.mapping.values.contains_key(&one.field));
-        for path in used
-            .filter_map(|one| one.column.as_ref())
+            .filter(|assignment| !self.mapping.values.contains_key(&assignment.field));
+        for path in consumed
+            .filter_map(|assignment| assignment.column.as_ref())
             .chain(&self.mapping.ignore)
         {
             path::remove(columns, path);
@@ -338,8 +353,12 @@ impl Mapper {
         if self.mapping.auto != Some(false) {
             self.recognise(vocabulary, columns, &mut assignments, notes);
         }
+
         for default in self.mapping.default.iter().map(constant) {
-            if !assignments.iter().any(|one| one.field == default.field) {
+            if !assignments
+                .iter()
+                .any(|assignment| assignment.field == default.field)
+            {
                 assignments.push(default);
             }
         }
@@ -351,45 +370,52 @@ impl Mapper {
     }
 
     fn is_without(&self, field: &str) -> bool {
-        self.mapping.without.iter().any(|one| one == field)
+        self.mapping.without.iter().any(|name| name == field)
     }
 
     /// Returns the spelling of a model or a version, if it is not that of the value. The two can
     /// form a subject, so they cannot wait for [`super::MappedRecord::normalise`].
-    fn respelled(&self, assignment: &Assignment, as_typed: Option<&Columns>) -> Option<String> {
+    fn corrected_spelling(
+        &self,
+        assignment: &Assignment,
+        as_typed: Option<&Columns>,
+    ) -> Option<String> {
         let Assignment { field, column, .. } = assignment;
         let is_version = typed::is_version(field) && type_of_target(field).is_some();
         if !(is_version || field == "model") || self.mapping.values.contains_key(field) {
             return None;
         }
-        let read = text_of(&assignment.value)?;
-        let written = as_typed.zip(column.as_ref()).filter(|_| is_version);
-        let written = written.and_then(|(row, column)| resolve(row, column));
-        let text = written.as_deref().and_then(text_of);
-        Some(names::normalise(text.as_ref().unwrap_or(&read))).filter(|text| *text != read)
+
+        let parsed = as_text(&assignment.value)?;
+        let original = match (as_typed, column) {
+            (Some(row), Some(column)) if is_version => resolve(row, column),
+            _ => None,
+        };
+        let original = original.as_deref().and_then(as_text);
+
+        let spelling = names::normalise(original.as_ref().unwrap_or(&parsed));
+        (spelling != parsed).then_some(spelling)
     }
 
     /// Returns the path and the value because of which the mapping skips a row.
     fn failed_filter(&self, columns: &Columns) -> Option<(String, String)> {
         self.mapping.only.iter().find_map(|(path, wanted)| {
             let value = resolve(columns, path);
-            let text = value.as_deref().and_then(text_of).unwrap_or_default();
+            let text = value.as_deref().and_then(as_text).unwrap_or_default();
             let is_wanted = wanted.as_slice().iter().any(|wanted| *wanted == text);
             (!is_wanted).then(|| (path.clone(), text.into_owned()))
         })
     }
 
     /// Returns the values of the columns that the mapping names.
-    fn mapped(&self, columns: &Columns) -> impl Iterator<Item = Assignment> {
+    fn explicit_assignments(&self, columns: &Columns) -> impl Iterator<Item = Assignment> {
         self.mapping.map.iter().filter_map(|(field, paths)| {
             paths.as_slice().iter().find_map(|path| {
                 let value = resolve(columns, path)
                     .filter(|value| !is_missing(type_of_target(field), value))?;
-                let field = field.clone();
-                let column = Some(path.clone());
                 Some(Assignment {
-                    field,
-                    column,
+                    field: field.clone(),
+                    column: Some(path.clone()),
                     value: value.into_owned(),
                     is_automatic: false,
                 })
@@ -405,7 +431,8 @@ impl Mapper {
         assignments: &mut Vec<Assignment>,
         notes: &mut Vec<String>,
     ) {
-        if let Some(path) = date_and_time(columns).filter(|_| !self.is_without("occurred"))
+        if !self.is_without("occurred")
+            && let Some(path) = date_and_time(columns)
             && let Some(value) = resolve(columns, &path).map(std::borrow::Cow::into_owned)
         {
             path.split('+').for_each(|part| path::remove(columns, part));
@@ -414,50 +441,59 @@ impl Mapper {
 
         let has_other_id = self.mapping.map.contains_key("decision")
             || self.generates_ids()
-            || columns.iter().any(|(name, _)| squash(name) == "decisionid");
+            || columns
+                .iter()
+                .any(|(name, _)| fold_name(name) == "decisionid");
         let candidates = columns
             .iter()
             .enumerate()
-            .filter_map(|(at, (name, value))| {
-                let found = self.field_of(vocabulary, name, has_other_id, columns, notes)?;
+            .filter_map(|(position, (name, value))| {
+                let found = self.match_column(vocabulary, name, has_other_id, columns, notes)?;
                 let is_absent =
                     self.is_without(found.field) || is_missing(type_of_target(found.field), value);
-                (!is_absent).then_some((found, at))
+                (!is_absent).then_some((found, position))
             });
         let mut candidates: Vec<_> = candidates.collect();
+
         // Of equal ranks, a name that every release knew wins: `timestamp` before `decision_date`.
         candidates.sort_by_cached_key(|(found, position)| {
             let is_newer_name = found.field == "occurred"
                 && columns
                     .get(*position)
-                    .is_some_and(|(name, _)| is_time_of_decision(&squash(name)));
+                    .is_some_and(|(name, _)| is_time_of_decision(&fold_name(name)));
             (found.rank, is_newer_name)
         });
 
         let origin = (vocabulary == Vocabulary::Import).then(|| self.origin(columns, &candidates));
-        for (Match { field, .. }, at) in candidates {
+        for (Match { field, .. }, position) in candidates {
             let is_taken = self.mapping.map.contains_key(field)
-                || assignments.iter().any(|one| one.field == field);
-            if let Some((name, value)) = columns.get_mut(at).filter(|_| !is_taken) {
-                let origin = origin.as_ref();
-                if let Some(note) = origin.and_then(|it| self.ambiguity(it, field, name, value)) {
-                    notes.push(note);
-                    continue;
-                }
-
-                let field = field.to_owned();
-                let column = Some(name.clone());
-                assignments.push(Assignment {
-                    field,
-                    column,
-                    value: value.take(),
-                    is_automatic: true,
-                });
+                || assignments
+                    .iter()
+                    .any(|assignment| assignment.field == field);
+            if is_taken {
+                continue;
             }
+            let Some((name, value)) = columns.get_mut(position) else {
+                continue;
+            };
+            if let Some(origin) = &origin
+                && let Some(note) = self.ambiguity(origin, field, name, value)
+            {
+                notes.push(note);
+                continue;
+            }
+
+            assignments.push(Assignment {
+                field: field.to_owned(),
+                column: Some(name.clone()),
+                value: value.take(),
+                is_automatic: true,
+            });
         }
     }
 
-    fn field_of(
+    /// Returns the field that a column's name stands for, given the values that the column has.
+    fn match_column(
         &self,
         vocabulary: Vocabulary,
         name: &str,
@@ -467,7 +503,7 @@ impl Mapper {
     ) -> Option<Match> {
         if name
             .split_once('+')
-            .is_some_and(|(date, time)| squash(date) == "date" && squash(time) == "time")
+            .is_some_and(|(date, time)| fold_name(date) == "date" && fold_name(time) == "time")
         {
             return Some(Match {
                 field: "occurred",
@@ -477,14 +513,15 @@ impl Mapper {
         }
 
         let found = vocabulary.lookup(name)?;
-        let evidence = self.evidence.get(name)?;
-        if found.field == "decision" && squash(name) == "decision" {
+        let profile = self.profiles.get(name)?;
+        if found.field == "decision" && fold_name(name) == "decision" {
+            // A column of this name holds either the id or the verdict.
             let is_id = |name: &String| {
                 fields::lookup(name)
                     .is_some_and(|other| other.is_loose && other.field == "decision")
             };
             let has_loose_id = columns.iter().any(|(name, _)| is_id(name));
-            if has_other_id || !evidence.fits() || (has_loose_id && !evidence.has_id) {
+            if has_other_id || !profile.fits() || (has_loose_id && !profile.has_id) {
                 return Some(Match {
                     field: "prediction",
                     rank: 1,
@@ -493,7 +530,7 @@ impl Mapper {
             }
         } else if found.is_loose
             && found.field != "decision"
-            && !evidence.fits()
+            && !profile.fits()
             && self.unit(found.field, name).is_none()
         {
             let name = escaped(name);
@@ -513,26 +550,27 @@ impl Mapper {
             .units
             .get(column)
             .or_else(|| self.mapping.units.get(field));
-        let in_name =
-            ["latencys", "latencysec", "latencyseconds"].contains(&squash(column).as_str());
-        stated.map(String::as_str).or(in_name.then_some("s"))
+        if let Some(unit) = stated {
+            return Some(unit);
+        }
+
+        let is_in_seconds =
+            ["latencys", "latencysec", "latencyseconds"].contains(&fold_name(column).as_str());
+        is_in_seconds.then_some("s")
     }
 
     fn format(&self, field: &str, column: &str) -> Format<'_> {
-        let evidence = self.evidence.get(column);
-        let own = evidence
-            .map(Evidence::marks)
-            .filter(|marks| !marks.is_empty());
-        let mut marks = own.map_or_else(
-            || {
-                self.evidence
-                    .values()
-                    .flat_map(Evidence::marks)
-                    .copied()
-                    .collect()
-            },
-            <[DecimalMark]>::to_vec,
-        );
+        let profile = self.profiles.get(column);
+        let mut marks = match profile.map(ColumnProfile::marks) {
+            Some(marks) if !marks.is_empty() => marks.to_vec(),
+            // The column's own values show no decimal mark, so the other columns decide.
+            _ => self
+                .profiles
+                .values()
+                .flat_map(ColumnProfile::marks)
+                .copied()
+                .collect(),
+        };
         marks.dedup();
 
         let mark = match marks.as_slice() {
@@ -542,7 +580,7 @@ impl Mapper {
         };
         let orders = match self.mapping.dates {
             Some(order) => vec![order],
-            None => evidence.map_or_else(|| ALL_ORDERS.to_vec(), Evidence::orders),
+            None => profile.map_or_else(|| ALL_ORDERS.to_vec(), ColumnProfile::orders),
         };
         Format {
             clock: &self.clock,
@@ -562,7 +600,7 @@ fn type_of_target(target: &str) -> Option<&'static FieldType> {
         None if target == "ended" => Some(&FieldType::Time),
         // It may be a percentage, and release 0.1.0 took the column by whether all values are shares.
         None if target == "score" => Some(&FieldType::Share),
-        None => fields::any_type_of(target),
+        None => fields::type_in_any_kind(target),
     }
 }
 
@@ -573,7 +611,8 @@ fn date_and_time(columns: &Columns) -> Option<String> {
             .iter()
             .find(|(name, _)| name.eq_ignore_ascii_case(wanted))
     };
-    let ((date, _), (time, value)) = named("date").zip(named("time"))?;
+    let (date, _) = named("date")?;
+    let (time, value) = named("time")?;
     is_time_of_day(value.as_str()?).then(|| format!("{date}+{time}"))
 }
 
@@ -592,6 +631,7 @@ fn check_ids(mapping: &Mapping) -> Result<(), String> {
     if mapping.generate_ids != Some(true) {
         return Ok(());
     }
+
     if mapping.map.contains_key("decision") || mapping.set.contains_key("decision") {
         return Err("`--generate-ids` cannot be combined with a mapping of `decision`".to_owned());
     }
@@ -606,13 +646,13 @@ fn check_ids(mapping: &Mapping) -> Result<(), String> {
 }
 
 fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
-    let mapped = mapping
+    let field = mapping
         .map
         .iter()
-        .find(|(_, paths)| paths.as_slice().iter().any(|path| path == name));
-    let field = mapped
+        .find(|(_, paths)| paths.as_slice().iter().any(|path| path == name))
         .map(|(field, _)| field.as_str())
         .or_else(|| Some(Vocabulary::Import.lookup(name)?.field));
+
     let (is_valid, expected) = match type_of_target(field.unwrap_or(name)) {
         Some(FieldType::Time) => (
             ["s", "ms", "us", "ns", "excel"].contains(&unit),
@@ -628,6 +668,7 @@ fn check_unit(mapping: &Mapping, name: &str, unit: &str) -> Result<(), String> {
             ));
         }
     };
+
     if is_valid {
         Ok(())
     } else {

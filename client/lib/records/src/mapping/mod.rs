@@ -4,11 +4,11 @@
 //! column is read in one way, and then maps them.
 
 mod convert;
-mod evidence;
 mod explicit;
 mod mapper;
 mod options;
 mod path;
+mod profile;
 mod record;
 mod vocabulary;
 

@@ -13,23 +13,26 @@ use crate::json;
 /// Returns the value at a path, unless it is null or empty.
 pub(crate) fn resolve<'r>(columns: &'r Columns, path: &str) -> Option<Cow<'r, Value>> {
     let members = || columns.iter().map(|(name, value)| (name, value));
-    in_members(members(), path).or_else(|| {
-        path.contains('+').then_some(())?;
-        let parts = path
-            .split('+')
-            .map(|part| Some(text_of(&*in_members(members(), part)?)?.into_owned()));
-        let parts: Vec<String> = parts.collect::<Option<_>>()?;
-        let is_timestamp = parts
-            .last()
-            .is_some_and(|last| crate::time::is_time_of_day(last));
-        Some(Cow::Owned(
-            parts.join(if is_timestamp { " " } else { "-" }).into(),
-        ))
-    })
+    if let Some(value) = in_members(members(), path) {
+        return Some(value);
+    }
+    if !path.contains('+') {
+        return None;
+    }
+
+    let parts: Vec<String> = path
+        .split('+')
+        .map(|part| Some(as_text(&*in_members(members(), part)?)?.into_owned()))
+        .collect::<Option<_>>()?;
+    let is_timestamp = parts
+        .last()
+        .is_some_and(|last| crate::time::is_time_of_day(last));
+    let separator = if is_timestamp { " " } else { "-" };
+    Some(Cow::Owned(parts.join(separator).into()))
 }
 
 /// Returns a text, number or boolean as text.
-pub(crate) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
+pub(crate) fn as_text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::String(text) => Some(text.trim().into()),
         Value::Number(_) | Value::Bool(_) => Some(value.to_string().into()),
@@ -72,7 +75,7 @@ fn in_members<'r>(
     path: &str,
 ) -> Option<Cow<'r, Value>> {
     members.find_map(|(name, value)| match path.strip_prefix(name.as_str())? {
-        "" => present(value),
+        "" => non_empty(value),
         rest => in_value(value, rest.strip_prefix('.')?),
     })
 }
@@ -84,7 +87,7 @@ fn in_value<'r>(value: &'r Value, path: &str) -> Option<Cow<'r, Value>> {
             let (index, rest) = path.split_once('.').unwrap_or((path, ""));
             let descend = |item| {
                 if rest.is_empty() {
-                    present(item)
+                    non_empty(item)
                 } else {
                     in_value(item, rest)
                 }
@@ -100,7 +103,7 @@ fn in_value<'r>(value: &'r Value, path: &str) -> Option<Cow<'r, Value>> {
     }
 }
 
-fn present(value: &Value) -> Option<Cow<'_, Value>> {
+fn non_empty(value: &Value) -> Option<Cow<'_, Value>> {
     let is_empty = value.is_null() || value.as_str() == Some("");
     (!is_empty).then_some(Cow::Borrowed(value))
 }

@@ -8,7 +8,7 @@ use candor_ledger::entry::Subject;
 use serde_json::Value;
 
 use super::convert::{self, is_missing};
-use crate::fields::squash;
+use crate::fields::fold_name;
 use crate::json::to_canonical;
 use crate::number::is_digits;
 use crate::privacy::Fields;
@@ -74,18 +74,18 @@ impl MappedRecord {
     /// Gives names their one spelling, and gathers the persons of all columns in `person`. Call
     /// [`source_id`](Self::source_id) first: it must stay what earlier releases computed.
     pub fn normalise(&mut self) {
-        let mut more = Vec::new();
+        let mut further_persons = Vec::new();
         for source in &mut self.sources {
             let value = self.fields.erasable.get(&source.field);
             if let Some(found) = value.and_then(|value| persons_in(source, value)) {
-                more.extend(found);
+                further_persons.extend(found);
                 self.fields.erasable.remove(&source.field);
                 persons::FIELD.clone_into(&mut source.field);
             }
         }
 
         let fields = &mut self.fields.permanent;
-        persons::gather(fields, more);
+        persons::gather(fields, further_persons);
         typed::normalise(&self.kind, &schema_of(&self.kind), fields);
     }
 }
@@ -96,12 +96,18 @@ fn persons_in(source: &Source, value: &Value) -> Option<Vec<String>> {
     if is_missing(None, value) {
         return None;
     }
+
     if persons::is_plural(&source.field) || persons::is_plural(column) {
         // A cell with one number is more likely to count persons than to name one.
         let is_count = value.as_str().is_some_and(|text| is_digits(text.trim()));
-        return persons::of_plural(value).filter(|_| !is_count);
+        return if is_count {
+            None
+        } else {
+            persons::parse_plural(value)
+        };
     }
-    if squash(column) != persons::FIELD {
+
+    if fold_name(column) != persons::FIELD {
         return None;
     }
     persons::of(&convert::persons(value).ok()?)

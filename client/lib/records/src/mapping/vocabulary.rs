@@ -1,6 +1,6 @@
 //! The column names that each way in recognises.
 
-use crate::fields::{self, FieldType, Match, squash};
+use crate::fields::{self, FieldType, Match, fold_name};
 
 /// One of these before one of [`TIME_ENDINGS`], as in `decision_date`, names a decision's time.
 const TIME_BEGINNINGS: [&str; 8] = [
@@ -24,15 +24,15 @@ pub(crate) enum Vocabulary {
     /// For the log lines that programs write for Candor.
     Logs,
     /// That of release 0.1.0, by which its imports are recognised.
-    Released,
+    Former,
 }
 
 impl Vocabulary {
     pub(crate) fn lookup(self, name: &str) -> Option<Match> {
-        let squashed = squash(name);
-        let (field, rank, is_loose) = match (self, squashed.as_str()) {
-            (Self::Released, "score") => ("confidence", 1, true),
-            (Self::Released, "probability") => ("confidence", 2, true),
+        let folded = fold_name(name);
+        let (field, rank, is_loose) = match (self, folded.as_str()) {
+            (Self::Former, "score") => ("confidence", 1, true),
+            (Self::Former, "probability") => ("confidence", 2, true),
             (Self::Import, name) if is_time_of_decision(name) => ("occurred", 1, false),
             (_, name) => return fields::NAMES.get(name).cloned(),
         };
@@ -45,15 +45,15 @@ impl Vocabulary {
 
     pub(crate) fn type_of(self, kind: &str, field: &str) -> Option<&'static FieldType> {
         match self {
-            Self::Released => fields::former_type(kind, field),
+            Self::Former => fields::former_type(kind, field),
             Self::Import | Self::Logs => fields::type_of(kind, field),
         }
     }
 }
 
 pub(super) fn is_time_of_decision(name: &str) -> bool {
-    let mut endings = TIME_BEGINNINGS
+    TIME_BEGINNINGS
         .iter()
-        .filter_map(|beginning| name.strip_prefix(beginning));
-    endings.any(|ending| TIME_ENDINGS.contains(&ending))
+        .filter_map(|beginning| name.strip_prefix(beginning))
+        .any(|ending| TIME_ENDINGS.contains(&ending))
 }

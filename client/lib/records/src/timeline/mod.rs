@@ -147,8 +147,11 @@ impl Timeline<'_> {
     }
 
     fn records(&self) -> Vec<RecordEntry<'_>> {
-        let records = self.entries.iter().filter_map(|entry| self.item(entry));
-        let mut records: Vec<_> = records.collect();
+        let mut records: Vec<_> = self
+            .entries
+            .iter()
+            .filter_map(|entry| self.item(entry))
+            .collect();
         records.sort_by_key(RecordEntry::order);
         records
     }
@@ -159,8 +162,7 @@ impl Timeline<'_> {
         let is_known = |kind: &str| CHAPTERS.iter().any(|(_, kinds)| kinds.contains(&kind));
         let chapter = |heading, is_in: &dyn Fn(&RecordEntry<'_>) -> bool| {
             let records: Vec<_> = records.iter().filter(|item| is_in(item)).collect();
-            let steps = as_tree(&records);
-            let steps = steps
+            let steps = as_tree(&records)
                 .into_iter()
                 .map(|(item, depth)| self.step(item, depth));
             Chapter {
@@ -168,10 +170,11 @@ impl Timeline<'_> {
                 steps: steps.collect(),
             }
         };
-        let known = CHAPTERS.iter();
-        let known =
-            known.map(|(heading, kinds)| chapter(heading, &|it| kinds.contains(&it.listed_as())));
-        let mut chapters: Vec<Chapter> = known.collect();
+
+        let mut chapters: Vec<Chapter> = CHAPTERS
+            .iter()
+            .map(|(heading, kinds)| chapter(heading, &|item| kinds.contains(&item.listed_as())))
+            .collect();
         chapters.push(chapter("Retractions", &|item| item.is_retraction()));
 
         let is_other = |item: &RecordEntry<'_>| {
@@ -195,6 +198,7 @@ impl Timeline<'_> {
             heading: "Cached model responses",
             steps: results.collect(),
         });
+
         chapters.retain(|chapter| !chapter.steps.is_empty());
         self.flag_model_events(&mut chapters);
         if self.revision != Revision::V1 {
@@ -219,6 +223,7 @@ impl Timeline<'_> {
         irregular.extend(irregular_model_events(self.entries.iter().copied()));
         irregular.sort();
         irregular.dedup();
+
         for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
             let warnings = irregular.iter().filter(|(seq, _)| *seq == step.seq);
             step.details
@@ -229,9 +234,13 @@ impl Timeline<'_> {
     /// Like [`Timeline::chapters`], and puts the authenticated actor first where a record names
     /// a reviewer or an approver.
     pub fn chapters_with_provenance(&self) -> Vec<Chapter> {
-        let entries = self.entries.iter().chain(&self.models);
-        let records = entries.filter_map(|entry| Some((entry.seq, Record::of(entry)?)));
-        let records: BTreeMap<_, _> = records.collect();
+        let records: BTreeMap<_, _> = self
+            .entries
+            .iter()
+            .chain(&self.models)
+            .filter_map(|entry| Some((entry.seq, Record::of(entry)?)))
+            .collect();
+
         let mut chapters = self.chapters();
         for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
             let Some(record) = records.get(&step.seq) else {
@@ -256,18 +265,23 @@ impl Timeline<'_> {
     fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
         let RecordEntry { entry, record, .. } = item;
         let (headline, in_headline) = item.headline();
-        let members = record.record.iter();
-        let members = members.filter(|(name, _)| !in_headline.contains(name) && item.shows(name));
+        let members = record
+            .record
+            .iter()
+            .filter(|(name, _)| !in_headline.contains(name) && item.shows(name));
+
         let labelled = |(name, value): (&str, &Value)| {
             // Its nested lists cannot be told apart in plain language.
             if name == "mandate" && value.as_object().is_some() {
                 return (name.to_owned(), value.to_text());
             }
-            let label = LABELS.iter().find(|(member, _)| *member == name);
-            let name =
-                label.map_or_else(|| name.replace('_', " "), |(_, label)| (*label).to_owned());
-            (name, format_value(value))
+            let label = match LABELS.iter().find(|(field, _)| *field == name) {
+                Some((_, label)) => (*label).to_owned(),
+                None => name.replace('_', " "),
+            };
+            (label, format_value(value))
         };
+
         let mut details = Vec::new();
         let mut persons = item.persons();
         for (name, value) in members {
@@ -283,24 +297,25 @@ impl Timeline<'_> {
 
         details.append(&mut persons);
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
-            let read = self.contents.get(&(entry.seq, role.as_str()));
-            match (self.erased(&content.digest), read) {
+            let decrypted = self.contents.get(&(entry.seq, role.as_str()));
+            match (self.find_erasure(&content.digest), decrypted) {
                 (
                     Some(Erase {
                         approver, reason, ..
                     }),
                     _,
                 ) => {
-                    let what = format!("erased with the approval of {approver}; reason: {reason}");
-                    details.push((role.clone(), what));
+                    let description =
+                        format!("erased with the approval of {approver}; reason: {reason}");
+                    details.push((role.clone(), description));
                 }
                 (None, Some((media_type, bytes))) => {
                     details.extend(describe_content(role, media_type, bytes));
                 }
                 (None, None) => {
-                    let what =
+                    let description =
                         format!("{} bytes, stored encrypted outside the ledger", content.len);
-                    details.push((role.clone(), what));
+                    details.push((role.clone(), description));
                 }
             }
         }
@@ -315,7 +330,7 @@ impl Timeline<'_> {
         }
     }
 
-    fn erased(&self, digest: &[u8; 32]) -> Option<&Erase> {
+    fn find_erasure(&self, digest: &[u8; 32]) -> Option<&Erase> {
         self.entries.iter().find_map(|entry| match &entry.body {
             Body::Erase(erase) if erase.digest == *digest => Some(&**erase),
             _ => None,
@@ -323,8 +338,7 @@ impl Timeline<'_> {
     }
 
     fn model_lifecycle(&self) -> Vec<Step> {
-        let events = self.models.iter();
-        let events = events.filter_map(|entry| {
+        let events = self.models.iter().filter_map(|entry| {
             let Subject::Model(model) = &entry.subject else {
                 return None;
             };
@@ -340,7 +354,7 @@ impl Timeline<'_> {
 fn terms(mandate: &Value) -> Option<Vec<(String, String)>> {
     let mandate = Mandate::parse(&json::from_canonical(mandate.as_object()?).into()).ok()?;
     let terms = mandate.in_words().into_iter();
-    let describe = |it: Term| (it.heading.to_lowercase(), it.sentences.join("\n"));
+    let describe = |term: Term| (term.heading.to_lowercase(), term.sentences.join("\n"));
     Some(terms.map(describe).collect())
 }
 
@@ -381,10 +395,11 @@ pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
     }
 
     let is_missing = |heading| chapters.iter().all(|chapter| chapter.heading != heading);
-    let missing = EXPECTED
+    EXPECTED
         .into_iter()
-        .filter(|(heading, _)| is_missing(*heading));
-    missing.map(|(_, notice)| notice).collect()
+        .filter(|(heading, _)| is_missing(*heading))
+        .map(|(_, notice)| notice)
+        .collect()
 }
 
 /// Orders the steps depth-first by parent span, and returns each with its depth.
@@ -394,28 +409,32 @@ fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>,
         .iter()
         .filter_map(|item| id(item, "span_id"))
         .collect();
+
     let mut children: BTreeMap<String, Vec<&RecordEntry<'_>>> = BTreeMap::new();
-    let mut next: Vec<(&RecordEntry<'_>, usize)> = Vec::new();
+    let mut stack: Vec<(&RecordEntry<'_>, usize)> = Vec::new();
     for item in records {
         match id(item, "parent_span_id").filter(|parent| spans.contains(parent)) {
             Some(parent) => children.entry(parent).or_default().push(item),
-            None => next.push((item, 0)),
+            None => stack.push((item, 0)),
         }
     }
 
-    next.reverse();
+    stack.reverse();
     let mut tree = Vec::new();
     loop {
-        while let Some((item, depth)) = next.pop() {
+        while let Some((item, depth)) = stack.pop() {
             tree.push((item, depth));
-            let steps = id(item, "span_id").and_then(|span| children.remove(&span));
-            let steps = steps.unwrap_or_default().into_iter().rev();
-            next.extend(steps.map(|step| (step, depth + 1)));
+            let steps = id(item, "span_id")
+                .and_then(|span| children.remove(&span))
+                .unwrap_or_default()
+                .into_iter()
+                .rev();
+            stack.extend(steps.map(|step| (step, depth + 1)));
         }
 
         // Steps whose parents form a cycle have no root, so list them at the top level.
         match children.pop_first() {
-            Some((_, steps)) => next.extend(steps.into_iter().rev().map(|step| (step, 0))),
+            Some((_, steps)) => stack.extend(steps.into_iter().rev().map(|step| (step, 0))),
             None => return tree,
         }
     }
@@ -448,8 +467,11 @@ impl RecordEntry<'_> {
     }
 
     /// Returns the record, unless the revision takes its stated time as it is.
-    fn checked(&self) -> Option<Record<'_>> {
-        Record::of(self.entry).filter(|_| self.revision != Revision::V1)
+    fn record_unless_v1(&self) -> Option<Record<'_>> {
+        if self.revision == Revision::V1 {
+            return None;
+        }
+        Record::of(self.entry)
     }
 
     fn shows(&self, field: &str) -> bool {
@@ -458,7 +480,8 @@ impl RecordEntry<'_> {
     }
 
     fn persons(&self) -> Vec<(String, String)> {
-        let fields = ["person", tenant::PERSONS_FIELD].map(|name| self.checked()?.field(name));
+        let fields =
+            ["person", tenant::PERSONS_FIELD].map(|name| self.record_unless_v1()?.field(name));
         let persons = fields.into_iter().flatten().flat_map(|value| {
             let several = value.as_array();
             several.unwrap_or_else(|| std::slice::from_ref(value))
@@ -468,7 +491,8 @@ impl RecordEntry<'_> {
 
     /// Returns how the record was captured, and any time that differs from the step's.
     fn provenance(&self) -> Vec<(String, String)> {
-        let (Some(record), entry) = (self.checked(), self.entry) else {
+        let entry = self.entry;
+        let Some(record) = self.record_unless_v1() else {
             return Vec::new();
         };
 
@@ -479,8 +503,11 @@ impl RecordEntry<'_> {
         }
 
         let stated = record.text("occurred").map(Micros::parse_typed);
-        let soon = entry.time.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000);
-        if let Some(future) = stated.and_then(Result::ok).filter(|time| *time > soon) {
+        let latest_plausible = entry.time.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000);
+        if let Some(future) = stated
+            .and_then(Result::ok)
+            .filter(|time| *time > latest_plausible)
+        {
             let warning = format!("it states a time after its recording, {}", seconds(future));
             facts.push(("warning".to_owned(), warning));
         }
@@ -489,14 +516,15 @@ impl RecordEntry<'_> {
 
     /// The time of the event according to the record, or else the time of the entry.
     fn time(&self) -> String {
-        if let Some(record) = self.checked() {
+        if let Some(record) = self.record_unless_v1() {
             return seconds(record.occurred());
         }
+
         let occurred = text(&self.record.record, "occurred").and_then(|time| {
             let (truncated, _) = time
                 .split_once('.')
                 .unwrap_or((time.trim_end_matches('Z'), ""));
-            Some(format!("{truncated}Z")).filter(|time| time.len() == 20)
+            Some(format!("{truncated}Z")).filter(|time| time.len() == "2026-01-01T00:00:00Z".len())
         });
         occurred.unwrap_or_else(|| seconds(self.entry.time))
     }
@@ -505,83 +533,89 @@ impl RecordEntry<'_> {
     /// sub-second times.
     fn order(&self) -> (String, i64, Micros, Seq) {
         let step = self.record.record.get("step").and_then(Value::as_int);
-        let occurred = text(&self.record.record, "occurred");
-        let occurred = occurred.and_then(|time| Micros::parse(&time).ok());
-        let occurred = self.checked().map(Record::occurred).or(occurred);
-        let occurred = occurred.unwrap_or(self.entry.time);
+        let occurred =
+            text(&self.record.record, "occurred").and_then(|time| Micros::parse(&time).ok());
+        let occurred = self
+            .record_unless_v1()
+            .map(Record::occurred)
+            .or(occurred)
+            .unwrap_or(self.entry.time);
         (self.time(), step.unwrap_or(0), occurred, self.entry.seq)
     }
 
     /// Returns a one-sentence summary, and the fields that it covers.
     fn headline(&self) -> (String, &'static [&'static str]) {
-        if let Some(step) = self.checked().and_then(|_| findings::Step::of(self.entry)) {
+        if self.revision != Revision::V1
+            && let Some(step) = findings::Step::of(self.entry)
+        {
             return (step.to_string(), &[]);
         }
 
         let fields = &self.record.record;
-        let of = |name| fields.get(name).map(format_value).unwrap_or_default();
-        let with = |before: &str, name| match of(name) {
+        let field = |name| fields.get(name).map(format_value).unwrap_or_default();
+        let prefixed = |before: &str, name| match field(name) {
             text if text.is_empty() => text,
             text => format!("{before}{text}"),
         };
+
         match self.kind() {
             "decision" => {
-                let decided = match of("prediction") {
+                let decided = match field("prediction") {
                     text if text.is_empty() => "decided".to_owned(),
                     text => text,
                 };
-                let model = with(", by model ", "model");
-                let version = with(" ", "model_version");
+                let model = prefixed(", by model ", "model");
+                let version = prefixed(" ", "model_version");
                 let names = &["prediction", "model", "model_version"];
                 (format!("{decided}{model}{version}"), names)
             }
-            "agent" => (format!("{} started", of("agent")), &["agent"]),
+            "agent" => (format!("{} started", field("agent")), &["agent"]),
             "api_call" => {
-                let summary = format!("called {} {}", of("method"), of("operation"));
+                let summary = format!("called {} {}", field("method"), field("operation"));
                 (summary, &["method", "operation"])
             }
             "inference" => {
-                let model = of("model");
-                let version = with(" ", "model_version");
+                let model = field("model");
+                let version = prefixed(" ", "model_version");
                 (
                     format!("called model {model}{version}"),
                     &["model", "model_version"],
                 )
             }
             "tool" => {
-                let tool = of("tool");
-                let status = with(": ", "status");
+                let tool = field("tool");
+                let status = prefixed(": ", "status");
                 (format!("called tool {tool}{status}"), &["tool", "status"])
             }
             "review" => {
-                let summary = ReviewAction::parse(&of("action"))
+                let summary = ReviewAction::parse(&field("action"))
                     .map_or("reviewed the decision", ReviewAction::past_tense);
-                let reviewer = of("reviewer");
-                let instead = with(": ", "prediction");
+                let reviewer = field("reviewer");
+                let instead = prefixed(": ", "prediction");
                 let names = &["action", "prediction", "reviewer"];
                 (format!("{reviewer} {summary}{instead}"), names)
             }
             "outcome" => {
-                let action = of("action");
-                let system = with(", in ", "system");
+                let action = field("action");
+                let system = prefixed(", in ", "system");
                 (format!("{action}{system}"), &["action", "system"])
             }
             "access" => {
-                let reader = of("reader");
-                let what = with(": ", "what");
+                let reader = field("reader");
+                let what = prefixed(": ", "what");
                 (format!("disclosed to {reader}{what}"), &["reader", "what"])
             }
             "hold" => {
-                let summary = match of("action").as_str() {
+                let summary = match field("action").as_str() {
                     "lift" => "lifted the legal hold",
                     _ => "placed a legal hold: the contents must not be erased",
                 };
                 (
-                    format!("{} {summary}", of("approver")),
+                    format!("{} {summary}", field("approver")),
                     &["action", "approver"],
                 )
             }
-            "model" => (of("event").replace('_', " "), &["event"]),
+            "model" => (field("event").replace('_', " "), &["event"]),
             _ if self.is_later_step() => self.step_headline(),
             _ if self.is_retraction() => ("retracted an import".to_owned(), &[]),
             _ if self.is_register() => ("changed the register".to_owned(), &[]),
@@ -591,11 +625,11 @@ impl RecordEntry<'_> {
 
     /// Like [`RecordEntry::headline`], for the kinds in [`LATER_STEPS`].
     fn step_headline(&self) -> (String, &'static [&'static str]) {
-        let of = |name| text(&self.record.record, name);
+        let field = |name| text(&self.record.record, name);
         let summary = match self.kind() {
             "tool_permission" => {
-                let tool = of("tool").unwrap_or_default();
-                let permission = of("tool_permission").unwrap_or_else(|| "unknown".to_owned());
+                let tool = field("tool").unwrap_or_default();
+                let permission = field("tool_permission").unwrap_or_else(|| "unknown".to_owned());
                 let summary =
                     format!("permission for tool {tool}: {permission} (not a human review)");
                 return (summary, &["tool", "tool_permission"]);
@@ -604,14 +638,14 @@ impl RecordEntry<'_> {
             "guardrail" => "ran a guardrail",
             "prompt_template" => "filled in a template",
             "retrieval" => "retrieved documents",
-            _ if of("same_call_as").is_some() => "reported a call that has its own record",
+            _ if field("same_call_as").is_some() => "reported a call that has its own record",
             _ => "took a step",
         };
-        let name = of("step_name").map(|name| format!(": {name}"));
-        (
-            format!("{summary}{}", name.unwrap_or_default()),
-            &["step_name"],
-        )
+        let summary = match field("step_name") {
+            Some(name) => format!("{summary}: {name}"),
+            None => summary.to_owned(),
+        };
+        (summary, &["step_name"])
     }
 }
 
@@ -629,8 +663,8 @@ fn format_value(value: &Value) -> String {
             .collect::<Vec<_>>()
             .join("; "),
         Value::Object(members) => {
-            let members = members.iter();
             let members = members
+                .iter()
                 .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_value(value)));
             members.collect::<Vec<_>>().join(", ")
         }

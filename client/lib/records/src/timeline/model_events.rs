@@ -18,31 +18,35 @@ pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> V
         };
 
         let field = |name| record.record.get(name)?.as_str();
-        let Some(event) = field("event").filter(|_| record.kind == "model") else {
+        if record.kind != "model" {
+            continue;
+        }
+        let Some(event) = field("event") else {
             continue;
         };
         let time = field("occurred")
             .and_then(|time| Micros::parse_typed(time).ok())
             .unwrap_or(entry.time);
+
         let events = models.entry(&entry.subject).or_default();
-        let at = events.partition_point(|(other, _, _)| *other <= time);
-        if let Some((_, _, later)) = events.get(at) {
+        let position = events.partition_point(|(other, _, _)| *other <= time);
+        if let Some((_, _, later)) = events.get(position) {
             irregular.push((
                 entry.seq,
                 format!("`{event}` was recorded after `{later}`, but occurred before it"),
             ));
         }
-        events.insert(at, (time, entry.seq, event));
+        events.insert(position, (time, entry.seq, event));
     }
 
     for events in models.values() {
         let mut earlier: Vec<&str> = Vec::new();
         for (_, seq, event) in events {
-            irregular.extend(
-                check_model_event(earlier.iter().copied(), event)
-                    .err()
-                    .map(|error| (*seq, error)),
-            );
+            if let Err(error) = check_model_event(earlier.iter().copied(), event) {
+                irregular.push((*seq, error));
+            }
+
+            // Keeping each event once bounds the list, which every check reads in full.
             earlier.retain(|other| other != event);
             earlier.push(event);
         }

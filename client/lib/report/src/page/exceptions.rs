@@ -1,6 +1,6 @@
 //! Everything that went wrong, with what was done about it.
 
-use candor_records::findings::{Action, Kind, Life, Step, basis_of, violations};
+use candor_records::findings::{Action, FindingState, Kind, Step, basis_of, violations};
 use candor_records::mandate::Finding;
 use candor_records::retraction;
 use candor_records::view::Record;
@@ -29,44 +29,55 @@ pub(super) struct Response {
 
 impl<'s> Violation<'s> {
     pub(super) fn all(selection: &'s Selection<'_>) -> Vec<Self> {
-        selection.cases.iter().filter_map(Self::of).collect()
+        selection.cases.iter().filter_map(Self::from_case).collect()
     }
 
-    pub(super) fn of(case: &'s Case<'_>) -> Option<Self> {
+    pub(super) fn from_case(case: &'s Case<'_>) -> Option<Self> {
         let judgement = case.judgement.as_ref()?;
         let basis = basis_of(judgement)?;
-        let steps = case.entries.iter().filter_map(|entry| Step::of(entry));
-        let steps: Vec<_> = steps.filter(|it| it.kind == Kind::Violation).collect();
+        let steps: Vec<_> = case
+            .entries
+            .iter()
+            .filter_map(|entry| Step::of(entry))
+            .filter(|step| step.kind == Kind::Violation)
+            .collect();
         Some(Self {
             case,
             findings: violations(judgement).collect(),
-            response: Response::of(&Life::of(&steps, &basis)),
+            response: Response::from_state(&FindingState::of(&steps, &basis)),
         })
     }
 }
 
 impl Response {
-    fn of(life: &Life<'_>) -> Self {
+    fn from_state(state: &FindingState<'_>) -> Self {
         let dated = |step: &Step| format!("On {}, {step}.", day(step.time));
-        let mut text = match (life.closed_by, life.outdated, life.owner) {
+        let mut text = match (state.closed_by, state.outdated, state.owner) {
             (Some(step), ..) => dated(step),
             (_, Some(step), _) => format!("Open again, after a further violation. {}", dated(step)),
             (.., Some(_)) => "Still open.".to_owned(),
             _ => "Still open: no resolution is recorded.".to_owned(),
         };
-        text.extend(life.owner.map(|owner| format!(" Owner: {owner}.")));
+        if let Some(owner) = state.owner {
+            text = format!("{text} Owner: {owner}.");
+        }
+
         Self {
-            closed_by: life.closed_by.map(|step| step.action),
+            closed_by: state.closed_by.map(|step| step.action),
             text,
         }
     }
 
     /// Returns the response to failed fairness or to drift, which is recorded under the model.
-    pub(super) fn to(remark: &Remark, selection: &Selection<'_>) -> Self {
-        let entries = selection.lifecycles.values().flatten();
-        let steps = entries.filter_map(|entry| Step::of(entry));
-        let steps: Vec<_> = steps.filter(|it| it.finding == remark.finding).collect();
-        Self::of(&Life::of(&steps, ""))
+    pub(super) fn for_remark(remark: &Remark, selection: &Selection<'_>) -> Self {
+        let steps: Vec<_> = selection
+            .lifecycles
+            .values()
+            .flatten()
+            .filter_map(|entry| Step::of(entry))
+            .filter(|step| step.finding == remark.finding)
+            .collect();
+        Self::from_state(&FindingState::of(&steps, ""))
     }
 }
 
@@ -76,45 +87,62 @@ pub(super) fn is_failed_test(remark: &Remark) -> bool {
 }
 
 /// Describes findings in sentences.
-pub(super) fn described<'f>(findings: impl IntoIterator<Item = &'f Finding>) -> Vec<String> {
-    let describe = |it: &Finding| format!("{}: {}.", breach(it.question), reason(it));
+pub(super) fn describe_findings<'f>(
+    findings: impl IntoIterator<Item = &'f Finding>,
+) -> Vec<String> {
+    let describe =
+        |finding: &Finding| format!("{}: {}.", breach(finding.question), reason(finding));
     let mut sentences: Vec<_> = findings.into_iter().map(describe).collect();
     sentences.dedup();
     sentences
 }
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
-    let retracted = selection.cases.iter().filter(|it| !it.retracted.is_empty());
-    let retracted: Vec<_> = retracted.collect();
-    let tests = selection.bundle.unverified.remarks.iter();
-    let tests: Vec<_> = tests.filter(|it| is_failed_test(it)).collect();
+    let retracted: Vec<_> = selection
+        .cases
+        .iter()
+        .filter(|case| !case.retracted.is_empty())
+        .collect();
+    let tests: Vec<_> = selection
+        .bundle
+        .unverified
+        .remarks
+        .iter()
+        .filter(|remark| is_failed_test(remark))
+        .collect();
     if violations.is_empty() && retracted.is_empty() && tests.is_empty() {
         return;
     }
 
     page.line("<section class=\"exceptions\">\n<h2 class=\"part\">Exceptions</h2>");
-    let rows = violations.iter().map(|it| {
-        let wrong = lines(&described(it.findings.iter().copied()));
-        vec![named(it.case), wrong, cell(&it.response.text)]
+    let rows = violations.iter().map(|violation| {
+        let breaches = lines(&describe_findings(violation.findings.iter().copied()));
+        vec![
+            case_cell(violation.case),
+            breaches,
+            cell(&violation.response.text),
+        ]
     });
     let columns = ["Case", "What went wrong", "What was done"];
-    table(page, ("Violations", ""), &columns, rows);
-    let rows = tests.iter().map(|it| {
-        let response = Response::to(it, selection).text;
-        vec![cell(&it.title), cell(&it.text), cell(&response)]
+    table(page, "Violations", "", &columns, rows);
+
+    let rows = tests.iter().map(|remark| {
+        let response = Response::for_remark(remark, selection).text;
+        vec![cell(&remark.title), cell(&remark.text), cell(&response)]
     });
     let columns = ["Model", "Result", "What was done"];
-    table(page, ("Fairness and drift", NOT_VERIFIED), &columns, rows);
+    table(page, "Fairness and drift", NOT_VERIFIED, &columns, rows);
 
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));
-    table(page, ("Retracted records", ""), &columns, rows);
+    table(page, "Retracted records", "", &columns, rows);
     page.line("</section>");
 }
 
 fn table(
     page: &mut Html,
-    (title, mark): (&str, &str),
+    title: &str,
+    badge: &str,
     columns: &[&str],
     rows: impl ExactSizeIterator<Item = Vec<String>>,
 ) {
@@ -123,7 +151,7 @@ fn table(
         return;
     }
 
-    page.line(format_args!("<h3>{title} {mark}</h3>"));
+    page.line(format_args!("<h3>{title} {badge}</h3>"));
     page.table(title, columns, rows.take(ROWS_MAX));
     if total > ROWS_MAX {
         let total = number(total);
@@ -134,37 +162,39 @@ fn table(
 }
 
 fn retraction_row(case: &Case<'_>) -> Vec<String> {
-    let describe = |it: Record<'_>| {
-        let code = it.text("reason_code").unwrap_or("none given");
-        let day = day(it.entry.time);
-        let actor = &it.entry.actor;
+    let describe = |record: Record<'_>| {
+        let code = record.text("reason_code").unwrap_or("none given");
+        let day = day(record.entry.time);
+        let actor = &record.entry.actor;
         format!("On {day}, by {actor}; reason: {code}.")
     };
-    let mut how = vec![format!("{}.", counted(case.retracted.len(), "record"))];
-    how.extend(
+    let mut summary = vec![format!("{}.", counted(case.retracted.len(), "record"))];
+    summary.extend(
         case.records()
-            .filter(|it| it.is(retraction::KIND))
+            .filter(|record| record.is(retraction::KIND))
             .map(describe),
     );
 
-    let wrong = match described(&case.retracted_violations).as_slice() {
+    let breaches = match describe_findings(&case.retracted_violations).as_slice() {
         [] => "None".to_owned(),
         sentences => lines(sentences),
     };
-    vec![named(case), cell(&how.join(" ")), wrong]
+    vec![case_cell(case), cell(&summary.join(" ")), breaches]
 }
 
 /// Returns the markup that identifies a case.
-fn named(case: &Case<'_>) -> String {
-    let record = case.main_record();
-    let result = record.and_then(|it| it.text("prediction"));
+fn case_cell(case: &Case<'_>) -> String {
     let mut parts = vec![case.id.to_owned()];
-    parts.extend(record.map(|it| day(it.occurred())));
-    parts.extend(result.map(|it| format!("result: {it}")));
+    if let Some(record) = case.main_record() {
+        parts.push(day(record.occurred()));
+        if let Some(result) = record.text("prediction") {
+            parts.push(format!("result: {result}"));
+        }
+    }
     lines(&parts)
 }
 
 fn lines(texts: &[String]) -> String {
-    let cells: Vec<_> = texts.iter().map(|it| cell(it)).collect();
+    let cells: Vec<_> = texts.iter().map(|text| cell(text)).collect();
     cells.join("<br>")
 }

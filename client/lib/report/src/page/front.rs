@@ -7,12 +7,15 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Entry;
 use candor_records::findings::Action;
 use candor_records::mandate::{Document, Mandate, Question, Rating, document_title};
+use candor_records::review::ReviewAction;
 use candor_records::view::{Record, Revision, value_text};
 
-use super::exceptions::{Response, Violation, described, is_failed_test};
+use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
 use super::html::{Html, NOT_VERIFIED, Text, cell};
-use super::words::{breach, clipped, counted, day, days, number, ranked, readable, some_of};
+use super::words::{
+    breach, count_by_frequency, counted, day, days, join_first, number, readable, truncate,
+};
 use crate::bundle::{Completeness, Remark, Topic};
 use crate::cases::{Case, ModelName, Selection};
 
@@ -21,11 +24,8 @@ const ITEMS_MAX: usize = 3;
 
 const NAME_CHARS_MAX: usize = 60;
 
-/// The actions with which a reviewer departs from the model's result.
-const CHANGES: [&str; 4] = ["not_use", "override", "reverse", "stop"];
-
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
-    let gaps = [gaps::of_report(selection), gaps::of_cases(selection)].concat();
+    let gaps = [gaps::in_report(selection), gaps::in_cases(selection)].concat();
     page.line("<div class=\"front\">");
     let introduction = format!(
         "This report is drawn from a tamper-evident log of automated decisions (account \"{}\"), as \
@@ -35,19 +35,26 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         day(selection.as_of)
     );
     page.text("p class=\"quiet\"", &introduction);
-    headline(page, selection, violations, !gaps.is_empty());
-    section(page, "The system", |page| system(page, selection));
-    section(page, "What was decided", |page| decided(page, selection));
+
+    write_headline(page, selection, violations, !gaps.is_empty());
+    section(page, "The system", |page| write_models(page, selection));
+    section(page, "What was decided", |page| {
+        write_decisions(page, selection);
+    });
 
     let title = "What went wrong, and what was done about it";
-    section(page, title, |page| wrong(page, selection, violations));
+    section(page, title, |page| {
+        write_violations(page, selection, violations);
+    });
     if selection.bundle.scope.is_period() {
         let title = format!("Fairness and drift {NOT_VERIFIED}");
-        section(page, &title, |page| tests(page, selection));
+        section(page, &title, |page| {
+            write_fairness_and_drift(page, selection);
+        });
     }
 
     let title = format!("What the laws ask {NOT_VERIFIED}");
-    section(page, &title, |page| laws(page, selection));
+    section(page, &title, |page| write_laws(page, selection));
     section(page, "What is not evidenced", |page| {
         let always = "The log cannot show a decision that was never recorded, or that what a record \
              says is true.";
@@ -65,35 +72,56 @@ fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
 }
 
 fn remarks<'b>(selection: &Selection<'b>, topic: Topic) -> Vec<&'b Remark> {
-    let all = selection.bundle.unverified.remarks.iter();
-    all.filter(|remark| remark.topic == topic).collect()
+    selection
+        .bundle
+        .unverified
+        .remarks
+        .iter()
+        .filter(|remark| remark.topic == topic)
+        .collect()
 }
 
 /// The headline is green only if nothing below it is unmet or unknown.
-fn headline(page: &mut Html, selection: &Selection<'_>, wrong: &[Violation<'_>], has_gaps: bool) {
-    let all = counted(selection.standing().count(), "case");
-    let open = wrong.iter().filter(|it| it.response.closed_by.is_none());
-    let mut text = vec![match (wrong.len(), open.count()) {
-        (0, _) => format!("No violation is recorded in {all}."),
-        (wrong, open) => format!(
-            "{} of {all} broke the terms on which the model was approved. Still open: {}.",
-            number(wrong),
+fn write_headline(
+    page: &mut Html,
+    selection: &Selection<'_>,
+    violations: &[Violation<'_>],
+    has_gaps: bool,
+) {
+    let cases = counted(selection.unretracted_cases().count(), "case");
+    let open = violations
+        .iter()
+        .filter(|violation| violation.response.closed_by.is_none());
+    let mut text = vec![match (violations.len(), open.count()) {
+        (0, _) => format!("No violation is recorded in {cases}."),
+        (total, open) => format!(
+            "{} of {cases} broke the terms on which the model was approved. Still open: {}.",
+            number(total),
             number(open)
         ),
     }];
-    let hidden = selection.cases.iter();
-    let hidden = hidden
-        .filter(|it| !it.retracted_violations.is_empty())
+
+    let retracted = selection
+        .cases
+        .iter()
+        .filter(|case| !case.retracted_violations.is_empty())
         .count();
-    let retracted = counted(hidden, "case");
-    let retracted = format!("Records that showed a violation were retracted in {retracted}.");
-    text.extend((hidden > 0).then_some(retracted));
+    if retracted > 0 {
+        let retracted = counted(retracted, "case");
+        text.push(format!(
+            "Records that showed a violation were retracted in {retracted}."
+        ));
+    }
 
     let has_failed = |topic| remarks(selection, topic).into_iter().any(is_failed_test);
     let is_unfair = has_failed(Topic::Fairness);
-    let has_drifted = has_failed(Topic::Drift);
-    text.extend(is_unfair.then(|| "A test of fairness failed.".to_owned()));
-    text.extend(has_drifted.then(|| "The model's results drifted.".to_owned()));
+    if is_unfair {
+        text.push("A test of fairness failed.".to_owned());
+    }
+    if has_failed(Topic::Drift) {
+        text.push("The model's results drifted.".to_owned());
+    }
+
     let is_untested = |topic| remarks(selection, topic).is_empty();
     let is_open = has_gaps
         || selection.governed() != Rating::Yes
@@ -102,12 +130,14 @@ fn headline(page: &mut Html, selection: &Selection<'_>, wrong: &[Violation<'_>],
             .unverified
             .remarks
             .iter()
-            .any(|it| it.is_met != Some(true))
+            .any(|remark| remark.is_met != Some(true))
         || (selection.bundle.scope.is_period()
             && (is_untested(Topic::Fairness) || is_untested(Topic::Drift)));
-    text.extend(is_open.then(|| "Not everything is evidenced: see below.".to_owned()));
+    if is_open {
+        text.push("Not everything is evidenced: see below.".to_owned());
+    }
 
-    let class = if !wrong.is_empty() || is_unfair {
+    let class = if !violations.is_empty() || is_unfair {
         "no"
     } else if is_open || selection.retractions().is_some() {
         "not_evidenced"
@@ -117,33 +147,37 @@ fn headline(page: &mut Html, selection: &Selection<'_>, wrong: &[Violation<'_>],
     page.text(&format!("p class=\"headline {class}\""), &text.join(" "));
 }
 
-fn system(page: &mut Html, selection: &Selection<'_>) {
-    let models = |case: &Case<'_>| {
-        case.standing()
-            .filter_map(ModelName::of)
+fn write_models(page: &mut Html, selection: &Selection<'_>) {
+    let case_models = |case: &Case<'_>| {
+        case.unretracted_records()
+            .filter_map(ModelName::from_record)
             .collect::<BTreeSet<_>>()
     };
-    let models = ranked(selection.standing().flat_map(models));
-    let rows = models.iter().take(ITEMS_MAX).map(|(model, cases)| {
-        let events = selection
-            .lifecycles
-            .iter()
-            .filter(|(it, _)| model.covers(it));
-        let events: Vec<_> = events.flat_map(|(_, entries)| entries).copied().collect();
-        let version = model.version.as_deref().unwrap_or("not recorded");
-        let name = [&*model.name, version].map(|it| clipped(it, NAME_CHARS_MAX));
-        let [approval, documents] = [approval(&events), documents(&events)].map(|it| cell(&it));
-        vec![
-            cell(&name.join(", version ")),
-            number(*cases),
-            approval,
-            documents,
-        ]
-    });
+    let models = count_by_frequency(selection.unretracted_cases().flat_map(case_models));
     if models.is_empty() {
         return page.text("p", "No record names a model.");
     }
 
+    let rows = models.iter().take(ITEMS_MAX).map(|(model, cases)| {
+        let events: Vec<_> = selection
+            .lifecycles
+            .iter()
+            .filter(|(version, _)| model.covers(version))
+            .flat_map(|(_, entries)| entries)
+            .copied()
+            .collect();
+        let name = truncate(&model.name, NAME_CHARS_MAX);
+        let version = truncate(
+            model.version.as_deref().unwrap_or("not recorded"),
+            NAME_CHARS_MAX,
+        );
+        vec![
+            cell(&format!("{name}, version {version}")),
+            number(*cases),
+            cell(&describe_approval(&events)),
+            cell(&describe_documents(&events)),
+        ]
+    });
     page.table(
         "Models",
         &["Model", "Cases", "Approved", "Documents on record"],
@@ -155,75 +189,97 @@ fn system(page: &mut Html, selection: &Selection<'_>) {
     }
 
     let approvals = selection.approvals(Revision::V2);
-    let records = selection.standing().filter_map(Case::main_record);
+    let records = selection.unretracted_cases().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
     let mandate = newest.and_then(|record| approvals.mandate_of(record));
-    let limits = mandate.map(|(_, it)| Mandate::limits_in_words(it));
-    let limits = limits.unwrap_or_default();
+    let limits = mandate
+        .map(|(_, mandate)| Mandate::limits_in_words(mandate))
+        .unwrap_or_default();
+
     if !limits.is_empty() {
         page.text(
             "p",
             "The approval that applied to the most recent case sets these limits:",
         );
-        let shown = limits.iter().take(ITEMS_MAX);
-        let mut shown: Vec<_> = shown.map(|it| clipped(it, REASON_CHARS_MAX)).collect();
-        shown.extend((limits.len() > ITEMS_MAX).then(|| "The annex has the others.".to_owned()));
-        page.list(&shown);
+        let mut items: Vec<_> = limits
+            .iter()
+            .take(ITEMS_MAX)
+            .map(|limit| truncate(limit, REASON_CHARS_MAX))
+            .collect();
+        if limits.len() > ITEMS_MAX {
+            items.push("The annex has the others.".to_owned());
+        }
+        page.list(&items);
     }
 }
 
-fn approval(events: &[&Entry]) -> String {
-    let records = events.iter().filter_map(|entry| Record::of(entry));
-    let approvals = records.filter(|it| it.is("model"));
-    let approvals = approvals.filter(|it| it.text("event") == Some("deployment_approved"));
+fn describe_approval(events: &[&Entry]) -> String {
+    let approvals = events
+        .iter()
+        .filter_map(|entry| Record::of(entry))
+        .filter(|record| record.is("model"))
+        .filter(|record| record.text("event") == Some("deployment_approved"));
     let Some(latest) = approvals.max_by_key(|record| record.occurred()) else {
         return "No approval is recorded".to_owned();
     };
 
-    let logged = latest
-        .is_late()
-        .then(|| format!(" (logged {})", day(latest.entry.time)));
-    let day = day(latest.occurred());
-    let actor = &latest.entry.actor;
-    format!("{day}, by {actor}{}", logged.unwrap_or_default())
-}
-
-fn documents(events: &[&Entry]) -> String {
-    let documents = events.iter().filter_map(|entry| Document::of(entry));
-    let titles = documents.map(|it| clipped(&document_title(it.kind), NAME_CHARS_MAX));
-    match Vec::from_iter(titles.collect::<BTreeSet<_>>()).as_slice() {
-        [] => "None".to_owned(),
-        titles => some_of(titles, ITEMS_MAX),
+    let approval = format!("{}, by {}", day(latest.occurred()), latest.entry.actor);
+    if latest.is_late() {
+        format!("{approval} (logged {})", day(latest.entry.time))
+    } else {
+        approval
     }
 }
 
-fn decided(page: &mut Html, selection: &Selection<'_>) {
-    let records: Vec<_> = selection.standing().filter_map(Case::main_record).collect();
+fn describe_documents(events: &[&Entry]) -> String {
+    let titles = events
+        .iter()
+        .filter_map(|entry| Document::of(entry))
+        .map(|document| truncate(&document_title(document.kind), NAME_CHARS_MAX));
+    match Vec::from_iter(titles.collect::<BTreeSet<_>>()).as_slice() {
+        [] => "None".to_owned(),
+        titles => join_first(titles, ITEMS_MAX),
+    }
+}
+
+fn write_decisions(page: &mut Html, selection: &Selection<'_>) {
+    let records: Vec<_> = selection
+        .unretracted_cases()
+        .filter_map(Case::main_record)
+        .collect();
     if records.is_empty() {
         return page.text("p", "No case counts in this report.");
     }
 
     let values = |field: &str| {
         let values = records.iter().filter_map(|record| record.field(field));
-        let counts = ranked(values.map(|value| clipped(&value_text(value), NAME_CHARS_MAX)));
+        let counts =
+            count_by_frequency(values.map(|value| truncate(&value_text(value), NAME_CHARS_MAX)));
         let counts = counts
             .iter()
-            .map(|(value, n)| format!("{value} ({})", number(*n)));
-        some_of(&counts.collect::<Vec<_>>(), ITEMS_MAX)
+            .map(|(value, count)| format!("{value} ({})", number(*count)));
+        join_first(&counts.collect::<Vec<_>>(), ITEMS_MAX)
     };
+
     let with_review = |is_counted: fn(Record<'_>) -> bool| {
-        let has = |case: &&Case<'_>| case.standing().any(|it| it.is("review") && is_counted(it));
-        selection.standing().filter(has).count()
+        let has_review = |case: &&Case<'_>| {
+            case.unretracted_records()
+                .any(|record| record.is("review") && is_counted(record))
+        };
+        selection.unretracted_cases().filter(has_review).count()
     };
-    let is_change = |it: Record<'_>| it.text("action").is_some_and(|it| CHANGES.contains(&it));
+    let is_override = |review: Record<'_>| {
+        ReviewAction::from_record(review).is_some_and(ReviewAction::is_override)
+    };
     let reviews = match with_review(|_| true) {
         0 => "None is recorded.".to_owned(),
         reviewed => format!(
             "Recorded for {}. In {}, the reviewer changed or stopped the result.",
             counted(reviewed, "case"),
-            number(with_review(is_change))
+            number(with_review(is_override))
         ),
     };
+
     let dates = days(records.iter().map(|record| record.occurred()));
     let facts = [
         ("Cases", format!("{}, dated {dates}", number(records.len()))),
@@ -236,36 +292,47 @@ fn decided(page: &mut Html, selection: &Selection<'_>) {
     page.facts(facts.map(|(label, value)| (*label, &**value)));
 }
 
-fn wrong(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
-    let one_by_one = violations.iter().map(|it| {
-        let sentences = described(it.findings.iter().copied());
-        let first = sentences
+fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
+    let by_case = violations.iter().map(|violation| {
+        let sentences = describe_findings(violation.findings.iter().copied());
+        let mut description = sentences
             .first()
-            .map(|it| clipped(&readable(it), 2 * REASON_CHARS_MAX));
-        let more = (sentences.len() > 1).then_some(" The exceptions list more.");
-        let when = it.case.main_record().map(|record| day(record.occurred()));
-        let id = clipped(it.case.id, NAME_CHARS_MAX);
+            .map(|sentence| truncate(&readable(sentence), 2 * REASON_CHARS_MAX))
+            .unwrap_or_default();
+        if sentences.len() > 1 {
+            description.push_str(" The exceptions list more.");
+        }
+
+        let when = violation
+            .case
+            .main_record()
+            .map(|record| day(record.occurred()));
+        let id = truncate(violation.case.id, NAME_CHARS_MAX);
         vec![
             format!("{}<br>{}", Text(&id), when.unwrap_or_default()),
-            cell(&(first.unwrap_or_default() + more.unwrap_or_default())),
-            cell(&it.response.text),
+            cell(&description),
+            cell(&violation.response.text),
         ]
     });
-    let by_kind = Question::ALL
+
+    let by_question = Question::ALL
         .into_iter()
-        .filter_map(|it| kind_of_violation(violations, it));
+        .filter_map(|question| question_row(violations, question));
     let columns = |first| [first, "What went wrong", "What was done"];
     match violations.len() {
         0 => page.text("p", "No violation is recorded."),
-        1..=ITEMS_MAX => page.table("What went wrong", &columns("Case"), one_by_one),
-        _ => page.table("What went wrong", &columns("Cases"), by_kind),
+        1..=ITEMS_MAX => page.table("What went wrong", &columns("Case"), by_case),
+        _ => page.table("What went wrong", &columns("Cases"), by_question),
     }
 
-    let retracted = selection.cases.iter().filter(|it| !it.retracted.is_empty());
+    let retracted = selection
+        .cases
+        .iter()
+        .filter(|case| !case.retracted.is_empty());
     if let records @ 1.. = retracted.clone().map(|case| case.retracted.len()).sum() {
         let violating = retracted
             .clone()
-            .filter(|it| !it.retracted_violations.is_empty());
+            .filter(|case| !case.retracted_violations.is_empty());
         let text = format!(
             "The operator retracted {} of {} as wrongly imported, and no figure above counts them. \
              Cases in which they showed a violation: {}.",
@@ -278,32 +345,34 @@ fn wrong(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>
 }
 
 /// Sums up the cases that answer one question with "no".
-fn kind_of_violation(violations: &[Violation<'_>], question: Question) -> Option<Vec<String>> {
-    let own = violations.iter().filter_map(|violation| {
+fn question_row(violations: &[Violation<'_>], question: Question) -> Option<Vec<String>> {
+    let matching = violations.iter().filter_map(|violation| {
         let finding = violation
             .findings
             .iter()
-            .find(|it| it.question == question)?;
+            .find(|finding| finding.question == question)?;
         Some((violation, *finding))
     });
-    let own: Vec<_> = own.collect();
-    let (example, finding) = own.first()?;
-    let id = clipped(example.case.id, NAME_CHARS_MAX);
-    let reason = clipped(&readable(&finding.reason), REASON_CHARS_MAX);
+    let matching: Vec<_> = matching.collect();
+    let (example, finding) = matching.first()?;
+    let id = truncate(example.case.id, NAME_CHARS_MAX);
+    let reason = truncate(&readable(&finding.reason), REASON_CHARS_MAX);
+
     let states = [
         ("Resolved", Some(Action::Resolve)),
         ("Accepted as a risk", Some(Action::Accept)),
         ("Still open", None),
     ];
     let states = states.into_iter().filter_map(|(label, action)| {
-        let count = own
+        let count = matching
             .iter()
-            .filter(|(it, _)| it.response.closed_by == action)
+            .filter(|(violation, _)| violation.response.closed_by == action)
             .count();
         (count > 0).then(|| format!("{label}: {}.", number(count)))
     });
+
     Some(vec![
-        number(own.len()),
+        number(matching.len()),
         cell(&format!(
             "{}. For example, in case {id}: {reason}.",
             breach(question)
@@ -312,7 +381,7 @@ fn kind_of_violation(violations: &[Violation<'_>], question: Question) -> Option
     ])
 }
 
-fn tests(page: &mut Html, selection: &Selection<'_>) {
+fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
     let topics = [
         (
             "Fairness",
@@ -326,21 +395,35 @@ fn tests(page: &mut Html, selection: &Selection<'_>) {
         ),
     ];
     let facts = topics.map(|(label, topic, question)| {
-        let all = remarks(selection, topic);
-        let count = |is_met| all.iter().filter(|it| it.is_met == is_met).count();
-        let [passed, failed, open] = [Some(true), Some(false), None].map(count);
+        let tests = remarks(selection, topic);
+        let count = |is_met| {
+            tests
+                .iter()
+                .filter(|remark| remark.is_met == is_met)
+                .count()
+        };
+        let passed = count(Some(true));
+        let failed = count(Some(false));
+        let open = count(None);
         let answer = match (passed, failed, open) {
             (0, 0, 0) => "Not evidenced: no test covers this period.".to_owned(),
             (_, 0, 0) => format!("Yes, in {}.", counted(passed, "test")),
-            (_, 0, _) => format!("Not evidenced in {open} of {}.", counted(all.len(), "test")),
-            _ => format!("No, in {failed} of {}.", counted(all.len(), "test")),
+            (_, 0, _) => format!(
+                "Not evidenced in {open} of {}.",
+                counted(tests.len(), "test")
+            ),
+            _ => format!("No, in {failed} of {}.", counted(tests.len(), "test")),
         };
-        let worst = all
-            .iter()
-            .max_by_key(|it| it.is_met.map_or(1, |met| if met { 0 } else { 2 }));
-        let example = worst.map(|it| {
-            let response = is_failed_test(it).then(|| Response::to(it, selection).text);
-            let text = clipped(&readable(&it.text), 2 * REASON_CHARS_MAX);
+
+        let worst = tests.iter().max_by_key(|remark| match remark.is_met {
+            Some(true) => 0,
+            None => 1,
+            Some(false) => 2,
+        });
+        let example = worst.map(|remark| {
+            let response =
+                is_failed_test(remark).then(|| Response::for_remark(remark, selection).text);
+            let text = truncate(&readable(&remark.text), 2 * REASON_CHARS_MAX);
             format!("\n{text} {}", response.unwrap_or_default())
         });
         (
@@ -355,7 +438,7 @@ fn tests(page: &mut Html, selection: &Selection<'_>) {
     );
 }
 
-fn laws(page: &mut Html, selection: &Selection<'_>) {
+fn write_laws(page: &mut Html, selection: &Selection<'_>) {
     let laws = remarks(selection, Topic::Law);
     if laws.is_empty() {
         return page.text("p", "No law was selected for this report.");
@@ -373,13 +456,14 @@ pub(super) fn how_to_check(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
     let scope = &selection.bundle.scope;
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));
-    let subject = Some(scope.to_subject()).filter(|_| scope.person.is_none());
-    let subject = subject.map(|it| format!(" --subject={}", quoted(&it)));
-    let command = format!(
-        "candor-audit verify FILE --trust POLICY --tenant={}{}",
-        quoted(&bundle.tenant),
-        subject.unwrap_or_default()
+    let mut command = format!(
+        "candor-audit verify FILE --trust POLICY --tenant={}",
+        quoted(&bundle.tenant)
     );
+    if scope.person.is_none() {
+        command = format!("{command} --subject={}", quoted(&scope.to_subject()));
+    }
+
     section(page, "How to check this file", |page| {
         page.line(format_args!(
             "<ol>

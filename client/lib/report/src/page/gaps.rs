@@ -2,7 +2,7 @@
 
 use candor_records::mandate::{Question, Rating};
 
-use super::words::{claim, clipped, counted, ranked, readable, reason};
+use super::words::{claim, count_by_frequency, counted, readable, reason, truncate};
 use crate::bundle::{Completeness, Topic};
 use crate::cases::{Case, Selection};
 
@@ -10,7 +10,7 @@ use crate::cases::{Case, Selection};
 pub(super) const REASON_CHARS_MAX: usize = 160;
 
 /// Returns the gaps in the report as a whole.
-pub(super) fn of_report(selection: &Selection<'_>) -> Vec<String> {
+pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
     let bundle = selection.bundle;
     let mut gaps = Vec::new();
     if let Completeness::Missing(gap) = bundle.completeness {
@@ -26,20 +26,26 @@ pub(super) fn of_report(selection: &Selection<'_>) -> Vec<String> {
         ));
     }
 
-    let omissions = bundle.unverified.remarks.iter();
-    let omissions = omissions.filter(|it| it.topic == Topic::Omission);
-    gaps.extend(omissions.map(|it| format!("{} (Not verified.)", it.text)));
+    let omissions = bundle
+        .unverified
+        .remarks
+        .iter()
+        .filter(|remark| remark.topic == Topic::Omission);
+    gaps.extend(omissions.map(|remark| format!("{} (Not verified.)", remark.text)));
     gaps
 }
 
 /// Returns the gaps in the cases, each with its most frequent reason.
-pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
+pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
     let mut gaps = Vec::new();
-    for question in Question::ALL.into_iter().filter(|it| it.is_binding()) {
+    for question in Question::ALL
+        .into_iter()
+        .filter(|question| question.is_binding())
+    {
         let reasons = selection
-            .standing()
-            .filter_map(|it| open_reason(it, question));
-        let reasons = ranked(reasons);
+            .unretracted_cases()
+            .filter_map(|case| open_reason(case, question));
+        let reasons = count_by_frequency(reasons);
         let cases: usize = reasons.iter().map(|(_, count)| count).sum();
         let Some((usual, _)) = reasons.first() else {
             continue;
@@ -52,7 +58,7 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
         } else {
             "Reason"
         };
-        let usual = clipped(&readable(usual), REASON_CHARS_MAX);
+        let usual = truncate(&readable(usual), REASON_CHARS_MAX);
         gaps.push(format!(
             "In {cases}, the records do not show that {claim}. {lead}: {usual}."
         ));
@@ -66,7 +72,9 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
         ));
     }
 
-    let unjudged = selection.standing().filter(|it| it.governed().is_none());
+    let unjudged = selection
+        .unretracted_cases()
+        .filter(|case| case.governed().is_none());
     if let unjudged @ 1.. = unjudged.count() {
         let cases = counted(unjudged, "case");
         gaps.push(format!(
@@ -78,12 +86,15 @@ pub(super) fn of_cases(selection: &Selection<'_>) -> Vec<String> {
 
 /// Returns why the records do not settle a question, if they do not.
 pub(super) fn open_reason(case: &Case<'_>, question: Question) -> Option<String> {
-    let judgement = case.judgement.as_ref();
-    let judgement = judgement.filter(|it| it.rating_of(question) == Rating::NotEvidenced)?;
-    let mut own = judgement
+    let judgement = case.judgement.as_ref()?;
+    if judgement.rating_of(question) != Rating::NotEvidenced {
+        return None;
+    }
+
+    let open = judgement
         .findings
         .iter()
-        .filter(|it| it.question == question);
-    let open = own.find(|it| it.rating() == Rating::NotEvidenced);
+        .filter(|finding| finding.question == question)
+        .find(|finding| finding.rating() == Rating::NotEvidenced);
     Some(open.map_or_else(|| "the records are left out".to_owned(), reason))
 }

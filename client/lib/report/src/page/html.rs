@@ -40,7 +40,7 @@ impl Html {
     pub(super) fn facts<'f>(&mut self, facts: impl IntoIterator<Item = (&'f str, &'f str)>) {
         self.line("<dl>");
         for (label, value) in facts {
-            let lines: Vec<_> = value.lines().map(|it| Text(it).to_string()).collect();
+            let lines: Vec<_> = value.lines().map(|line| Text(line).to_string()).collect();
             let label = Text(label);
             let value = lines.join("<br>");
             self.line(format_args!("<dt>{label}</dt><dd>{value}</dd>"));
@@ -79,9 +79,11 @@ impl Html {
             "<div class=\"scrolls\" tabindex=\"0\" role=\"group\" aria-label=\"{}\"><table>",
             Text(label)
         ));
-        let columns: Vec<_> = columns.iter().map(|it| cell(it.as_ref())).collect();
+
+        let columns: Vec<_> = columns.iter().map(|column| cell(column.as_ref())).collect();
         let columns = columns.join("</th><th>");
         self.line(format_args!("<thead><tr><th>{columns}</th></tr></thead>"));
+
         for row in rows {
             self.line(format_args!("<tr><td>{}</td></tr>", row.join("</td><td>")));
         }

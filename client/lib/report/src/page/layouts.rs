@@ -31,9 +31,12 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     page.text("title", &title);
 
     // A checkout may have other line endings.
-    let added = STYLE_2.lines().filter(|_| !is_layout_1);
-    let style: Vec<_> = STYLE.lines().chain(added).collect();
+    let mut style: Vec<_> = STYLE.lines().collect();
+    if !is_layout_1 {
+        style.extend(STYLE_2.lines());
+    }
     page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
+
     page.line("</head>\n<body>\n<main>");
     page.text("h1", &title);
     if is_layout_1 {

@@ -10,7 +10,7 @@ use candor_records::timeline::Timeline;
 use crate::bundle::Bundle;
 use crate::cases::Selection;
 use crate::entries::Entries;
-use crate::judge::judged;
+use crate::judge::judge_cases;
 
 mod exceptions;
 mod front;
@@ -32,8 +32,8 @@ impl Bundle {
     /// # Errors
     /// The first entry that does not match the checkpoint, or an invalid scope.
     pub fn render(&self) -> Result<String, Box<Finding>> {
-        let entries = Entries::of(self)?;
-        let selection = judged(Selection::of(self, &entries)?, self.revision());
+        let entries = Entries::from_bundle(self)?;
+        let selection = judge_cases(Selection::new(self, &entries)?, self.revision());
         Ok(render(&selection, &self.to_json()))
     }
 }

@@ -2,10 +2,11 @@
 
 use candor_ledger::entry::Body;
 use candor_records::mandate::{Question, Rating};
+use candor_records::review::ReviewAction;
 use candor_records::timeline::describe_content;
 use candor_records::view::{Record, value_text};
 
-use super::exceptions::{Violation, described};
+use super::exceptions::{Violation, describe_findings};
 use super::html::{Html, NOT_VERIFIED};
 use super::words::{claim, counted, day, readable, without_digests};
 use super::{front, gaps, timelines};
@@ -19,7 +20,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
     for case in selection.cases.iter().take(DETAILED_MAX) {
         page.line("<article>");
-        decision(page, selection, case);
+        write_decision(page, selection, case);
         page.line("</article>");
     }
 
@@ -31,7 +32,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         counted(selection.cases.len(), "case")
     );
     page.text("p", &about);
-    for gap in gaps::of_report(selection) {
+    for gap in gaps::in_report(selection) {
         page.text("p class=\"notice\"", &gap);
     }
 
@@ -40,7 +41,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("</div>");
 }
 
-fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let Some(record) = case.main_record() else {
         return;
     };
@@ -55,24 +56,33 @@ fn decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     };
     page.text("h2", &heading);
 
-    let contents = timelines::contents(selection, record.entry.seq).into_iter();
-    let contents = contents.flat_map(|it| describe_content(&it.role, &it.media_type, &it.value.0));
+    let contents = timelines::contents(selection, record.entry.seq)
+        .into_iter()
+        .flat_map(|content| describe_content(&content.role, &content.media_type, &content.value.0));
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
-    let why = match reasons.as_slice() {
+    let explanation = match reasons.as_slice() {
         [] => without_reasons(case, record, !inputs.is_empty()),
         _ => reasons.join("\n"),
     };
+
     let facts = [
-        ("Reasons", why),
-        ("How it was made", without_digests(&origin(record))),
-        ("Human review", later(case, "review", review)),
-        ("What followed", later(case, "outcome", outcome)),
+        ("Reasons", explanation),
+        ("How it was made", without_digests(&describe_origin(record))),
+        (
+            "Human review",
+            describe_records(case, "review", describe_review),
+        ),
+        (
+            "What followed",
+            describe_records(case, "outcome", describe_outcome),
+        ),
         ("Was it in order?", verdict(selection, case)),
         ("Reference", case.id.to_owned()),
     ];
     page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
+
     if selection.bundle.withheld.cases.contains(case.id) {
         let notice =
             "This case also concerns other people. Only the records that name you are shown.";
@@ -101,16 +111,17 @@ fn result(record: Record<'_>) -> Option<String> {
 fn without_reasons(case: &Case<'_>, record: Record<'_>, was_read: bool) -> String {
     let contents = &record.body.content;
     let is_erased = case.entries.iter().any(|entry| match &entry.body {
-        Body::Erase(erase) => contents.values().any(|it| it.digest == erase.digest),
+        Body::Erase(erase) => contents
+            .values()
+            .any(|content| content.digest == erase.digest),
         _ => false,
     });
-    let place = ["explanation", "explanation_ref"].into_iter();
-    match place
-        .filter_map(|name| record.field(name))
-        .map(value_text)
-        .next()
-    {
-        Some(place) => format!("The record gives: {}", without_digests(&place)),
+
+    let reference = record
+        .field("explanation")
+        .or_else(|| record.field("explanation_ref"));
+    match reference.map(value_text) {
+        Some(reference) => format!("The record gives: {}", without_digests(&reference)),
         None if is_erased => {
             "The details of this decision were erased, with any reasons.".to_owned()
         }
@@ -121,7 +132,7 @@ fn without_reasons(case: &Case<'_>, record: Record<'_>, was_read: bool) -> Strin
     }
 }
 
-fn origin(record: Record<'_>) -> String {
+fn describe_origin(record: Record<'_>) -> String {
     let parts = [
         ("Model", "model"),
         ("Version", "model_version"),
@@ -130,8 +141,9 @@ fn origin(record: Record<'_>) -> String {
         ("Policy applied", "policy"),
         ("The model's confidence, from 0 to 1", "confidence"),
     ];
-    let parts = parts.into_iter();
-    let parts = parts.filter_map(|(label, path)| Some(format!("{label}: {}.", record.text(path)?)));
+    let parts = parts
+        .into_iter()
+        .filter_map(|(label, path)| Some(format!("{label}: {}.", record.text(path)?)));
     match parts.collect::<Vec<_>>().join(" ") {
         text if text.is_empty() => "The record does not say.".to_owned(),
         text => text,
@@ -139,28 +151,32 @@ fn origin(record: Record<'_>) -> String {
 }
 
 /// Describes each record of a kind in one line.
-fn later(case: &Case<'_>, kind: &str, describe: fn(Record<'_>) -> String) -> String {
-    let records = case.standing().filter(|record| record.is(kind));
-    let lines = records.map(|it| format!("On {}: {}.", day(it.occurred()), describe(it)));
+fn describe_records(case: &Case<'_>, kind: &str, describe: fn(Record<'_>) -> String) -> String {
+    let records = case.unretracted_records().filter(|record| record.is(kind));
+    let lines =
+        records.map(|record| format!("On {}: {}.", day(record.occurred()), describe(record)));
     match lines.collect::<Vec<_>>().join("\n") {
         text if text.is_empty() => "Nothing is recorded in this report.".to_owned(),
         text => text,
     }
 }
 
-fn review(record: Record<'_>) -> String {
-    let did = match record.text("action").unwrap_or_default() {
-        "confirm" | "use" => "upheld the decision",
-        "not_use" => "did not use the decision",
-        "override" | "reverse" => "changed the decision",
-        "stop" => "stopped the process",
-        _ => "looked at the decision",
+fn describe_review(record: Record<'_>) -> String {
+    let action = match ReviewAction::from_record(record) {
+        Some(ReviewAction::Confirm | ReviewAction::Use) => "upheld the decision",
+        Some(ReviewAction::NotUse) => "did not use the decision",
+        Some(ReviewAction::Override | ReviewAction::Reverse) => "changed the decision",
+        Some(ReviewAction::Stop) => "stopped the process",
+        None => "looked at the decision",
     };
-    let instead = result(record).map(|it| format!("; their result: {it}"));
-    format!("a reviewer {did}{}", instead.unwrap_or_default())
+
+    match result(record) {
+        Some(result) => format!("a reviewer {action}; their result: {result}"),
+        None => format!("a reviewer {action}"),
+    }
 }
 
-fn outcome(record: Record<'_>) -> String {
+fn describe_outcome(record: Record<'_>) -> String {
     record
         .text("action")
         .unwrap_or("an outcome")
@@ -168,14 +184,18 @@ fn outcome(record: Record<'_>) -> String {
 }
 
 fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
-    if let Some(violation) = Violation::of(case) {
-        let wrong = readable(&described(violation.findings).join(" "));
-        return format!("No. {wrong} {}", violation.response.text);
+    if let Some(violation) = Violation::from_case(case) {
+        let breaches = readable(&describe_findings(violation.findings).join(" "));
+        return format!("No. {breaches} {}", violation.response.text);
     }
 
-    let open = Question::ALL.into_iter().filter(|it| it.is_binding());
-    let open = open.filter(|it| gaps::open_reason(case, *it).is_some());
-    let open: Vec<_> = open.map(claim).collect();
+    let open: Vec<_> = Question::ALL
+        .into_iter()
+        .filter(|question| question.is_binding())
+        .filter(|question| gaps::open_reason(case, *question).is_some())
+        .map(claim)
+        .collect();
+
     let terms = "the terms on which the model was approved";
     let mut answer = match case.governed() {
         _ if case.is_retracted => "The operator retracted it as wrongly imported.".to_owned(),
@@ -188,12 +208,16 @@ fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
         _ if open.is_empty() => "There is no decision to check.".to_owned(),
         _ => format!("The records do not show that {}.", open.join(", or that ")),
     };
-    let stated = selection.bundle.unverified.remarks.iter();
-    let stated = stated.filter(|it| it.topic == Topic::Violation && it.title == case.id);
-    let stated = stated.map(|it| readable(&it.text));
-    answer.extend(stated.map(|it| format!("\nThe operator's own check found a violation: {it}.")));
 
-    let retracted = described(&case.retracted_violations).into_iter();
-    answer.extend(retracted.map(|it| format!("\nIn the retracted records: {it}")));
+    let stated = selection.bundle.unverified.remarks.iter();
+    let stated =
+        stated.filter(|remark| remark.topic == Topic::Violation && remark.title == case.id);
+    let stated = stated.map(|remark| readable(&remark.text));
+    answer.extend(
+        stated.map(|sentence| format!("\nThe operator's own check found a violation: {sentence}.")),
+    );
+
+    let retracted = describe_findings(&case.retracted_violations).into_iter();
+    answer.extend(retracted.map(|sentence| format!("\nIn the retracted records: {sentence}")));
     answer
 }

@@ -25,9 +25,13 @@ fn is_layout_1(selection: &Selection<'_>) -> bool {
 }
 
 /// Returns the number of records in the cases that were captured in this way.
-fn captured(selection: &Selection<'_>, kind: Capture) -> usize {
-    let records = selection.cases.iter().flat_map(Case::standing);
-    records.filter(|it| capture(it.entry) == kind).count()
+fn count_captured(selection: &Selection<'_>, kind: Capture) -> usize {
+    selection
+        .cases
+        .iter()
+        .flat_map(Case::unretracted_records)
+        .filter(|record| capture(record.entry) == kind)
+        .count()
 }
 
 pub(crate) fn count(number: usize, noun: &str) -> String {
@@ -51,7 +55,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
              recorded, and a period goes by the earlier of the two times",
         ),
         (
-            !is_layout_1(selection) && captured(selection, Capture::Observed) > 0,
+            !is_layout_1(selection) && count_captured(selection, Capture::Observed) > 0,
             "that a gateway observed a call: the ledger proves only which actor says so",
         ),
         (
@@ -78,8 +82,11 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
             "the evidence files that single cases link to: verify each by itself",
         ),
     ];
-    let applying = limits.into_iter().filter(|(applies, _)| *applies);
-    applying.map(|(_, limit)| limit.to_owned()).collect()
+    limits
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, limit)| limit.to_owned())
+        .collect()
 }
 
 pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
@@ -91,6 +98,7 @@ pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
         "p class=\"quiet\"",
         &format!("Ledger {origin}, tenant {tenant}, as recorded up to {as_of}. Times are in UTC."),
     );
+
     if let Completeness::Missing(gap) = bundle.completeness {
         let reason = gap.reason();
         let notice = format!("This report has no proof that it lists every case: {reason}.");
@@ -123,8 +131,8 @@ pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
     } else {
         "p class=\"answer\"".to_owned()
     };
-    let standing = count(selection.standing().count(), "case");
-    page.text(&tag, &format!("{standing}. Governed? {governed}."));
+    let case_count = count(selection.unretracted_cases().count(), "case");
+    page.text(&tag, &format!("{case_count}. Governed? {governed}."));
     if let Some(retracted) = selection.retractions() {
         page.text(
             "p class=\"notice\"",
@@ -133,21 +141,25 @@ pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
     }
 
     let mut ratings = Rating::ALL.to_vec();
-    ratings.retain(|it| !(it.is_as_stated() && is_layout_1(selection)));
+    ratings.retain(|rating| !(rating.is_as_stated() && is_layout_1(selection)));
     let row = |question: &str, answers: Vec<Rating>| {
-        let count = |rating| answers.iter().filter(|it| *it == rating).count();
+        let count = |rating| answers.iter().filter(|answer| *answer == rating).count();
         let counts = ratings.iter().map(|rating| count(rating).to_string());
         [question.to_owned()].into_iter().chain(counts).collect()
     };
+
     let judged = || cases.iter().filter(|case| case.governed().is_some());
     let questions = Question::ALL.map(|question| {
         let answers = judged().map(|case| {
             let judgement = case.judgement.as_ref();
-            judgement.map_or(Rating::NotEvidenced, |it| it.rating_of(question))
+            judgement.map_or(Rating::NotEvidenced, |judgement| {
+                judgement.rating_of(question)
+            })
         });
         row(&question.to_string(), answers.collect())
     });
     let all = row("Governed?", judged().filter_map(Case::governed).collect());
+
     let mut columns = vec!["Cases with a decision or model call".to_owned()];
     columns.extend(ratings.iter().map(ToString::to_string));
     page.table("Answers", &columns, [all].into_iter().chain(questions));
@@ -175,17 +187,20 @@ fn provenance(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"notice\"", &notice);
     }
 
-    let counts = Capture::ALL.map(|kind| format!("{} {kind}", captured(selection, kind)));
+    let counts = Capture::ALL.map(|kind| format!("{} {kind}", count_captured(selection, kind)));
     let remark = format!("Records in these cases: {}.", counts.join(", "));
     page.text("p class=\"quiet\"", &remark);
 }
 
 fn violations(page: &mut Html, cases: &[Case<'_>]) {
     let findings = cases.iter().flat_map(|case| {
-        let findings = case.judgement.iter().flat_map(|it| &it.findings);
-        findings.map(|finding| (case.id, finding))
+        case.judgement
+            .iter()
+            .flat_map(|judgement| &judgement.findings)
+            .map(|finding| (case.id, finding))
     });
-    let violations = findings.filter(|(_, it)| it.answer == Answer::No && it.question.is_binding());
+    let violations = findings
+        .filter(|(_, finding)| finding.answer == Answer::No && finding.question.is_binding());
     let total = violations.clone().count();
     if total == 0 {
         return;
@@ -209,28 +224,35 @@ fn violations(page: &mut Html, cases: &[Case<'_>]) {
 pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
     let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
         let record = case.main_record();
-        let field = |name| record.and_then(|it| it.field(name)).map(value_text);
-        let [model, version, result] = ["model", "model_version", "prediction"]
-            .map(|name| cell(&field(name).unwrap_or_default()));
+        let field = |name| record.and_then(|record| record.field(name)).map(value_text);
+        let field_cell = |name| cell(&field(name).unwrap_or_default());
         let id = Text(case.id);
-        let is_late = record.is_some_and(|it| capture(it.entry) == Capture::ImportedLater);
-        let answer = case.governed().map(|it| Badge(it).to_string());
-        let retracted = case.is_retracted.then(|| "Retracted".to_owned());
+        let is_late = record.is_some_and(|record| capture(record.entry) == Capture::ImportedLater);
+        let answer = match case.governed() {
+            _ if case.is_retracted => "Retracted".to_owned(),
+            Some(rating) => Badge(rating).to_string(),
+            None => String::new(),
+        };
+
         vec![
             match number {
                 ..=DETAILED_MAX => format!("<a href=\"#case-{number}\">{id}</a>"),
                 _ => id.to_string(),
             },
-            record.map(|it| seconds(it.occurred())).unwrap_or_default(),
-            record.map(|it| seconds(it.entry.time)).unwrap_or_default()
+            record
+                .map(|record| seconds(record.occurred()))
+                .unwrap_or_default(),
+            record
+                .map(|record| seconds(record.entry.time))
+                .unwrap_or_default()
                 + if is_late { ", late" } else { "" },
-            format!("{model} {version}"),
-            result,
-            retracted.or(answer).unwrap_or_default(),
+            format!("{} {}", field_cell("model"), field_cell("model_version")),
+            field_cell("prediction"),
+            answer,
         ]
     });
-    page.line("<section class=\"list\">\n<h2>List of cases</h2>");
 
+    page.line("<section class=\"list\">\n<h2>List of cases</h2>");
     let columns = [
         "Case",
         "Occurred",
@@ -239,6 +261,7 @@ pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
         "Result",
         "Governed?",
     ];
+
     let label = format!("Show {}", count(selection.cases.len(), "case"));
     let label = (!is_layout_1(selection)).then_some(&*label);
     page.folded(label, |page| page.table("List of cases", &columns, rows));
@@ -259,6 +282,7 @@ pub(super) fn annexes(page: &mut Html, bundle: &Bundle) {
         "The console computed these tables from its replica of the ledger.",
         &bundle.unverified.tables,
     );
+
     for (class, title, remark, tables) in [laws, tables] {
         if tables.is_empty() {
             continue;
@@ -286,8 +310,11 @@ fn annex(page: &mut Html, table: &Table) {
     if !table.remark.is_empty() {
         page.text("p class=\"quiet\"", &table.remark);
     }
-    let rows = table.rows.iter();
-    let rows = rows.map(|row| row.iter().map(|text| cell(text)).collect());
+
+    let rows = table
+        .rows
+        .iter()
+        .map(|row| row.iter().map(|text| cell(text)).collect());
     page.table(&table.title, &table.columns, rows);
 }
 
@@ -317,6 +344,7 @@ follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul
         checkpoint.size,
         seconds(checkpoint.sealed)
     );
+
     let pseudonym = selection.bundle.scope.pseudonym.as_deref();
     let facts = [("Report ID", id), ("Checkpoint", &sealed)].into_iter();
     page.facts(facts.chain(pseudonym.map(|text| ("Pseudonym", text))));

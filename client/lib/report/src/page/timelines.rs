@@ -12,11 +12,22 @@ use super::words::without_digests;
 use crate::bundle::Content;
 use crate::cases::{Case, DETAILED_MAX, Selection};
 
+/// The characters of a case's ID that a file name keeps.
+const FILE_NAME_CHARS_MAX: usize = 60;
+
+/// The deepest indentation of a step.
+const DEPTH_MAX: usize = 5;
+
 /// Returns the name of a case's evidence file. Different IDs can have the same letters, so it ends
 /// with the position of the case's first entry.
 pub fn evidence_file_name(id: &str, first: Option<Seq>) -> String {
-    let letters = id.chars().take(60);
-    let letters = letters.map(|it| if it.is_ascii_alphanumeric() { it } else { '-' });
+    let letters = id.chars().take(FILE_NAME_CHARS_MAX).map(|char| {
+        if char.is_ascii_alphanumeric() {
+            char
+        } else {
+            '-'
+        }
+    });
     format!(
         "{}-{}.json",
         letters.collect::<String>(),
@@ -31,38 +42,42 @@ pub(super) fn cases(page: &mut Html, selection: &Selection<'_>) {
              list at the end has the others too, and the file has their entries.</p>"
         ));
     }
-    for (one, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
-        case_section(page, selection, one, number);
+    for (case, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
+        case_section(page, selection, case, number);
     }
 }
 
 /// Like [`cases`], with each timeline folded away.
 pub(super) fn folded_cases(page: &mut Html, selection: &Selection<'_>) {
     page.line("<section class=\"timelines\">\n<h2>Cases in detail</h2>");
-    let more = (selection.cases.len() > DETAILED_MAX).then(|| {
+    let more = if selection.cases.len() > DETAILED_MAX {
         format!(
             " It has those of {DETAILED_MAX} cases, beginning with any violations. The list at the \
              end has the others too, and the file has their entries."
         )
-    });
-    let more = more.unwrap_or_default();
+    } else {
+        String::new()
+    };
     let remark = format!("The timelines are in the file, and are not printed.{more}");
     page.text("p class=\"quiet\"", &remark);
-    for (one, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
-        page.folded(Some(one.id), |it| case_section(it, selection, one, number));
+
+    for (case, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
+        page.folded(Some(case.id), |page| {
+            case_section(page, selection, case, number);
+        });
     }
     page.line("</section>");
 }
 
-fn case_section(page: &mut Html, selection: &Selection<'_>, one: &Case<'_>, number: usize) {
+fn case_section(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>, number: usize) {
     page.line(format_args!(
         "<section class=\"case\" id=\"case-{number}\">"
     ));
-    case(page, selection, one);
+    write_case(page, selection, case);
     page.line("</section>");
 }
 
-fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let bundle = selection.bundle;
     page.text("h2", &format!("Case {}", case.id));
     let is_shared = bundle.withheld.cases.contains(case.id);
@@ -81,12 +96,12 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     if !is_shared {
         not_evidenced(page, &missing, "h3");
     }
+
     if case.governed().is_some() {
         page.text("h3", "Was it within what was approved?");
     }
-
-    if let Some(own) = &case.judgement {
-        judgement(page, own);
+    if let Some(judgement) = &case.judgement {
+        write_judgement(page, judgement);
     } else if case.has_withheld_approval {
         page.line(
             "<p>The model's approval names staff and is left out, so this file cannot show the \
@@ -102,9 +117,13 @@ fn case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 /// Returns the contents of a record that the producer decrypted.
 pub(super) fn contents<'b>(selection: &Selection<'b>, seq: Seq) -> Vec<&'b Content> {
     let entry = selection.entries.by_seq.get(&seq);
-    let contents = selection.bundle.unverified.contents.iter();
-    let own = contents.filter(|content| entry.is_some_and(|it| has(it, content)));
-    own.collect()
+    selection
+        .bundle
+        .unverified
+        .contents
+        .iter()
+        .filter(|content| entry.is_some_and(|entry| has_content(entry, content)))
+        .collect()
 }
 
 pub(super) fn download(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
@@ -136,8 +155,8 @@ fn chapters<'c>(
     let chapters = timeline.chapters_with_provenance();
     for chapter in &chapters {
         page.text(heading, chapter.heading);
-        for one in &chapter.steps {
-            step(page, one, &contents(one.seq));
+        for step in &chapter.steps {
+            write_step(page, step, &contents(step.seq));
         }
     }
     missing_chapters(&chapters)
@@ -150,20 +169,21 @@ fn not_evidenced(page: &mut Html, missing: &[&str], heading: &str) {
     }
 }
 
-fn has(entry: &Entry, content: &Content) -> bool {
+fn has_content(entry: &Entry, content: &Content) -> bool {
     let has_role = |record: Record<'_>| record.body.content.contains_key(&content.role);
     entry.seq.0 == content.seq && Record::of(entry).is_some_and(has_role)
 }
 
-fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
-    let depth = step.depth.min(5);
+fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
+    let depth = step.depth.min(DEPTH_MAX);
     page.line(format_args!("<div class=\"step\" data-depth=\"{depth}\">"));
-    let headline = shown(page, &step.headline);
+    let headline = display_text(page, &step.headline);
     page.text("p class=\"what\"", &headline);
     page.text(
         "p class=\"quiet\"",
         &format!("{}, entry {}", step.time, step.seq),
     );
+
     if !step.details.is_empty() {
         details(page, &step.details);
     }
@@ -172,7 +192,9 @@ fn step(page: &mut Html, step: &Step, contents: &[&Content]) {
         page.line(format_args!(
             "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
         ));
-        let describe = |it: &&Content| describe_content(&it.role, &it.media_type, &it.value.0);
+        let describe = |content: &&Content| {
+            describe_content(&content.role, &content.media_type, &content.value.0)
+        };
         let described: Vec<_> = contents.iter().flat_map(describe).collect();
         details(page, &described);
         page.line("</div>");
@@ -186,16 +208,20 @@ pub(super) fn details(page: &mut Html, details: &[(String, String)]) {
     let is_technical = |(label, value): &&(String, String)| {
         is_count(label) || (!value.contains(' ') && without_digests(value) != *value)
     };
-    let kept = details
+
+    let visible: Vec<_> = details
         .iter()
-        .filter(|it| !(page.is_plain && is_technical(it)));
-    let kept: Vec<_> = kept
-        .map(|(label, value)| (label, shown(page, value)))
+        .filter(|detail| !(page.is_plain && is_technical(detail)))
+        .map(|(label, value)| (label.as_str(), display_text(page, value)))
         .collect();
-    page.facts(kept.iter().map(|(label, value)| (&***label, &**value)));
+    page.facts(
+        visible
+            .iter()
+            .map(|(label, value)| (*label, value.as_str())),
+    );
 }
 
-fn shown(page: &Html, text: &str) -> String {
+fn display_text(page: &Html, text: &str) -> String {
     if page.is_plain {
         without_digests(text)
     } else {
@@ -203,10 +229,11 @@ fn shown(page: &Html, text: &str) -> String {
     }
 }
 
-fn judgement(page: &mut Html, judgement: &Judgement) {
+fn write_judgement(page: &mut Html, judgement: &Judgement) {
     page.line("<dl class=\"judgement\">");
     let governed = Badge(judgement.rating());
     page.line(format_args!("<dt>Governed?</dt><dd>{governed}</dd>"));
+
     for question in Question::ALL {
         let answer = judgement.rating_of(question);
         page.line(format_args!("<dt>{question}</dt><dd>"));
@@ -219,7 +246,7 @@ fn judgement(page: &mut Html, judgement: &Judgement) {
         for finding in judgement
             .findings
             .iter()
-            .filter(|it| it.question == question)
+            .filter(|finding| finding.question == question)
         {
             let text = if finding.rating() == answer || finding.is_as_stated() {
                 finding.to_string()
@@ -245,10 +272,15 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
 
     page.line("<section>\n<h2>Approvals and mandates</h2>");
     let approvers = selection.bundle.approvers.as_ref();
-    let remark = match approvers.map(|all| all.iter().cloned().collect::<Vec<_>>()) {
+    let remark = match approvers.map(|actors| actors.iter().cloned().collect::<Vec<_>>()) {
         None => "The console has no list of the actors who may approve.".to_owned(),
-        Some(all) if all.is_empty() => "The console accepts none of these approvers.".to_owned(),
-        Some(all) => format!("The console accepts the approvals of: {}.", all.join(", ")),
+        Some(actors) if actors.is_empty() => {
+            "The console accepts none of these approvers.".to_owned()
+        }
+        Some(actors) => format!(
+            "The console accepts the approvals of: {}.",
+            actors.join(", ")
+        ),
     };
     page.text("p class=\"quiet\"", &remark);
     if !selection.bundle.scope.is_period() {
@@ -259,8 +291,8 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
     page.folded(
         is_folded.then_some("Show the history of the models"),
         |page| {
-            for one in chapters.iter().flat_map(|chapter| &chapter.steps) {
-                step(page, one, &[]);
+            for step in chapters.iter().flat_map(|chapter| &chapter.steps) {
+                write_step(page, step, &[]);
             }
         },
     );
@@ -280,7 +312,7 @@ pub(super) fn other_entries(page: &mut Html, selection: &Selection<'_>) {
             seq,
             seconds(entry.time),
             entry.op().to_string(),
-            cell(&shown(page, &subject)),
+            cell(&display_text(page, &subject)),
         ]
     });
     let rows: Vec<_> = rows.collect();

@@ -40,9 +40,17 @@ pub(super) fn counted(count: usize, noun: &str) -> String {
 
 /// Formats a date as in "3 March 2026".
 pub(super) fn day(time: Micros) -> String {
+    // The text begins with `YYYY-MM-DD`.
     let text = time.to_string();
-    let part = |range| text.get(range).and_then(|it: &str| it.parse().ok());
-    let [year, month, day] = [0..4, 5..7, 8..10].map(|it| part(it).unwrap_or(1_usize));
+    let part = |range| {
+        text.get(range)
+            .and_then(|digits: &str| digits.parse().ok())
+            .unwrap_or(1_usize)
+    };
+
+    let year = part(0..4);
+    let month = part(5..7);
+    let day = part(8..10);
     format!("{day} {} {year}", MONTHS.get(month - 1).unwrap_or(&""))
 }
 
@@ -55,24 +63,27 @@ pub(super) fn days(times: impl Iterator<Item = Micros> + Clone) -> String {
 }
 
 /// Cuts a recorded text, so that it cannot push the rest off the first two pages.
-pub(super) fn clipped(text: &str, chars_max: usize) -> String {
-    let kept: String = text.chars().take(chars_max).collect();
-    let mark = if kept.len() < text.len() { "…" } else { "" };
-    kept + mark
+pub(super) fn truncate(text: &str, chars_max: usize) -> String {
+    let prefix: String = text.chars().take(chars_max).collect();
+    let mark = if prefix.len() < text.len() { "…" } else { "" };
+    prefix + mark
 }
 
 /// Joins the first items, and counts the others.
-pub(super) fn some_of(items: &[String], shown: usize) -> String {
-    match items.split_at_checked(shown) {
+pub(super) fn join_first(items: &[String], items_max: usize) -> String {
+    match items.split_at_checked(items_max) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => items.join(", "),
     }
 }
 
 /// Counts equal items. The most frequent is first.
-pub(super) fn ranked<T: Ord>(items: impl Iterator<Item = T>) -> Vec<(T, usize)> {
+pub(super) fn count_by_frequency<T: Ord>(items: impl Iterator<Item = T>) -> Vec<(T, usize)> {
     let mut counts = BTreeMap::new();
-    items.for_each(|item| *counts.entry(item).or_insert(0) += 1);
+    for item in items {
+        *counts.entry(item).or_insert(0) += 1;
+    }
+
     let mut counts = Vec::from_iter(counts);
     counts.sort_by_key(|(_, count)| Reverse(*count));
     counts
@@ -87,6 +98,7 @@ pub(super) fn reason(finding: &Finding) -> String {
 pub(super) fn readable(text: &str) -> String {
     let replace = |word: &str| {
         let (bare, end) = word.split_at(word.trim_end_matches([' ', ';', ',', '.']).len());
+        // In RFC 3339, these bytes are the hour and the minute.
         match (Micros::parse_typed(bare), bare.get(11..16)) {
             (Ok(time), Some(clock)) if bare.ends_with('Z') => {
                 format!("{}, {clock} UTC{end}", day(time))

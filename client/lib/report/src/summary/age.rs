@@ -47,7 +47,9 @@ impl Age {
     pub fn of_head(outside: &OutsideReport) -> Self {
         let confirmed = outside.confirmed.as_ref();
         Self {
-            confirmed: confirmed.and_then(|it| Some((escaped(&it.name).to_string(), it.time?))),
+            confirmed: confirmed.and_then(|witnesses| {
+                Some((escaped(&witnesses.name).to_string(), witnesses.time?))
+            }),
             ..Self::default()
         }
     }

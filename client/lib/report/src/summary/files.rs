@@ -12,10 +12,10 @@ use candor_ledger::verify::{Report, Verdict, quoted};
 use candor_records::timeline::seconds;
 
 use super::age::Age;
-use super::layout::{cut, some_of};
-use super::question::Asked;
+use super::layout::{cut, join_first};
+use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
-use crate::verdict::Verification;
+use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 
 /// The characters that an answer spends on a record's fields.
 const FIELDS_CHARS_MAX: usize = 140;
@@ -25,19 +25,24 @@ pub fn of_evidence(
     (kind, evidence): (&str, &Evidence),
     report: &Report,
     outside: &OutsideReport,
-    asked: &Asked,
+    stated: &StatedQuestion,
 ) -> Summary {
-    let about = asked.describe(&quoted(&report.subject), &report.tenant);
+    let about = stated.describe(&quoted(&report.subject), &report.tenant);
     let question = format!("Is what {kind} shows about {about} in the ledger, unchanged?");
-    let entries = evidence.entries.iter();
-    let entries = entries.filter_map(|it| Entry::parse(it.line.as_bytes()).ok());
-    let is_own =
-        |it: &Entry| it.tenant == report.tenant && it.subject.to_string() == report.subject;
+
+    let entries = evidence
+        .entries
+        .iter()
+        .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok());
+    let is_own = |entry: &Entry| {
+        entry.tenant == report.tenant && entry.subject.to_string() == report.subject
+    };
     let entries: Vec<_> = entries.filter(is_own).collect();
+
     let age = Age::of_checkpoint(&report.notes, outside);
     let answer = format!("Yes: {}", describe(&entries, report));
-    let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
-    summary.unstated = asked.warning(&report.tenant);
+    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
+    summary.unstated = stated.warning(&report.tenant);
 
     let is_from_first = |claim: &Claim| {
         let last = entries.last().map(|entry| entry.n);
@@ -55,30 +60,42 @@ pub fn of_evidence(
 }
 
 /// Summarises the verdict on a complete answer. `matches` are the entries under its names.
-pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summary {
+pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion) -> Summary {
     let report = &index.report;
-    let chosen = chosen(&index.names);
-    let about = asked.describe(&chosen, &report.tenant);
+    let chosen = describe_names(&index.names);
+    let about = stated.describe(&chosen, &report.tenant);
     let question = format!("Which entries does the ledger have about {about}?");
+
     let count = match index.matches.as_ref().map_or(0, Vec::len) {
         0 => "no entry".to_owned(),
         1 => "exactly 1 entry".to_owned(),
         count => format!("exactly {count} entries"),
     };
     let is_partial = index.from > Seq(0) || index.until.is_none();
-    let range = is_partial.then(|| format!(" among entries {} to {}", index.from, index.to));
-    let subjects = matches.iter().map(|it| it.subject.to_string());
-    let subjects = some_of(subjects.map(|it| escaped(&it).to_string()));
+    let range = if is_partial {
+        format!(" among entries {} to {}", index.from, index.to)
+    } else {
+        String::new()
+    };
+
+    let subjects = matches.iter().map(|entry| entry.subject.to_string());
+    let subjects = join_first(subjects.map(|subject| escaped(&subject).to_string()));
     let answer = format!(
         "Tenant {} has {count} about {}{}{}{subjects}",
         quoted(&report.tenant),
-        asked.about.as_ref().unwrap_or(&chosen),
-        range.unwrap_or_default(),
+        stated.about.as_ref().unwrap_or(&chosen),
+        range,
         if matches.is_empty() { "" } else { ": " },
     );
+
     let age = Age::new(index.until, &report.notes, &index.outside);
-    let mut summary = Summary::new(question, answer, age, Basis::of(report, &index.outside));
-    summary.unstated = asked.warning(&report.tenant);
+    let mut summary = Summary::new(
+        question,
+        answer,
+        age,
+        Basis::from_report(report, &index.outside),
+    );
+    summary.unstated = stated.warning(&report.tenant);
     summary.covers = index.coverage.as_ref().map(Coverage::summary);
     if is_partial {
         summary.limit("the rest of the ledger");
@@ -88,31 +105,38 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], asked: &Asked) -> Summar
 }
 
 /// Summarises the verdict on a report.
-pub fn of_report(verified: &Verification, asked: &Asked) -> Summary {
+pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     let report = &verified.report;
     let outside = &verified.outside;
-    let about = asked.describe(&escaped(&report.subject).to_string(), &report.tenant);
+    let about = stated.describe(&escaped(&report.subject).to_string(), &report.tenant);
     let question = format!("Is this a genuine and complete report on {about}?");
+
     let count = verified.cases.len();
     let answer = format!(
         "Yes, and there {} exactly {}. Governed{}? {}",
         if count == 1 { "is" } else { "are" },
         crate::page::count(count, "case"),
-        verified
-            .outdated
-            .as_ref()
-            .map_or("", |_| " by today's rules"),
+        if verified.outdated.is_some() {
+            " by today's rules"
+        } else {
+            ""
+        },
         verified.governed.as_deref().unwrap_or_default()
     );
+
     let age = Age::new(verified.as_of, &report.notes, outside);
-    let mut summary = Summary::new(question, answer, age, Basis::of(report, outside));
-    summary.unstated = asked.warning(&report.tenant);
+    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
+    summary.unstated = stated.warning(&report.tenant);
 
     // The answer already has the counts with which this warning ends.
-    let outdated = verified.outdated.iter();
-    let outdated = outdated.filter_map(|it| it.split(", and give:").next());
-    summary.warnings.splice(..0, outdated.map(str::to_owned));
-    verified.not_proved.iter().for_each(|it| summary.limit(it));
+    if let Some(warning) = &verified.outdated
+        && let Some(without_counts) = warning.split(OUTDATED_COUNTS_SEPARATOR).next()
+    {
+        summary.warnings.insert(0, without_counts.to_owned());
+    }
+    for limit in &verified.not_proved {
+        summary.limit(limit);
+    }
     summary.covers = verified.coverage.as_ref().map(Coverage::summary);
     add_own_replay(&mut summary, report);
     summary
@@ -123,7 +147,7 @@ fn add_own_replay(summary: &mut Summary, report: &Report) {
     let reasons = &report.tests.complete.reasons;
     if reasons
         .iter()
-        .any(|it| it.ends_with("your own replay of the ledger"))
+        .any(|reason| reason.ends_with("your own replay of the ledger"))
     {
         summary
             .vouched
@@ -132,7 +156,7 @@ fn add_own_replay(summary: &mut Summary, report: &Report) {
 }
 
 /// Names what a file is about. A pseudonym means nothing to a reader.
-fn chosen(names: &[Name]) -> String {
+fn describe_names(names: &[Name]) -> String {
     let describe = |name: &Name| {
         if name.is_person() {
             return "the person whom the file chose".to_owned();
@@ -150,7 +174,7 @@ fn describe(entries: &[Entry], report: &Report) -> String {
         _ => entry.op().to_string(),
     };
     match entries {
-        [] => some_of(report.claims.iter().map(|claim| claim.statement.clone())),
+        [] => join_first(report.claims.iter().map(|claim| claim.statement.clone())),
         [entry] => {
             let time = seconds(entry.time);
             let actor = escaped(&entry.actor);
@@ -163,7 +187,7 @@ fn describe(entries: &[Entry], report: &Report) -> String {
             entries.len(),
             seconds(first.time),
             seconds(last.time),
-            some_of(entries.iter().map(kind))
+            join_first(entries.iter().map(kind))
         ),
     }
 }
@@ -185,7 +209,10 @@ fn content(entry: &Entry) -> String {
             let fields = escaped(&Value::Object(fields).to_text()).to_string();
             format!(" {}", cut(&fields, FIELDS_CHARS_MAX))
         }
-        Body::Verify(it) => format!(", in which an auditor attests: {}", it.result.in_words()),
+        Body::Verify(attestation) => format!(
+            ", in which an auditor attests: {}",
+            attestation.result.in_words()
+        ),
         _ => String::new(),
     }
 }
@@ -199,12 +226,12 @@ fn unproved_claims(report: &Report) -> Vec<String> {
     let mut claims: Vec<_> = report.claims.iter().collect();
     claims.retain(|claim| claim.judgement.verdict != Verdict::Proved);
     claims.sort_by_key(|claim| claim.judgement.verdict != Verdict::Refuted);
-    let describe = claims.into_iter().map(|claim| {
-        let verdict = claim.judgement.verdict;
-        let reasons = &claim.judgement.reasons;
-        let verdict = verdict.in_words();
-        let reasons = reasons.join("; ");
-        format!("{reasons}, so this claim is {verdict}: {}", claim.statement)
-    });
-    describe.collect()
+    claims
+        .into_iter()
+        .map(|claim| {
+            let verdict = claim.judgement.verdict.in_words();
+            let reasons = claim.judgement.reasons.join("; ");
+            format!("{reasons}, so this claim is {verdict}: {}", claim.statement)
+        })
+        .collect()
 }

@@ -15,7 +15,7 @@ const HASH_CHARS: usize = 12;
 /// Joins the first items into at most `lines_max` lines. Also returns how many are left over.
 pub(super) fn pack(items: &[String], lines_max: usize) -> (Vec<String>, usize) {
     let mut lines: Vec<String> = Vec::new();
-    for (at, item) in items.iter().enumerate() {
+    for (position, item) in items.iter().enumerate() {
         let item = brief(item);
         let is_last_line = lines.len() >= lines_max;
         match lines.last_mut() {
@@ -23,7 +23,7 @@ pub(super) fn pack(items: &[String], lines_max: usize) -> (Vec<String>, usize) {
                 line.push_str("; ");
                 line.push_str(&item);
             }
-            _ if is_last_line => return (lines, items.len() - at),
+            _ if is_last_line => return (lines, items.len() - position),
             _ => lines.push(item),
         }
     }
@@ -35,7 +35,7 @@ pub(super) fn brief(text: &str) -> String {
     let is_digit = |char: char| char.is_ascii_alphanumeric() || char == '+' || char == '/';
     let mut brief = String::new();
     for word in text.split_inclusive(|char| !is_digit(char)) {
-        let (digits, end) = word.split_at(word.trim_end_matches(|it| !is_digit(it)).len());
+        let (digits, end) = word.split_at(word.trim_end_matches(|char| !is_digit(char)).len());
         let is_hash = end == "=" || digits.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_hash && HASH_LENS.contains(&digits.len()) {
             brief.extend(digits.chars().take(HASH_CHARS));
@@ -50,17 +50,23 @@ pub(super) fn brief(text: &str) -> String {
 
 /// Cuts a text after `chars_max` characters, and marks the cut.
 pub(super) fn cut(text: &str, chars_max: usize) -> String {
-    let kept: String = text.chars().take(chars_max).collect();
-    let mark = if kept.len() < text.len() { ".." } else { "" };
-    kept + mark
+    let prefix: String = text.chars().take(chars_max).collect();
+    let mark = if prefix.len() < text.len() { ".." } else { "" };
+    prefix + mark
 }
 
 /// Lists the first three different names, and counts the others.
-pub(super) fn some_of(names: impl IntoIterator<Item = String>) -> String {
+pub(super) fn join_first(names: impl IntoIterator<Item = String>) -> String {
+    const NAMES_MAX: usize = 3;
+    const NAME_CHARS_MAX: usize = 40;
+
     let mut seen = std::collections::BTreeSet::new();
-    let names = names.into_iter().filter(|name| seen.insert(name.clone()));
-    let names: Vec<_> = names.map(|name| cut(&name, 40)).collect();
-    match names.split_at_checked(3) {
+    let names: Vec<_> = names
+        .into_iter()
+        .filter(|name| seen.insert(name.clone()))
+        .map(|name| cut(&name, NAME_CHARS_MAX))
+        .collect();
+    match names.split_at_checked(NAMES_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
     }

@@ -77,10 +77,19 @@ const STATED_OTHERWISE: &[&str] = &[
 pub(super) fn shorten(caveat: &str) -> Option<(Weight, String)> {
     let is_housekeeping = caveat.starts_with("the entries from ")
         && caveat.ends_with("they only record seals, anchors and reads of the ledger");
-    if is_housekeeping || STATED_OTHERWISE.iter().any(|it| caveat.starts_with(it)) {
+    if is_housekeeping
+        || STATED_OTHERWISE
+            .iter()
+            .any(|start| caveat.starts_with(start))
+    {
         return None;
     }
-    let known = SHORT_FORMS.iter().find(|it| caveat.starts_with(it.0));
-    let (weight, text) = known.map_or((Weight::Unusual, caveat), |it| (it.1, it.2));
-    Some((weight, text.to_owned()))
+
+    match SHORT_FORMS
+        .iter()
+        .find(|(start, ..)| caveat.starts_with(start))
+    {
+        Some(&(_, weight, short_form)) => Some((weight, short_form.to_owned())),
+        None => Some((Weight::Unusual, caveat.to_owned())),
+    }
 }

@@ -7,7 +7,7 @@ use candor_records::timeline::seconds;
 /// The parts of the question that the reader stated. The file chooses the others.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Asked {
+pub struct StatedQuestion {
     /// The person, decision or range in words, with the reader's text as typed, and escaped.
     pub about: Option<String>,
     /// The tenant.
@@ -18,7 +18,7 @@ pub struct Asked {
     pub flags: Option<&'static str>,
 }
 
-impl Asked {
+impl StatedQuestion {
     /// Returns the question about a subject such as `decision:loan-17`.
     pub fn of_subject(subject: Option<&str>, tenant: Option<&str>) -> Self {
         Self {
@@ -45,13 +45,16 @@ impl Asked {
         let (part, flags) = match (&self.about, lacks_tenant) {
             (None, true) => (
                 "question",
-                self.flags.map(|it| format!("--tenant and {it}")),
+                self.flags.map(|flags| format!("--tenant and {flags}")),
             ),
             (None, false) => ("question", self.flags.map(str::to_owned)),
             (Some(_), true) => ("tenant", self.flags.map(|_| "--tenant".to_owned())),
             (Some(_), false) => return None,
         };
-        let advice = flags.map(|it| format!(" (pass {it})")).unwrap_or_default();
+
+        let advice = flags
+            .map(|flags| format!(" (pass {flags})"))
+            .unwrap_or_default();
         Some(format!(
             "you did not state the {part}, so the file chose it{advice}"
         ))

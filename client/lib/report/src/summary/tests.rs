@@ -15,7 +15,9 @@ fn summary(findings: &[Finding], caveats: &[String]) -> Summary {
 
 fn lines(summary: &Summary) -> Vec<String> {
     let lines = summary.lines(Micros(0), "--verbose").into_iter();
-    lines.map(|(it, text)| format!("{it}|{text}")).collect()
+    lines
+        .map(|(label, text)| format!("{label}|{text}"))
+        .collect()
 }
 
 #[test]
@@ -33,12 +35,12 @@ fn any_number_of_remarks_fits_and_each_is_shown_or_counted() {
             let lines = lines(&summary);
             assert!(lines.len() < LINES_MAX, "{lines:?}");
             assert!(lines.iter().all(|line| line.chars().count() < 360));
-            let left = lines.iter().filter_map(|line| {
+            let omitted = lines.iter().filter_map(|line| {
                 let line = line.strip_suffix(" more (see --verbose)")?;
                 line.rsplit(' ').next()?.parse::<usize>().ok()
             });
             let shown = lines.concat().matches('@').count();
-            assert_eq!(shown + left.sum::<usize>(), 2 * count, "{lines:?}");
+            assert_eq!(shown + omitted.sum::<usize>(), 2 * count, "{lines:?}");
         }
     }
 }

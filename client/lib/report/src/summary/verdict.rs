@@ -16,8 +16,14 @@ use super::vouching;
 /// The greatest number of lines in a summary, with the outcome.
 pub const LINES_MAX: usize = 8;
 
+/// The lines of every success: question, answer, who vouches, age and outcome.
+const FIXED_LINES: usize = 5;
+
+/// The characters that a cause leaves for its code.
+const CODE_CHARS_MAX: usize = 40;
+
 /// The lines that limits and warnings share, and the most that either takes.
-const SHARED_LINES: usize = LINES_MAX - 5;
+const SHARED_LINES: usize = LINES_MAX - FIXED_LINES;
 const OWN_LINES_MAX: usize = 2;
 
 /// The number of causes that a failure shows.
@@ -83,7 +89,7 @@ impl<'a> Basis<'a> {
         }
     }
 
-    pub(super) fn of(report: &'a Report, outside: &'a OutsideReport) -> Self {
+    pub(super) fn from_report(report: &'a Report, outside: &'a OutsideReport) -> Self {
         let remarks = (&*report.findings, &*report.caveats);
         Self::new(report.outcome, remarks, &report.notes, outside)
     }
@@ -93,14 +99,16 @@ impl Summary {
     /// Summarises a verdict. The answer need only be true if the outcome is "proved".
     pub fn new(question: String, answer: String, age: Age, basis: Basis<'_>) -> Self {
         let shortened = basis.caveats.iter().filter_map(|caveat| shorten(caveat));
-        let (notes, mut limits): (Vec<_>, _) = shortened.partition(|it| it.0 == Weight::Unusual);
-        limits.extend(basis.outside.clock_gap.as_ref().map(|gap| {
+        let (notes, mut limits): (Vec<_>, _) =
+            shortened.partition(|(weight, _)| *weight == Weight::Unusual);
+        if let Some(gap) = &basis.outside.clock_gap {
             let seq = gap.seq;
             let later = interval(gap.dated, gap.seen);
             let limit =
                 format!("the date of entry {seq} (the first outside time is {later} later)");
-            (Weight::Particular, limit)
-        }));
+            limits.push((Weight::Particular, limit));
+        }
+
         Self {
             outcome: basis.outcome,
             question,
@@ -131,9 +139,13 @@ impl Summary {
     pub fn lines(&self, now: Micros, details: &str) -> Vec<Line> {
         let question = ("question", cut(&self.question, ITEM_CHARS_MAX));
         if self.outcome != Outcome::Proved {
-            let shown = self.causes.iter().take(CAUSES_MAX).map(|it| brief(it));
-            let left = self.causes.len().saturating_sub(CAUSES_MAX);
-            let mut lines = labelled("problem", (shown.collect(), left), details);
+            let causes = self
+                .causes
+                .iter()
+                .take(CAUSES_MAX)
+                .map(|cause| brief(cause));
+            let omitted = self.causes.len().saturating_sub(CAUSES_MAX);
+            let mut lines = labelled("problem", (causes.collect(), omitted), details);
             lines.extend([question, ("answer", self.no_answer.to_owned())]);
             lines.extend(labelled("note", pack(&self.notes, 1), details));
             return lines;
@@ -145,11 +157,20 @@ impl Summary {
         } else {
             "warning"
         };
-        let shared = SHARED_LINES - usize::from(self.covers.is_some());
+
+        let shared = if self.covers.is_some() {
+            SHARED_LINES - 1
+        } else {
+            SHARED_LINES
+        };
+        // At least one line is left for the limits.
         let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
         let room = OWN_LINES_MAX.min(shared - remarks.0.len());
+
         let mut lines = vec![question, ("answer", brief(&self.answer))];
-        lines.extend(self.covers.as_deref().map(|it| ("covers", brief(it))));
+        if let Some(covers) = &self.covers {
+            lines.push(("covers", brief(covers)));
+        }
         lines.push(("vouched by", brief(&self.vouched)));
         lines.push(("age", brief(&self.age.describe(now))));
         lines.extend(labelled("not covered", pack(&self.limits(), room), details));
@@ -159,8 +180,11 @@ impl Summary {
 
     /// Returns the warnings, including that about the question.
     pub fn all_warnings(&self) -> Vec<String> {
-        let warnings = self.unstated.iter().chain(&self.warnings);
-        warnings.cloned().collect()
+        self.unstated
+            .iter()
+            .chain(&self.warnings)
+            .cloned()
+            .collect()
     }
 
     /// Returns what the answer does not cover, the weightiest first.
@@ -179,11 +203,13 @@ impl Summary {
 /// Labels the first of the lines, and ends the last with the number of items that were left out.
 fn labelled(
     label: &'static str,
-    (mut lines, left): (Vec<String>, usize),
+    (mut lines, omitted): (Vec<String>, usize),
     details: &str,
 ) -> Vec<Line> {
-    if let Some(last) = lines.last_mut().filter(|_| left > 0) {
-        *last = format!("{last}; and {left} more (see {details})");
+    if omitted > 0
+        && let Some(last) = lines.last_mut()
+    {
+        *last = format!("{last}; and {omitted} more (see {details})");
     }
     let labels = std::iter::once(label).chain(std::iter::repeat(""));
     labels.zip(lines).collect()
@@ -192,13 +218,17 @@ fn labelled(
 fn causes(findings: &[Finding]) -> Vec<String> {
     let mut findings: Vec<_> = findings.iter().collect();
     findings.sort_by_key(|finding| Reverse(finding.fault));
+
     let describe = |finding: &Finding| {
         let mut finding = finding.clone();
         if finding.place.starts_with("notes[") {
             "checkpoint".clone_into(&mut finding.place);
         }
         // The code must survive the cut of a long sentence.
-        let text = cut(&brief(&finding.to_string()), ITEM_CHARS_MAX - 40);
+        let text = cut(
+            &brief(&finding.to_string()),
+            ITEM_CHARS_MAX - CODE_CHARS_MAX,
+        );
         format!("{text} [{}]", finding.code)
     };
     findings.into_iter().map(describe).collect()

@@ -5,30 +5,38 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::Caveat;
 
-use super::layout::some_of;
+use super::layout::join_first;
 
 /// Names those who vouch, and how far each of them does.
 pub(super) fn describe(outside: &OutsideReport) -> String {
-    let part = |size: TreeSize| {
-        let is_partial = size < outside.needed;
-        let limit = is_partial.then(|| format!(", but only before entry {size}"));
-        limit.unwrap_or_default()
+    let extent = |size: TreeSize| {
+        if size < outside.needed {
+            format!(", but only before entry {size}")
+        } else {
+            String::new()
+        }
     };
-    let name = |it: &Attested| escaped(&it.name).to_string();
+    let name = |party: &Attested| escaped(&party.name).to_string();
+
     let mut others = Vec::new();
     if let Some(size) = outside.witnessed {
-        let covers = |it: &&Attested| it.size >= size.min(outside.needed);
-        let names = some_of(outside.witnesses.iter().filter(covers).map(name));
-        others.push(format!("witnessed by {names}{}", part(size)));
+        let covers = |witness: &&Attested| witness.size >= size.min(outside.needed);
+        let names = join_first(outside.witnesses.iter().filter(covers).map(name));
+        others.push(format!("witnessed by {names}{}", extent(size)));
     }
 
-    let best = |list: &'_ [Attested]| list.iter().max_by_key(|it| it.size).cloned();
     for (verb, list) in [
         ("replayed by the checker", &outside.checkers),
         ("time-stamped by", &outside.timestamps),
         ("consistent with", &outside.known),
     ] {
-        others.extend(best(list).map(|it| format!("{verb} {}{}", name(&it), part(it.size))));
+        if let Some(furthest) = list.iter().max_by_key(|party| party.size) {
+            others.push(format!(
+                "{verb} {}{}",
+                name(furthest),
+                extent(furthest.size)
+            ));
+        }
     }
 
     match (others.is_empty(), outside.witnessed) {

@@ -74,10 +74,11 @@ impl Writer {
         for record in &self.records {
             let other = record["occurred"].as_str().or(record["at"].as_str());
             let other = time(other.unwrap()).as_millis();
-            stated.extend([other - 1, other + 1].map(|it| Some(Micros::from_millis(it))));
+            stated.extend([other - 1, other + 1].map(|millis| Some(Micros::from_millis(millis))));
         }
 
-        let stated = self.pick(&stated).filter(|_| !is_honest);
+        let picked = self.pick(&stated);
+        let stated = if is_honest { None } else { picked };
         let stated = stated.map(|time| time.to_string());
         let times = json!({"at": self.now.to_string(), "occurred": stated});
         let record = with(&self.variant(index), times);
@@ -97,7 +98,11 @@ fn improvement(seed: u64, revision: Revision) -> Option<String> {
         records: Vec::new(),
     };
     for index in [0, 1, 0, 1, 2, 2, 3, 4] {
-        let is_first_use = index == 2 && writer.records.iter().all(|it| it["kind"] == "model");
+        let is_first_use = index == 2
+            && writer
+                .records
+                .iter()
+                .all(|record| record["kind"] == "model");
         if is_first_use || writer.random.random_bool(0.6) {
             let is_honest = writer.random.random_bool(0.6);
             writer.add(index, is_honest);
@@ -115,7 +120,8 @@ fn improvement(seed: u64, revision: Revision) -> Option<String> {
         let index = writer.pick(&[0, 1, 2, 3, 3, 4]);
         writer.add(index, false);
         let after = writer.judged(revision);
-        let pairs = Question::ALL.map(|it| (before.rating_of(it), after.rating_of(it)));
+        let pairs =
+            Question::ALL.map(|question| (before.rating_of(question), after.rating_of(question)));
         let is_better =
             |(old, new): &(Rating, Rating)| new < old && (*new == Rating::Yes || !is_imported);
         if pairs.iter().any(is_better) {

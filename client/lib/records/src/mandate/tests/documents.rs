@@ -47,7 +47,7 @@ fn a_mandate_in_words_has_every_term() {
     let mut terms = case(2, json!({}))[1]["mandate"].clone();
     terms["tools"] = json!(["search", {"server": "docs"}]);
     let words = Mandate::parse(&terms).unwrap().in_words();
-    let sentences: Vec<_> = words.into_iter().flat_map(|it| it.sentences).collect();
+    let sentences: Vec<_> = words.into_iter().flat_map(|term| term.sentences).collect();
     let expected = r#"Decisions of the category "loan".
 2026-06-30T23:59:59Z.
 Under the authority "desk", service may decide, and anna may review.

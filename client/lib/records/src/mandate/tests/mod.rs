@@ -290,7 +290,8 @@ fn a_timeline_says_how_each_record_was_captured_and_whom_it_concerns() {
         .iter()
         .map(|(label, value)| format!("{label}: {value}"));
     let of_this_test = ["at: ", "by: ", "kind: "];
-    let details = details.filter(|line| !of_this_test.iter().any(|it| line.starts_with(it)));
+    let details =
+        details.filter(|line| !of_this_test.iter().any(|prefix| line.starts_with(prefix)));
     let expected = [
         "person concerned (recorded in clear text): kim@example.org",
         &format!("person concerned (pseudonym): {pseudonym}"),

@@ -31,7 +31,10 @@ fn a_case_that_goes_on_after_its_violation_was_retracted_is_not_green() {
     let all = entries(&json!(records));
     let mut timeline = Timeline::default();
     timeline.entries.extend(&all[2..]);
-    let steps = timeline.chapters().into_iter().flat_map(|it| it.steps);
+    let steps = timeline
+        .chapters()
+        .into_iter()
+        .flat_map(|chapter| chapter.steps);
     let marked = steps.filter(|step| step.headline.starts_with("retracted: "));
     assert_eq!(marked.map(|step| step.seq.0).collect::<Vec<_>>(), [5]);
 }

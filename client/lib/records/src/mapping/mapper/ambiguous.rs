@@ -7,7 +7,7 @@ use candor_ledger::escape::escaped;
 use serde_json::Value;
 
 use super::Mapper;
-use crate::fields::{self, Match, squash};
+use crate::fields::{self, Match, fold_name};
 use crate::mapping::Columns;
 
 /// Names that say something about a person as often as about a model's decision.
@@ -59,25 +59,28 @@ pub(super) struct Origin {
 impl Mapper {
     /// `candidates` are the fields that names suggest, each with the position of its column.
     pub(super) fn origin(&self, columns: &Columns, candidates: &[(Match, usize)]) -> Origin {
-        let column_of = |field: &str| {
-            let (_, at) = candidates.iter().find(|(found, _)| found.field == field)?;
-            columns.get(*at)
+        let column_for = |field: &str| {
+            let (_, position) = candidates.iter().find(|(found, _)| found.field == field)?;
+            columns.get(*position)
         };
-        let id = column_of("decision").map(|(name, _)| name.as_str());
-        let stated = column_of("kind").and_then(|(_, kind)| known_kind(kind));
+
+        let id = column_for("decision").map(|(name, _)| name.as_str());
+        let stated_kind = column_for("kind").and_then(|(_, kind)| known_kind(kind));
         let has_id = id.is_some() || self.generates_ids() || self.is_mapped("decision");
-        let is_event = !has_id && (column_of("event").is_some() || self.is_mapped("event"));
-        let is_native =
-            stated.is_some() || (self.is_json && matches!(id, Some("decision" | "decisionId")));
-        let kind = stated.unwrap_or_else(|| self.default_kind(is_event).to_owned());
+        let is_event = !has_id && (column_for("event").is_some() || self.is_mapped("event"));
+        let is_native = stated_kind.is_some()
+            || (self.is_json && matches!(id, Some("decision" | "decisionId")));
+
+        let kind = stated_kind.unwrap_or_else(|| self.default_kind(is_event).to_owned());
         let is_business = BUSINESS_KINDS.contains(&kind.as_str()) || !fields::is_known_kind(&kind);
-        let has_model = column_of("model").is_some()
+        let has_model = column_for("model").is_some()
             || self.is_mapped("model")
             || self.mapping.default.contains_key("model");
+
         Origin {
             needs_own_kind: kind == "decision" && !has_model && self.may_be_former_call() && has_id,
             is_native: is_native || !is_business,
-            is_numbered: column_of("source_seq").is_some(),
+            is_numbered: column_for("source_seq").is_some(),
             kind,
         }
     }
@@ -90,18 +93,25 @@ impl Mapper {
         column: &str,
         value: &Value,
     ) -> Option<String> {
-        let name = squash(column);
+        let name = fold_name(column);
         let is_ambiguous = match name.as_str() {
             "kind" if known_kind(value).is_some() || origin.needs_own_kind => false,
             "policy" if value.get("id").is_some() => false,
             "source" if origin.is_numbered => false,
             // A loan's status can be `refused` too, but its other values give it away.
-            "status" => !origin.is_native && self.evidence.get(column).is_some_and(|it| !it.fits()),
+            "status" => {
+                !origin.is_native
+                    && self
+                        .profiles
+                        .get(column)
+                        .is_some_and(|profile| !profile.fits())
+            }
             name if ALWAYS_AMBIGUOUS.contains(&name) => true,
             name => !origin.is_native && COMMON_WORDS.contains(&name),
         };
+
         let is_field = || field == "kind" || fields::type_of(&origin.kind, field).is_some();
-        let is_listed = |listed: &String| squash(listed) == name && squash(field) == name;
+        let is_listed = |listed: &String| fold_name(listed) == name && fold_name(field) == name;
         if !is_ambiguous || !is_field() || self.mapping.permanent.iter().any(is_listed) {
             return None;
         }
@@ -125,7 +135,7 @@ impl Mapper {
 
 pub(super) fn erasable_note(field: &str, column: &str) -> String {
     let mut options = format!("`{}`", map_option(field, column));
-    if squash(column) == "probability" {
+    if fold_name(column) == "probability" {
         options = format!("`{}` or {options}", map_option("score", column));
     }
     format!(

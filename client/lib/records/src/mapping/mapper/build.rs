@@ -11,7 +11,7 @@ use crate::fields::{self, FieldType, snake_case};
 use crate::mapping::Columns;
 use crate::mapping::convert::{convert, identifier, is_missing};
 use crate::mapping::explicit::move_explanation_reference;
-use crate::mapping::path::{embedded_json, text_of};
+use crate::mapping::path::{as_text, embedded_json};
 use crate::mapping::record::{MappedRecord, Source};
 use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::number;
@@ -46,7 +46,7 @@ pub(super) fn records(
         strip_arn(assignment);
     }
 
-    assignments.retain(|one| one.value != "");
+    assignments.retain(|assignment| assignment.value != "");
     let mut main = empty_record(mapper, &mut assignments)?;
     if !fields::is_known_kind(&main.kind) {
         notes.push(fields::unknown_kind_warning(&main.kind));
@@ -77,6 +77,7 @@ pub(super) fn records(
     }
 
     finish(&mut main);
+
     // Constants alone do not make a review or an outcome.
     let companions = companions
         .into_iter()
@@ -88,16 +89,14 @@ pub(super) fn records(
 }
 
 pub(super) fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
-    let Some(values) = mapper
-        .mapping
-        .values
-        .get(&assignment.field)
-        .filter(|_| assignment.column.is_some())
-    else {
+    if assignment.column.is_none() {
+        return;
+    }
+    let Some(values) = mapper.mapping.values.get(&assignment.field) else {
         return;
     };
 
-    let exact = text_of(&assignment.value).and_then(|text| values.get(&*text));
+    let exact = as_text(&assignment.value).and_then(|text| values.get(&*text));
     if let Some(replacement) = exact.or_else(|| values.get("*")) {
         assignment.value = replacement.as_str().into();
     }
@@ -105,11 +104,11 @@ pub(super) fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
 
 /// An Amazon resource name ends with the model's id. The account number before it is not needed.
 fn strip_arn(assignment: &mut Assignment) {
-    let arn = assignment
-        .value
-        .as_str()
-        .filter(|name| assignment.field == "model" && name.starts_with("arn:"));
-    if let Some((_, id)) = arn.and_then(|arn| arn.rsplit_once('/')) {
+    if assignment.field == "model"
+        && let Some(name) = assignment.value.as_str()
+        && name.starts_with("arn:")
+        && let Some((_, id)) = name.rsplit_once('/')
+    {
         assignment.value = id.into();
     }
 }
@@ -119,19 +118,30 @@ fn empty_record(
     mapper: &Mapper,
     assignments: &mut Vec<Assignment>,
 ) -> Result<MappedRecord, String> {
-    let has = |field: &str| assignments.iter().any(|one| one.field == field);
+    let has = |field: &str| {
+        assignments
+            .iter()
+            .any(|assignment| assignment.field == field)
+    };
     let is_model_event =
         has("event") && (!has("decision") || mapper.mapping.kind.as_deref() == Some("model"));
+
     let mut sources = Vec::new();
     let mut take = |field: &str| {
-        let one = assignments.remove(assignments.iter().position(|one| one.field == field)?);
+        let assignment = assignments.remove(
+            assignments
+                .iter()
+                .position(|assignment| assignment.field == field)?,
+        );
         sources.push(Source {
-            column: one.column.clone(),
-            field: one.field.clone(),
+            column: assignment.column.clone(),
+            field: assignment.field.clone(),
         });
-        Some(one)
+        Some(assignment)
     };
-    let text = |one: Assignment| text_of(&one.value).map(std::borrow::Cow::into_owned);
+    let text =
+        |assignment: Assignment| as_text(&assignment.value).map(std::borrow::Cow::into_owned);
+
     let default = if is_model_event {
         "model"
     } else {
@@ -146,6 +156,7 @@ fn empty_record(
     } else {
         kind
     };
+
     let subject = if is_model_event {
         let model = take("model")
             .and_then(text)
@@ -158,8 +169,9 @@ fn empty_record(
         })
     } else {
         let id = take("decision").ok_or("no decision id: pass `--map decision=COLUMN`")?;
-        decision(&id, mapper.mapping.id_prefix.as_deref())?
+        decision_subject(&id, mapper.mapping.id_prefix.as_deref())?
     };
+
     Ok(MappedRecord {
         subject,
         kind,
@@ -170,7 +182,7 @@ fn empty_record(
     })
 }
 
-fn decision(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
+fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
     let id = identifier(&assignment.value).map_err(|error| invalid(assignment, &error))?;
     if ["total", "totals", "sum", "summe", "gesamt"].contains(&id.to_lowercase().as_str()) {
         return Err(invalid(assignment, "is a row of totals, not a decision"));
@@ -203,6 +215,7 @@ fn assign(
         value,
         is_automatic,
     } = assignment;
+
     if let Some(role) = field.strip_prefix("content.") {
         let content = embedded_json(value).unwrap_or_else(|| value.clone());
         record.contents.push((role.to_owned(), content));
@@ -218,10 +231,10 @@ fn assign(
     let field_type = target_type(mapper, vocabulary, &record.kind, assignment);
     let Some(field_type) = field_type.filter(|field_type| !is_missing(Some(field_type), value))
     else {
-        let name = column
-            .as_ref()
-            .filter(|_| *is_automatic && field != "features")
-            .unwrap_or(field);
+        let name = match column {
+            Some(column) if *is_automatic && field != "features" => column,
+            _ => field,
+        };
         keep_as_content(record, &snake_case(name), column.clone(), value.clone());
         return Ok(());
     };
@@ -230,7 +243,7 @@ fn assign(
     let is_added_time = *is_automatic
         && field == "occurred"
         && mapper.may_be_former_call()
-        && is_time_of_decision(&fields::squash(name));
+        && is_time_of_decision(&fields::fold_name(name));
     let is_added_field = || fields::is_added(&record.kind, field);
 
     match convert(field_type, value, &mapper.format(field, name)) {
@@ -241,7 +254,9 @@ fn assign(
             if is_added_time {
                 notes.push(permanent_note(field, name));
             }
-            notes.extend(assumption(mapper, field, name).filter(|_| converted.is_assumed));
+            if converted.is_assumed {
+                notes.extend(assumption_note(mapper, field, name));
+            }
             insert(&mut record.fields.permanent, outer, member, converted.value);
             record.sources.push(Source {
                 column: column.clone(),
@@ -284,7 +299,7 @@ fn target_type(
         // The importer computes this one.
         ("source_id", _) => None,
         // Only a URL counts as a reference: `arrears/jobless` looks like a path, but is none.
-        ("explanation", _) if vocabulary != Vocabulary::Released && !text.contains("://") => None,
+        ("explanation", _) if vocabulary != Vocabulary::Former && !text.contains("://") => None,
         ("score", Some(_)) if text.ends_with('%') || mapper.unit(field, column).is_some() => {
             Some(&FieldType::Share)
         }
@@ -307,25 +322,28 @@ fn is_context(value: &Value) -> bool {
         .is_some_and(|items| items.iter().all(is_source))
 }
 
-fn assumption(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
-    let is_named = fields::squash(column).ends_with("ms");
+fn assumption_note(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
+    let has_unit_in_name = fields::fold_name(column).ends_with("ms");
     let column = escaped(column);
     match field {
         "occurred" if mapper.mapping.timezone.is_none() => Some(format!(
             "column `{column}` has no time zone and is read as UTC; `--timezone` sets another"
         )),
-        _ if field.ends_with("_ms") && !is_named => Some(format!(
+        _ if field.ends_with("_ms") && !has_unit_in_name => Some(format!(
             "column `{column}` has no unit and is read as milliseconds; `--unit {field}=s` sets seconds"
         )),
         _ => None,
     }
 }
 
+/// Sets a field, or one member of it, as for `tokens.input`. Objects are merged.
 fn insert(fields: &mut Map<String, Value>, field: &str, member: &str, value: Value) {
     let slot = fields.entry(field).or_insert(Value::Null);
     match (slot, value) {
         (Value::Object(members), Value::Object(more)) => members.extend(more),
-        (Value::Object(members), value) => drop(members.insert(member.to_owned(), value)),
+        (Value::Object(members), value) => {
+            members.insert(member.to_owned(), value);
+        }
         (slot, value) if member.is_empty() => *slot = value,
         (slot, value) => *slot = Map::from_iter([(member.to_owned(), value)]).into(),
     }
@@ -344,6 +362,7 @@ fn keep_as_content(record: &mut MappedRecord, name: &str, column: Option<String>
 fn finish(record: &mut MappedRecord) {
     let fields = &mut record.fields.permanent;
     move_explanation_reference(fields);
+
     let time = |value: Option<&Value>| Some(Micros::parse(value?.as_str()?).ok()?.0);
     let started = time(fields.get("occurred"));
     let ended = time(fields.remove("ended").as_ref());
@@ -351,13 +370,15 @@ fn finish(record: &mut MappedRecord) {
         .zip(ended)
         .and_then(|(started, ended)| ended.checked_sub(started));
     let latency = micros.and_then(|micros| number::normalize(&micros.to_string(), -3));
-    if let Some(latency) = latency.filter(|_| !fields.contains_key("latency_ms")) {
+    if let Some(latency) = latency
+        && !fields.contains_key("latency_ms")
+    {
         fields.insert("latency_ms".to_owned(), number::to_json(latency));
-        let ended = record
-            .sources
-            .iter_mut()
-            .filter(|source| source.field == "ended");
-        ended.for_each(|source| "latency_ms".clone_into(&mut source.field));
+        for source in &mut record.sources {
+            if source.field == "ended" {
+                "latency_ms".clone_into(&mut source.field);
+            }
+        }
     }
     record.sources.retain(|source| source.field != "ended");
 }
@@ -374,11 +395,14 @@ fn finish_companion(mut record: MappedRecord) -> MappedRecord {
 }
 
 fn invalid(assignment: &Assignment, error: &str) -> String {
-    let value = text_of(&assignment.value).map_or_else(
-        || assignment.value.to_string(),
-        std::borrow::Cow::into_owned,
-    );
-    let value: String = value.chars().take(60).collect();
+    const QUOTED_CHARS_MAX: usize = 60;
+
+    let value: String = as_text(&assignment.value)
+        .unwrap_or_else(|| assignment.value.to_string().into())
+        .chars()
+        .take(QUOTED_CHARS_MAX)
+        .collect();
+
     match &assignment.column {
         Some(column) => format!(
             "column `{}`: `{}` {error}",

@@ -8,7 +8,7 @@ use candor_ledger::escape::escaped;
 use super::ambiguous::{COMMON_WORDS, erasable_note, map_option};
 use super::build::replace_value;
 use super::{Assignment, Mapper};
-use crate::fields::{self, squash};
+use crate::fields::{self, fold_name};
 use crate::mapping::convert::convert;
 use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::mapping::{Columns, MappedRecord, Source};
@@ -34,19 +34,19 @@ impl Mapper {
     pub(super) fn former_assignments(&self, columns: &Columns) -> Vec<Assignment> {
         // This spelling shows that a table was written for Candor, as it does for JSON.
         let is_native = columns.iter().any(|(name, _)| name == "decisionId");
-        let is_candidate = |column: &str| match squash(column).as_str() {
+        let is_candidate = |column: &str| match fold_name(column).as_str() {
             // These change how the whole record is read.
             "capture" | "contents" | "kind" => false,
             name => FORMER_ALIASES.contains(&name) || (is_native && COMMON_WORDS.contains(&name)),
         };
         let is_affected =
-            |(name, _): &(String, _)| is_candidate(name) || is_time_of_decision(&squash(name));
+            |(name, _): &(String, _)| is_candidate(name) || is_time_of_decision(&fold_name(name));
         if !self.may_be_former_call() || !columns.iter().any(is_affected) {
             return Vec::new();
         }
 
         let mut assignments = self.assignments(
-            Vocabulary::Released,
+            Vocabulary::Former,
             &mut columns.clone(),
             None,
             &mut Vec::new(),
@@ -77,7 +77,7 @@ impl Mapper {
         else {
             return;
         };
-        let is_score = squash(&column) == "score";
+        let is_score = fold_name(&column) == "score";
         if is_filled_from_column(record, &field) || (is_score && self.is_without("score")) {
             return;
         }

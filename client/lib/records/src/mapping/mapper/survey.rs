@@ -8,10 +8,10 @@ use serde_json::{Map, Value};
 
 use super::ambiguous::{known_kind, map_option};
 use super::{Assignment, Mapper, OBSERVED_COLUMNS_MAX};
-use crate::fields::{self, snake_case, squash};
+use crate::fields::{self, fold_name, snake_case};
 use crate::mapping::Columns;
 use crate::mapping::convert::is_missing;
-use crate::mapping::path::text_of;
+use crate::mapping::path::as_text;
 use crate::mapping::vocabulary::Vocabulary;
 use crate::number;
 use crate::personal::is_personal_name;
@@ -75,7 +75,7 @@ struct Column {
 }
 
 /// A row with a value in every column of the file, after the fields have taken theirs.
-struct Specimen<'m> {
+struct SampleRow<'m> {
     mapper: &'m Mapper,
     assignments: Vec<Assignment>,
     rest: Columns,
@@ -102,9 +102,10 @@ impl Mapper {
         let survey = &mut self.survey;
         survey
             .mapped
-            .extend(mapped.iter().map(|it| it.field.clone()));
-        let kind = mapped.iter().find(|one| one.field == "kind");
-        let kind = kind.map(|one| &one.value).or_else(|| {
+            .extend(mapped.iter().map(|assignment| assignment.field.clone()));
+
+        let kind = mapped.iter().find(|assignment| assignment.field == "kind");
+        let kind = kind.map(|assignment| &assignment.value).or_else(|| {
             let is_kind = |(name, _): &&(String, Value)| name.eq_ignore_ascii_case("kind");
             columns.iter().find(is_kind).map(|(_, value)| value)
         });
@@ -112,14 +113,16 @@ impl Mapper {
         survey.has_own_kind |= known.is_none() && kind.is_some_and(|kind| !is_missing(None, kind));
         survey.kinds.insert(known);
 
-        for (name, value) in columns.iter().filter(|(_, it)| !is_missing(None, it)) {
+        for (name, value) in columns.iter().filter(|(_, value)| !is_missing(None, value)) {
             let position = survey.columns.len();
             if position < OBSERVED_COLUMNS_MAX && !survey.columns.contains_key(name) {
                 let column = Column::new(position, value);
                 survey.columns.insert(name.clone(), column);
             }
-            let column = survey.columns.get_mut(name);
-            if let Some(column) = column.filter(|it| it.has_only_times && it.probes < PROBES_MAX) {
+            if let Some(column) = survey.columns.get_mut(name)
+                && column.has_only_times
+                && column.probes < PROBES_MAX
+            {
                 column.probes += 1;
                 column.has_only_times = is_time(name, value, &self.clock);
             }
@@ -128,31 +131,32 @@ impl Mapper {
 
     /// Returns what the user must settle before any of the observed rows is imported.
     pub fn ambiguities(&self) -> Vec<Ambiguity> {
-        let Some(row) = self.specimen() else {
+        let Some(row) = self.sample_row() else {
             return Vec::new();
         };
-
         if row.proceeds_unsettled() {
             return Vec::new();
         }
 
         let all = [
-            row.open_id(),
-            row.open_model(),
-            row.open_time(),
-            row.open_prediction(),
-            row.open_person(),
+            row.id_ambiguity(),
+            row.model_ambiguity(),
+            row.time_ambiguity(),
+            row.prediction_ambiguity(),
+            row.person_ambiguity(),
         ];
         all.into_iter().flatten().collect()
     }
 
     /// Returns what the user should know about the observed rows as a whole.
     pub fn notes(&self) -> Vec<String> {
-        let filtered = self.survey.filtered.iter();
-        let mut notes: Vec<_> = filtered
+        let mut notes: Vec<_> = self
+            .survey
+            .filtered
+            .iter()
             .map(|(path, values)| self.explain_filter(path, values))
             .collect();
-        if let Some(row) = self.specimen() {
+        if let Some(row) = self.sample_row() {
             notes.extend(row.notes());
         }
         notes
@@ -160,7 +164,10 @@ impl Mapper {
 
     /// Returns the note about a row without a time, unless the user has said so, or is asked.
     pub(super) fn note_on_missing_time(&self) -> Option<String> {
-        let is_open = || self.specimen().is_some_and(|row| row.open_time().is_some());
+        let is_open = || {
+            self.sample_row()
+                .is_some_and(|row| row.time_ambiguity().is_some())
+        };
         let is_known =
             self.is_without("occurred") || *self.survey.is_time_open.get_or_init(is_open);
         let note = "rows without a time are dated by their import; `--map occurred=COLUMN` or \
@@ -176,11 +183,13 @@ impl Mapper {
             });
             quoted.collect::<Vec<_>>().join(" or ")
         };
+
         let wanted = self.mapping.only.get(path).into_iter();
-        let reader = self.mapping.preset.as_ref().map_or_else(
-            || "the mapping".to_owned(),
-            |preset| format!("this import with the preset `{preset}`"),
-        );
+        let reader = match &self.mapping.preset {
+            Some(preset) => format!("this import with the preset `{preset}`"),
+            None => "the mapping".to_owned(),
+        };
+
         format!(
             "rows whose `{}` is {} are filtered out: {reader} reads only {}; `--only` changes that",
             escaped(path),
@@ -190,16 +199,21 @@ impl Mapper {
     }
 
     /// Returns `None` if no row was selected.
-    fn specimen(&self) -> Option<Specimen<'_>> {
-        self.survey.kinds.first()?;
+    fn sample_row(&self) -> Option<SampleRow<'_>> {
+        if self.survey.kinds.is_empty() {
+            return None;
+        }
+
         let mut columns = Vec::from_iter(&self.survey.columns);
         columns.sort_by_key(|(_, column)| column.position);
-        let samples = columns.into_iter();
-        let samples = samples.map(|(name, column)| (name.clone(), column.sample.clone()));
-        let mut rest: Columns = samples.collect();
+        let mut rest: Columns = columns
+            .into_iter()
+            .map(|(name, column)| (name.clone(), column.sample.clone()))
+            .collect();
+
         let assignments = self.assignments(self.vocabulary, &mut rest, Some(1), &mut Vec::new());
         rest.retain(|(_, value)| !value.is_null());
-        Some(Specimen {
+        Some(SampleRow {
             mapper: self,
             assignments,
             rest,
@@ -208,6 +222,7 @@ impl Mapper {
 }
 
 impl Survey {
+    /// Whether more than a third of the column names are numbers.
     fn has_values_as_names(&self) -> bool {
         let names = self.columns.keys();
         let numbers = names.filter(|name| number::normalize(name, 0).is_some());
@@ -231,11 +246,13 @@ impl Column {
     }
 }
 
-impl Specimen<'_> {
+impl SampleRow<'_> {
     /// Whether an unclear time, prediction or person is only noted. Release 0.1.0 imported any file
     /// with ids and a model, and recurring imports must go on working.
     fn proceeds_unsettled(&self) -> bool {
-        self.mapper.may_be_former_call() && self.open_id().is_none() && self.open_model().is_none()
+        self.mapper.may_be_former_call()
+            && self.id_ambiguity().is_none()
+            && self.model_ambiguity().is_none()
     }
 
     /// Says what is unclear, what the import does about it, and how to choose.
@@ -243,10 +260,10 @@ impl Specimen<'_> {
         let mut questions = vec![
             (
                 "occurred",
-                self.open_time(),
+                self.time_ambiguity(),
                 "rows are dated by their import",
             ),
-            ("person", self.open_person(), "none is taken"),
+            ("person", self.person_ambiguity(), "none is taken"),
         ];
         // A column that is taken by a former alias gets its own note.
         let former = self.mapper.former_assignments(&self.rest);
@@ -254,7 +271,7 @@ impl Specimen<'_> {
             .iter()
             .any(|assignment| assignment.field == "prediction")
         {
-            questions.push(("prediction", self.open_prediction(), "none is taken"));
+            questions.push(("prediction", self.prediction_ambiguity(), "none is taken"));
         }
 
         let mut notes = Vec::new();
@@ -262,7 +279,7 @@ impl Specimen<'_> {
             let Some(Ambiguity { problem, options }) = question else {
                 continue;
             };
-            let choice = match self.recognised(field) {
+            let choice = match self.recognised_column(field) {
                 Some(column) => format!("`{}` is taken", escaped(column)),
                 None => without_column.to_owned(),
             };
@@ -274,7 +291,7 @@ impl Specimen<'_> {
         notes
     }
 
-    fn open_id(&self) -> Option<Ambiguity> {
+    fn id_ambiguity(&self) -> Option<Ambiguity> {
         if self.has("decision") || self.has("event") {
             return None;
         }
@@ -282,15 +299,16 @@ impl Specimen<'_> {
         let is_id = |name: &str, _: &Value| {
             let is_named = words(name)
                 .last()
-                .is_some_and(|it| ID_WORDS.contains(&&**it));
+                .is_some_and(|word| ID_WORDS.contains(&word.as_str()));
             (is_named || name == "column_1") && !is_personal_name(name)
         };
+
         let mut options = options_or_any("decision", &self.columns(is_id));
         options.push("--generate-ids --id-prefix PREFIX".to_owned());
         Some(Ambiguity::new("no column is the decision id", options))
     }
 
-    fn open_model(&self) -> Option<Ambiguity> {
+    fn model_ambiguity(&self) -> Option<Ambiguity> {
         if self.has("model") || !(self.has_kind("decision") || self.has_kind("inference")) {
             return None;
         }
@@ -298,16 +316,18 @@ impl Specimen<'_> {
             return None;
         }
 
-        let columns = self.columns(|name, _| squash(name).contains("model"));
+        let columns = self.columns(|name, _| fold_name(name).contains("model"));
         let mut options = vec!["--set model=NAME".to_owned()];
         options.extend(options_or_any("model", &columns));
         Some(Ambiguity::new("no column names the model", options))
     }
 
-    fn open_time(&self) -> Option<Ambiguity> {
+    fn time_ambiguity(&self) -> Option<Ambiguity> {
         let mapper = self.mapper;
-        let taken = self.recognised("occurred");
-        if !self.may_ask("occurred") || taken.is_some_and(|name| squash(name) == "occurred") {
+        let chosen_column = self.recognised_column("occurred");
+        if !self.may_ask("occurred")
+            || chosen_column.is_some_and(|name| fold_name(name) == "occurred")
+        {
             return None;
         }
 
@@ -318,25 +338,32 @@ impl Specimen<'_> {
         let may_be_time = |name: &str| {
             let is_named = has_word(name, &["date", "datetime", "datum", "timestamp"]);
             let column = mapper.survey.columns.get(name);
-            (is_named || column.is_some_and(|it| it.has_only_times)) && !is_personal_name(name)
+            (is_named || column.is_some_and(|column| column.has_only_times))
+                && !is_personal_name(name)
         };
-        let has_exact = taken.is_some_and(is_exact);
-        let rivals = self.columns(|name, _| is_exact(name) || (!has_exact && may_be_time(name)));
+
+        let has_exact = chosen_column.is_some_and(is_exact);
+        let alternatives =
+            self.columns(|name, _| is_exact(name) || (!has_exact && may_be_time(name)));
+
         let is_year = |name: &str, value: &Value| {
-            let year = text_of(value).and_then(|text| text.parse::<u16>().ok());
+            let year = as_text(value).and_then(|text| text.parse::<u16>().ok());
             has_word(name, &["year"]) && year.is_some_and(|year| (1970..2100).contains(&year))
         };
         let years = self.columns(|name, value| is_year(name, value) && !is_personal_name(name));
-        if rivals.is_empty() && (taken.is_some() || years.is_empty()) {
+
+        if alternatives.is_empty() && (chosen_column.is_some() || years.is_empty()) {
             return None;
         }
 
-        let columns: Vec<_> = taken.into_iter().chain(rivals).collect();
+        let columns: Vec<_> = chosen_column.into_iter().chain(alternatives).collect();
         let mut options = self.time_options(&columns);
         options.extend(["--set occurred=DATE", "--without occurred"].map(str::to_owned));
-        let problem = match years.first().filter(|_| columns.is_empty()) {
-            Some(year) => format!("`{}` has only a year, and no column a date", escaped(year)),
-            None => "it is unclear which column has the time of the event".to_owned(),
+        let problem = match years.first() {
+            Some(year) if columns.is_empty() => {
+                format!("`{}` has only a year, and no column a date", escaped(year))
+            }
+            _ => "it is unclear which column has the time of the event".to_owned(),
         };
         Some(Ambiguity::new(problem, options))
     }
@@ -348,6 +375,7 @@ impl Specimen<'_> {
             let sample = column.and_then(|column| column.sample.as_str());
             sample.is_some_and(is_time_of_day)
         };
+
         let (clocks, dates): (Vec<_>, Vec<_>) = columns.iter().copied().partition(is_clock);
         let paths = dates.into_iter().flat_map(|date| {
             let joined = clocks.iter().map(move |clock| format!("{date}+{clock}"));
@@ -357,9 +385,9 @@ impl Specimen<'_> {
         options.take(LISTED_MAX).collect()
     }
 
-    fn open_prediction(&self) -> Option<Ambiguity> {
+    fn prediction_ambiguity(&self) -> Option<Ambiguity> {
         let columns = self.columns(|name, value| {
-            has_word(name, &PREDICTION_WORDS) && text_of(value).is_some_and(|it| is_label(&it))
+            has_word(name, &PREDICTION_WORDS) && as_text(value).is_some_and(|text| is_label(&text))
         });
         let is_open = self.has_kind("decision") && self.lacks("prediction");
         if !is_open || !self.may_ask("prediction") || columns.is_empty() {
@@ -373,15 +401,20 @@ impl Specimen<'_> {
     }
 
     /// With the clerk's `user_id` in its place, a customer's erasure would find nothing.
-    fn open_person(&self) -> Option<Ambiguity> {
-        let taken = self.recognised("person");
-        let taken = taken.filter(|name| squash(name) != "person")?;
+    fn person_ambiguity(&self) -> Option<Ambiguity> {
+        let chosen_column = self
+            .recognised_column("person")
+            .filter(|name| fold_name(name) != "person")?;
+
         let mut columns = self.columns(|name, _| {
             let is_person = fields::lookup(name).is_some_and(|found| found.field == "person");
-            is_person && squash(name) != squash(taken)
+            is_person && fold_name(name) != fold_name(chosen_column)
         });
-        columns.first()?;
-        columns.insert(0, taken);
+        if columns.is_empty() {
+            return None;
+        }
+
+        columns.insert(0, chosen_column);
         let problem = "several columns may name the person concerned";
         Some(Ambiguity::new(problem, options_or_any("person", &columns)))
     }
@@ -407,7 +440,9 @@ impl Specimen<'_> {
             ));
         }
 
-        if self.lacks("prediction") && self.has_kind("decision") && self.open_prediction().is_none()
+        if self.lacks("prediction")
+            && self.has_kind("decision")
+            && self.prediction_ambiguity().is_none()
         {
             notes.push(
                 "no column has the model's prediction; `--map prediction=COLUMN` names one"
@@ -417,19 +452,25 @@ impl Specimen<'_> {
 
         let kind = self.mapper.default_kind(self.has_kind("model"));
         for (name, _) in &self.rest {
-            let intended = crate::warnings::intended_field(kind, name);
-            notes.extend(intended.filter(|field| self.lacks(field)).map(|field| {
+            if let Some(field) = crate::warnings::intended_field(kind, name)
+                && self.lacks(field)
+            {
                 let option = map_option(field, name);
                 let name = escaped(name);
-                format!("column `{name}` is erasable content; if it is `{field}`, pass `{option}`")
-            }));
+                notes.push(format!(
+                    "column `{name}` is erasable content; if it is `{field}`, pass `{option}`"
+                ));
+            }
         }
         notes
     }
 
     fn has(&self, field: &str) -> bool {
         self.mapper.survey.mapped.contains(field)
-            || self.assignments.iter().any(|one| one.field == field)
+            || self
+                .assignments
+                .iter()
+                .any(|assignment| assignment.field == field)
     }
 
     /// Whether the file has no such field, and the user has not said so.
@@ -440,40 +481,52 @@ impl Specimen<'_> {
     /// Whether the field is left to the names of the columns.
     fn may_ask(&self, field: &str) -> bool {
         self.mapper.mapping.auto != Some(false)
-            && (self.lacks(field) || self.recognised(field).is_some())
+            && (self.lacks(field) || self.recognised_column(field).is_some())
     }
 
     fn has_kind(&self, kind: &str) -> bool {
         let is_event = self.has("event") && !self.has("decision");
         let default = self.mapper.default_kind(is_event);
-        let mut kinds = self.mapper.survey.kinds.iter();
-        kinds.any(|stated| stated.as_deref().unwrap_or(default) == kind)
+        self.mapper
+            .survey
+            .kinds
+            .iter()
+            .any(|stated| stated.as_deref().unwrap_or(default) == kind)
     }
 
     /// Returns the column that a field has taken by its name.
-    fn recognised(&self, field: &str) -> Option<&str> {
-        let mut all = self.assignments.iter();
-        let found = all.find(|one| one.field == field && one.is_automatic)?;
+    fn recognised_column(&self, field: &str) -> Option<&str> {
+        let found = self
+            .assignments
+            .iter()
+            .find(|assignment| assignment.field == field && assignment.is_automatic)?;
         found.column.as_deref()
     }
 
     /// Returns the first columns that no field has taken, and that pass a test.
     fn columns(&self, test: impl Fn(&str, &Value) -> bool) -> Vec<&str> {
-        let passing = self.rest.iter().filter(|(name, value)| test(name, value));
-        let names = passing.map(|(name, _)| name.as_str());
-        names.take(LISTED_MAX).collect()
+        self.rest
+            .iter()
+            .filter(|(name, value)| test(name, value))
+            .map(|(name, _)| name.as_str())
+            .take(LISTED_MAX)
+            .collect()
     }
 }
 
 fn options_or_any(field: &str, columns: &[&str]) -> Vec<String> {
-    let any = columns.is_empty().then_some(&"COLUMN");
-    let columns = columns.iter().chain(any);
-    columns.map(|column| map_option(field, column)).collect()
+    if columns.is_empty() {
+        return vec![map_option(field, "COLUMN")];
+    }
+    columns
+        .iter()
+        .map(|column| map_option(field, column))
+        .collect()
 }
 
 /// A number counts as a time only under a name that says so.
 fn is_time(name: &str, value: &Value, clock: &Clock) -> bool {
-    let Some(text) = text_of(value).filter(|text| text.len() <= SAMPLE_CHARS_MAX) else {
+    let Some(text) = as_text(value).filter(|text| text.len() <= SAMPLE_CHARS_MAX) else {
         return false;
     };
     let is_number = number::normalize(&text, 0).is_some();
@@ -487,7 +540,9 @@ fn words(name: &str) -> Vec<String> {
 }
 
 fn has_word(name: &str, wanted: &[&str]) -> bool {
-    words(name).iter().any(|word| wanted.contains(&&**word))
+    words(name)
+        .iter()
+        .any(|word| wanted.contains(&word.as_str()))
 }
 
 fn shortened(text: &str) -> String {

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::convert::{choice, is_share_value};
-use super::path::text_of;
+use super::path::as_text;
 use crate::fields::FieldType;
 use crate::number::{self, DecimalMark};
 use crate::privacy::{is_identifier, is_label};
@@ -39,7 +39,7 @@ const VERDICTS: [&str; 24] = [
 
 /// What was seen in one column.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Evidence {
+pub(crate) struct ColumnProfile {
     /// The decimal marks of values that can be read in only one way.
     marks: Vec<DecimalMark>,
     /// The orders in which some date was invalid.
@@ -52,7 +52,7 @@ pub(crate) struct Evidence {
     pub(crate) has_id: bool,
 }
 
-impl Evidence {
+impl ColumnProfile {
     pub(crate) fn observe(
         &mut self,
         column: &str,
@@ -60,7 +60,7 @@ impl Evidence {
         value: &Value,
         clock: &Clock,
     ) {
-        let Some(text) = text_of(value) else {
+        let Some(text) = as_text(value) else {
             self.has_fitting_value |= field_type == Some(&FieldType::Label);
             return;
         };
@@ -89,7 +89,7 @@ impl Evidence {
 
     /// Observes a column that may hold decision ids.
     pub(crate) fn observe_id(&mut self, value: &Value) {
-        let text = text_of(value).unwrap_or_default().to_lowercase();
+        let text = as_text(value).unwrap_or_default().to_lowercase();
         self.has_fitting_value = true;
         self.has_foreign_value |= VERDICTS.contains(&text.as_str());
         self.has_id |=
@@ -123,6 +123,7 @@ impl Evidence {
             .into_iter()
             .filter_map(read)
             .collect();
+
         if let [(mark, _)] = readings.as_slice()
             && !self.marks.contains(mark)
         {
@@ -137,19 +138,21 @@ impl Evidence {
     }
 
     fn observe_time(&mut self, column: &str, text: &str, clock: &Clock) {
-        for order in clock.valid_orders(text).into_iter().flat_map(refuted) {
+        for order in clock.valid_orders(text).into_iter().flat_map(other_orders) {
             if !self.refuted_orders.contains(&order) {
                 self.refuted_orders.push(order);
             }
         }
+
         // A column called `time` can be a duration. Any other must have valid timestamps.
+        // Unix time has at least nine digits.
         let is_duration = text.len() < 9 && number::normalize(text, 0).is_some();
         self.has_fitting_value |=
             !column.eq_ignore_ascii_case("time") || !(is_duration || is_time_of_day(text));
     }
 }
 
-fn refuted(valid: Vec<DateOrder>) -> impl Iterator<Item = DateOrder> {
+fn other_orders(valid: Vec<DateOrder>) -> impl Iterator<Item = DateOrder> {
     ALL_ORDERS
         .into_iter()
         .filter(move |order| !valid.contains(order))
