@@ -255,7 +255,8 @@ mod tests {
             ("serve --tls-key console.key", "--tls-certificate"),
         ] {
             let run = |parsed| crate::run_on_large_stacks(crate::run(parsed));
-            let result = parse(arguments).and_then(|it| run(it).map_err(|it| format!("{it:#}")));
+            let result = parse(arguments)
+                .and_then(|parsed| run(parsed).map_err(|error| format!("{error:#}")));
             let error = result.unwrap_err();
             assert!(error.contains(cause), "{arguments}: {error}");
         }

@@ -33,7 +33,7 @@ pub(crate) mod recent;
 use crate::replica::derived::{self, Key};
 use crate::replica::partitions::{self, partition};
 use crate::replica::segment::Segment;
-use crate::replica::store::Altered;
+use crate::replica::store::ReplicaMismatch;
 use crate::replica::{Replica, Snapshot, now};
 use crate::reports::table::Table;
 use crate::sql::saved;
@@ -93,6 +93,7 @@ impl Bucket {
         if !objects.contains(&format!("{VERSION}/segments/{:012}.parquet", 0)) {
             return Ok(());
         }
+
         let staging = folder.join(STAGING_DIR);
         if staging.exists() {
             fs::remove_dir_all(&staging)?;
@@ -111,7 +112,9 @@ impl Bucket {
         let refreshed = Replica::open(client.clone(), key, &staging, entries)?
             .refresh()
             .await;
-        if let Some(error) = refreshed.as_ref().err().filter(|it| it.is::<Altered>()) {
+        if let Err(error) = &refreshed
+            && error.is::<ReplicaMismatch>()
+        {
             eprintln!("{error}");
             bail!(
                 "the replica in the bucket does not match the ledger and was not used: \
@@ -138,13 +141,15 @@ impl Bucket {
             Some(uploaded) => uploaded,
             None => self.load_state(replica).await?,
         };
-        let day: String = now().to_string().chars().take(10).collect();
+
+        let day: String = now().to_string().chars().take("YYYY-MM-DD".len()).collect();
         let up_to = Some((Seq(replica.snapshot()?.tail.seqs.start), day.clone()));
         let result = if uploaded.up_to == up_to {
             Ok(())
         } else {
             self.upload_new(replica, &mut uploaded.names, &day).await
         };
+
         if result.is_ok() {
             uploaded.up_to = up_to;
         }
@@ -176,12 +181,13 @@ impl Bucket {
         if uploaded.contains(&name) {
             return Ok(());
         }
+
         let summary = json!({
             "ledger": replica.ledger(),
             "entries": snapshot.checkpoint.size().0,
             "sealed": snapshot.checkpoint.sealed().to_string(),
             "checkpoint": snapshot.checkpoint.note().encode(),
-            "records": counts(replica, &snapshot).await?,
+            "records": count_records(replica, &snapshot).await?,
             "files": digests,
         });
         self.put(uploaded, &name, serde_json::to_vec_pretty(&summary)?)
@@ -198,6 +204,7 @@ impl Bucket {
         let (path, digest) = file.context("the tail is not a file")?;
         let stem = format!("{:012}", segment.seqs.start);
         let partition = partition(segment.outline.recorded);
+
         let name = format!("{VERSION}/segments/{stem}.sha256");
         if !uploaded.contains(&name) {
             self.put(uploaded, &name, hex::encode(digest).into())
@@ -215,6 +222,7 @@ impl Bucket {
             let row = format!("file,first_entry\n{stem}.parquet,{}\n", segment.seqs.start);
             self.put(uploaded, &name, row.into()).await?;
         }
+
         Ok(hex::encode(digest))
     }
 
@@ -244,6 +252,7 @@ impl Bucket {
                 return Err(error).with_context(|| format!("cannot write `{name}` to the bucket"));
             }
         }
+
         uploaded.insert(name.to_owned());
         Ok(())
     }
@@ -259,13 +268,17 @@ impl Bucket {
 }
 
 /// Counts the records of each kind.
-async fn counts(replica: &Replica, snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, u64>> {
+async fn count_records(
+    replica: &Replica,
+    snapshot: &Snapshot,
+) -> anyhow::Result<BTreeMap<String, u64>> {
     let engine = Engine::new(LIMITS)?;
     let tables = engine
         .tables(snapshot, Some(replica.client.tenant()), None)
         .await?;
-    let counts = Table::from_saved_query(&tables, &saved::find("counts")?).await?;
-    let counts = counts.rows.iter().filter_map(|row| {
+
+    let table = Table::from_saved_query(&tables, &saved::find("counts")?).await?;
+    let counts = table.rows.iter().filter_map(|row| {
         let kind = row.first()?;
         let count = row.get(1)?;
         Some((kind.text.clone(), count.text.parse().ok()?))

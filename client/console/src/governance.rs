@@ -23,13 +23,13 @@ mod summaries;
 mod tests;
 
 pub(crate) use models::Models;
-pub(crate) use summaries::{Leads, Marks, Summaries, Verdicts};
+pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, Verdicts};
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
 
 /// The number of entries that are in memory at once while cases are judged.
-const ROUND_ENTRIES: usize = 100_000;
+const BATCH_ENTRIES: usize = 100_000;
 
 /// Everything that judging needs besides a case.
 pub(crate) struct Judge {
@@ -41,7 +41,7 @@ pub(crate) struct Judge {
 /// The answers about one case.
 #[derive(Clone, Copy)]
 pub(crate) struct Summary {
-    answers: Answers,
+    answers: AnswerSet,
     /// The case's newest judged record.
     record: Seq,
     /// The earliest time at which an answer changes by itself.
@@ -50,7 +50,7 @@ pub(crate) struct Summary {
 
 /// One answer to each question, as a set of bits.
 #[derive(Clone, Copy, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-struct Answers(u32);
+struct AnswerSet(u32);
 
 /// The number of cases with each answer. The question `None` is "Governed?".
 #[derive(Clone, Default)]
@@ -64,30 +64,32 @@ pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
         bytes => anyhow::Ok(text::read(&bytes?)?),
     };
     let text = read().with_context(|| format!("cannot read `{}`", path.display()))?;
+
     let lines = text.lines().map(str::trim);
     let actors = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(actors.map(str::to_owned).collect())
 }
 
-/// Splits off the first cases that together have about [`ROUND_ENTRIES`] entries, and returns them
+/// Splits off the first cases that together have about [`BATCH_ENTRIES`] entries, and returns them
 /// with the sequence numbers of those entries.
-fn next_round<'c>(cases: &mut &'c [(String, Vec<u64>)]) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
+fn next_batch<'c>(cases: &mut &'c [(String, Vec<u64>)]) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
     let mut seqs = Vec::new();
-    let is_full = |(_, own): &(String, Vec<u64>)| {
-        seqs.extend(own);
-        seqs.len() >= ROUND_ENTRIES
-    };
-    let len = cases
-        .iter()
-        .position(is_full)
-        .map_or(cases.len(), |last| last + 1);
-    let round;
-    (round, *cases) = cases.split_at(len);
-    (round, seqs)
+    let mut len = 0;
+    for (_, case_seqs) in *cases {
+        seqs.extend(case_seqs);
+        len += 1;
+        if seqs.len() >= BATCH_ENTRIES {
+            break;
+        }
+    }
+
+    let (batch, rest) = cases.split_at(len);
+    *cases = rest;
+    (batch, seqs)
 }
 
 /// Parses a case's entries, in the ledger's order.
-fn entries_of(seqs: &[u64], lines: &HashMap<u64, String>) -> anyhow::Result<Vec<Entry>> {
+fn parse_entries(seqs: &[u64], lines: &HashMap<u64, String>) -> anyhow::Result<Vec<Entry>> {
     let parse = |seq| {
         let line = lines
             .get(seq)
@@ -121,16 +123,17 @@ impl Judge {
             Ok(())
         };
         tables.each_row(cases, params, add).await?;
+
         let cases = block_in_place(|| snapshot.cases(Vec::from_iter(ids), u64::MAX))?;
         let mut cases = Vec::from_iter(cases);
         cases.sort_unstable();
 
         let mut remaining = cases.as_slice();
         while !remaining.is_empty() {
-            let (round, seqs) = next_round(&mut remaining);
+            let (batch, seqs) = next_batch(&mut remaining);
             let lines = block_in_place(|| snapshot.lines_at(seqs))?;
-            for (id, seqs) in round {
-                let entries = entries_of(seqs, &lines)?;
+            for (id, seqs) in batch {
+                let entries = parse_entries(seqs, &lines)?;
                 let entries: Vec<_> = entries.iter().collect();
                 if let Some(judgement) = self.case(&entries, self.as_of) {
                     visit(id, &entries, judgement);
@@ -173,20 +176,27 @@ impl Judge {
 }
 
 pub(crate) fn findings_table(rows: &[(String, Finding)]) -> anyhow::Result<RecordBatch> {
-    let text = |of: fn(&(String, Finding)) -> String| -> ArrayRef {
-        Arc::new(StringArray::from_iter_values(rows.iter().map(of)))
+    let text = |value: fn(&(String, Finding)) -> String| -> ArrayRef {
+        Arc::new(StringArray::from_iter_values(rows.iter().map(value)))
     };
     let entries = rows.iter().map(|(_, finding)| finding.entry.0);
     let cites = |(_, finding): &(String, Finding)| {
         let cites: Vec<_> = finding.cites.iter().map(ToString::to_string).collect();
         cites.join(" ")
     };
+
     Ok(RecordBatch::try_from_iter([
         ("decision", text(|(id, _)| id.clone())),
         ("entry", Arc::new(UInt64Array::from_iter_values(entries))),
-        ("question", text(|(_, one)| one.question.name().to_owned())),
-        ("answer", text(|(_, one)| one.rating().name().to_owned())),
-        ("reason", text(|(_, one)| one.reason.clone())),
+        (
+            "question",
+            text(|(_, finding)| finding.question.name().to_owned()),
+        ),
+        (
+            "answer",
+            text(|(_, finding)| finding.rating().name().to_owned()),
+        ),
+        ("reason", text(|(_, finding)| finding.reason.clone())),
         ("cites", text(cites)),
     ])?)
 }
@@ -202,33 +212,40 @@ pub(crate) fn with_three_answers(rows: &RecordBatch, column: &str) -> anyhow::Re
             name
         }
     };
+
     let mut columns = rows.columns().to_vec();
     if let Some(answers) = columns.get_mut(rows.schema_ref().index_of(column)?) {
         let names = rows
             .column_by_name(column)
-            .and_then(|it| it.as_string_opt::<i32>());
-        let names = names.context("the answers are not text")?.iter();
+            .and_then(|array| array.as_string_opt::<i32>())
+            .context("the answers are not text")?
+            .iter();
         *answers = Arc::new(names.map(|name| name.map(plain)).collect::<StringArray>());
     }
     Ok(RecordBatch::try_new(rows.schema(), columns)?)
 }
 
 impl Summary {
-    pub(crate) fn of(judgement: &Judgement) -> Self {
+    pub(crate) fn from_judgement(judgement: &Judgement) -> Self {
         let findings = || judgement.findings.iter();
-        let rating = |question: Option<Question>| {
-            question.map_or_else(|| judgement.rating(), |it| judgement.rating_of(it))
+        let rating = |question: Option<Question>| match question {
+            Some(question) => judgement.rating_of(question),
+            None => judgement.rating(),
         };
-        let bits = Answers::questions().map(|question| Answers::bit(question, rating(question)));
+        let bits =
+            AnswerSet::questions().map(|question| AnswerSet::bit(question, rating(question)));
         Self {
-            answers: Answers(bits.sum()),
-            record: findings().map(|one| one.entry).max().unwrap_or_default(),
-            deadline: findings().filter_map(|one| one.deadline).min(),
+            answers: AnswerSet(bits.sum()),
+            record: findings()
+                .map(|finding| finding.entry)
+                .max()
+                .unwrap_or_default(),
+            deadline: findings().filter_map(|finding| finding.deadline).min(),
         }
     }
 }
 
-impl Answers {
+impl AnswerSet {
     fn questions() -> impl Iterator<Item = Option<Question>> {
         Question::ALL.into_iter().map(Some).chain([None])
     }
@@ -252,8 +269,8 @@ impl Tally {
         self.add_cases(summary.answers, 1);
     }
 
-    fn add_cases(&mut self, answers: Answers, cases: u64) {
-        for key in Answers::all().filter(|(question, answer)| answers.has(*question, *answer)) {
+    fn add_cases(&mut self, answers: AnswerSet, cases: u64) {
+        for key in AnswerSet::all().filter(|(question, answer)| answers.has(*question, *answer)) {
             *self.0.entry(key).or_default() += cases;
         }
     }

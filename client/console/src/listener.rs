@@ -39,10 +39,14 @@ impl ListenArgs {
             "cannot listen on {listen} without TLS, because users send their tokens there: pass \
              --tls-certificate and --tls-key, or use a loopback address such as 127.0.0.1:7490"
         );
-        let tls = files.map(|(certificate, key)| Acceptor::open(&certificate, &key));
-        let tls = tls.transpose().map_err(anyhow::Error::msg)?;
-        let socket = TcpListener::bind(listen).await;
-        let socket = socket.with_context(|| format!("cannot listen on {listen}"))?;
+
+        let tls = files
+            .map(|(certificate, key)| Acceptor::open(&certificate, &key))
+            .transpose()
+            .map_err(anyhow::Error::msg)?;
+        let socket = TcpListener::bind(listen)
+            .await
+            .with_context(|| format!("cannot listen on {listen}"))?;
         Ok(Listener { socket, tls })
     }
 }
@@ -60,8 +64,10 @@ impl Listener {
         stop: impl Future<Output = ()>,
     ) -> impl Future<Output = ()> {
         // Reports a renewed certificate that cannot be used. It fails only if a log already exists.
-        let log = tracing_subscriber::fmt().with_env_filter("candor_runtime=warn");
-        let log = log.with_ansi(false).log_internal_errors(false);
+        let log = tracing_subscriber::fmt()
+            .with_env_filter("candor_runtime=warn")
+            .with_ansi(false)
+            .log_internal_errors(false);
         drop(log.with_writer(std::io::stderr).try_init());
         if self.tls.is_some() {
             app = app.layer(map_request(mark_as_https));

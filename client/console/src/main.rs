@@ -46,7 +46,7 @@ use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
 use monitoring::{drift, fairness};
 use replica::derived::Key;
-use replica::store::Altered;
+use replica::store::ReplicaMismatch;
 use replica::{CheckResult, Replica};
 use reports::Sources;
 use retention::Rules;
@@ -83,27 +83,29 @@ fn main() -> ExitCode {
 fn run_on_large_stacks(
     work: impl Future<Output = anyhow::Result<()>> + Send + 'static,
 ) -> anyhow::Result<()> {
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime
+    let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .thread_stack_size(STACK_BYTES)
         .build()?;
-    let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
-    let thread = thread.spawn(move || {
-        let result = runtime.block_on(work);
-        // The runtime ends with the process. A shutdown would stop the timers under any task that is
-        // inside `block_in_place`, which then panics at its next sleep. All writes are atomic.
-        std::mem::forget(runtime);
-        result
-    })?;
+
+    let thread = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(move || {
+            let result = runtime.block_on(work);
+            // The runtime ends with the process. A shutdown would stop the timers under any task that is
+            // inside `block_in_place`, which then panics at its next sleep. All writes are atomic.
+            std::mem::forget(runtime);
+            result
+        })?;
     thread
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn is_broken_pipe(error: &anyhow::Error) -> bool {
-    let error = error.downcast_ref::<std::io::Error>();
-    error.is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
+    error
+        .downcast_ref::<std::io::Error>()
+        .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
 /// Returns the output of a command that needs no cluster.
@@ -131,7 +133,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config(&config)?;
     let folder = &arguments.folder;
-    let key = Key::of_config(&config)?;
+    let key = Key::from_config(&config)?;
+
     let bucket = arguments.bucket.as_deref().map(Bucket::open).transpose()?;
     if let Some(bucket) = &bucket {
         bucket
@@ -224,32 +227,35 @@ async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
 
 /// A failed check becomes a finding. An unreachable cluster is only an error.
 async fn run_check(replica: &Replica, folder: &Path) -> anyhow::Result<()> {
-    let checked = match replica.refresh().await {
-        Err(error) if error.is::<Altered>() => Err(error),
+    let result = match replica.refresh().await {
+        Err(error) if error.is::<ReplicaMismatch>() => Err(error),
         Err(error) => return Err(error),
-        Ok(()) => summary_of(replica, [replica.check().await?, replica.audit().await?]),
+        Ok(()) => summarize_checks(replica, [replica.check().await?, replica.audit().await?]),
     };
-    println!("{}", findings::noted(folder, Kind::CheckFailed, checked)?);
+    println!(
+        "{}",
+        findings::record_failure(folder, Kind::CheckFailed, result)?
+    );
     Ok(())
 }
 
 /// Returns a summary of the checks, or an error that describes the failure.
-fn summary_of(replica: &Replica, results: [CheckResult; 2]) -> anyhow::Result<String> {
+fn summarize_checks(replica: &Replica, results: [CheckResult; 2]) -> anyhow::Result<String> {
     let mut summary = Vec::new();
-    for checked in results {
-        match checked {
+    for result in results {
+        match result {
             CheckResult::Valid(message) => summary.push(message),
             CheckResult::Invalid(error) => bail!(error),
         }
     }
 
     let summary = summary.join("; ");
-    if let Some(blamed) = replica.client.endpoint_penalties().first() {
-        let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
+    if let Some(penalty) = replica.client.endpoint_penalties().first() {
+        let endpoint = penalty.endpoint.as_deref().unwrap_or("unknown endpoint");
         bail!(
             "{summary}; however, a node returned a response that failed verification \
                  ({endpoint}): {}",
-            blamed.last
+            penalty.last
         );
     }
     Ok(summary)
@@ -284,7 +290,7 @@ async fn run_retention(
     let erases = matches!(command, RetentionCommand::Erase { .. });
     let result = apply_rules(replica, folder, command).await;
     if erases {
-        return findings::noted(folder, Kind::RetentionFailed, result);
+        return findings::record_failure(folder, Kind::RetentionFailed, result);
     }
     result
 }
@@ -335,6 +341,7 @@ async fn apply_rules(
                 "records erased: {}; skipped because of a legal hold: {}",
                 outcome.records, outcome.held
             );
+
             if let Some(until) = rules
                 .prune_replica(replica, &tables, client, &approver)
                 .await?
@@ -368,7 +375,8 @@ async fn run_analysis(
     let tables = engine
         .tables(&snapshot, Some(client.tenant()), None)
         .await?;
-    let (mut rows, answers, format) = match command {
+
+    let (mut rows, answer_column, format) = match command {
         AnalysisCommand::Findings {
             filter,
             all,
@@ -393,8 +401,9 @@ async fn run_analysis(
             (rows, "drifted", format)
         }
     };
+
     if matches!(format, Format::Json) {
-        rows = with_three_answers(&rows, answers)?;
+        rows = with_three_answers(&rows, answer_column)?;
     }
 
     output::write(&[rows], format)?;
@@ -416,6 +425,7 @@ async fn run_query(
     let snapshot = replica.snapshot()?;
     let tenant = (!args.all_tenants).then(|| replica.client.tenant());
     let tables = Engine::new(limits)?.tables(&snapshot, tenant, None).await?;
+
     let max_rows = matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX);
     let mut batches = tables.query(sql, args.params, max_rows).await?;
     if let (Some(saved_query), Format::Csv) = (saved_query, args.format) {

@@ -18,10 +18,10 @@ const SETTLED_AFTER_MICROS: u64 = 10 * 60 * 1_000_000;
 const UNORDERED_ENTRIES: u64 = 10_000;
 
 /// The first and the last number of each run.
-type Runs = Vec<(u64, u64)>;
+type NumberRuns = Vec<(u64, u64)>;
 
 /// Runs by source, then by actor and by whether the outcome is unknown.
-type Sources = BTreeMap<String, BTreeMap<(String, bool), Runs>>;
+type RunsBySource = BTreeMap<String, BTreeMap<(String, bool), NumberRuns>>;
 
 /// The sums over one source, or over all.
 #[derive(Debug, Default, PartialEq)]
@@ -34,13 +34,13 @@ pub(crate) struct Numbering {
 }
 
 impl Numbering {
-    pub(crate) fn of(snapshot: &Snapshot) -> anyhow::Result<Self> {
+    pub(crate) fn from_snapshot(snapshot: &Snapshot) -> anyhow::Result<Self> {
         let mut sums = Self::default();
-        for own in Self::by_source(snapshot)?.into_values() {
-            sums.numbered += own.numbered;
-            sums.recorded += own.recorded;
-            sums.without_outcome += own.without_outcome;
-            sums.other_actors += own.other_actors;
+        for source in Self::by_source(snapshot)?.into_values() {
+            sums.numbered += source.numbered;
+            sums.recorded += source.recorded;
+            sums.without_outcome += source.without_outcome;
+            sums.other_actors += source.other_actors;
         }
         Ok(sums)
     }
@@ -49,28 +49,33 @@ impl Numbering {
         let sealed = snapshot.checkpoint.sealed().0;
         let cutoff = sealed.saturating_sub(SETTLED_AFTER_MICROS);
         let first = snapshot.first.0;
-        let [mut all, mut settled, mut unordered] = [const { Sources::new() }; 3];
+
+        let mut all = RunsBySource::new();
+        let mut settled = RunsBySource::new();
+        let mut unordered = RunsBySource::new();
         for part in snapshot.parts() {
-            let recorded = part.outline.recorded;
-            let Some(recorded) = recorded.filter(|_| is_numbered(part)) else {
+            if !is_numbered(part) {
+                continue;
+            }
+            let Some(recorded) = part.outline.recorded else {
                 continue;
             };
 
-            let own = stored(part)?;
+            let runs = stored_runs(part)?;
             if recorded.last <= cutoff {
-                add(&mut settled, own.clone());
+                merge(&mut settled, runs.clone());
             } else if recorded.first <= cutoff {
-                add(&mut settled, read(part, |_, time| time <= cutoff)?);
+                merge(&mut settled, read_runs(part, |_, time| time <= cutoff)?);
             }
 
             let end = first + UNORDERED_ENTRIES;
             if first > 0 && part.seqs.start < end {
-                add(
+                merge(
                     &mut unordered,
-                    read(part, |seq, time| seq < end && time <= cutoff)?,
+                    read_runs(part, |seq, time| seq < end && time <= cutoff)?,
                 );
             }
-            add(&mut all, own);
+            merge(&mut all, runs);
         }
 
         let mut sums = BTreeMap::<_, Self>::new();
@@ -78,6 +83,8 @@ impl Numbering {
             let Some((oldest, newest)) = bounds(&settled, source) else {
                 continue;
             };
+
+            // Sources count from 1, but a pruned replica has lost their first numbers.
             let skipped = bounds(&unordered, source).map(|(_, last)| last.saturating_add(1));
             let start = skipped.unwrap_or(if first == 0 { 1 } else { oldest });
             sums.entry(source.clone())
@@ -88,16 +95,20 @@ impl Numbering {
     }
 
     /// Adds one source's records within a run of expected numbers.
-    fn add(&mut self, source: &BTreeMap<(String, bool), Runs>, expected: (u64, u64)) {
+    fn add(&mut self, source: &BTreeMap<(String, bool), NumberRuns>, expected: (u64, u64)) {
+        let (expected_first, expected_last) = expected;
         let mut actors = BTreeSet::new();
         let mut recorded = Vec::new();
         let mut unknown = Vec::new();
         for ((actor, is_unknown), runs) in source {
-            let cut = |run: &(u64, u64)| (run.0.max(expected.0), run.1.min(expected.1));
-            for run in runs.iter().map(cut).filter(|run| run.0 <= run.1) {
+            let clip =
+                |&(first, last): &(u64, u64)| (first.max(expected_first), last.min(expected_last));
+            for run in runs.iter().map(clip).filter(|(first, last)| first <= last) {
                 actors.insert(actor);
                 recorded.push(run);
-                unknown.extend(is_unknown.then_some(run));
+                if *is_unknown {
+                    unknown.push(run);
+                }
             }
         }
 
@@ -117,62 +128,69 @@ fn is_numbered(segment: &Segment) -> bool {
 /// Stores a segment's runs, unless they are stored already.
 pub(crate) fn prepare(segment: &Segment) -> anyhow::Result<()> {
     if is_numbered(segment) {
-        stored(segment)?;
+        stored_runs(segment)?;
     }
     Ok(())
 }
 
-fn stored(segment: &Segment) -> anyhow::Result<Sources> {
-    segment.derive("numbers", &(), || read(segment, |_, _| true))
+fn stored_runs(segment: &Segment) -> anyhow::Result<RunsBySource> {
+    segment.derive("numbers", &(), || read_runs(segment, |_, _| true))
 }
 
 /// Returns the runs of the entries whose sequence number and time `accept` selects.
-fn read(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Result<Sources> {
+fn read_runs(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Result<RunsBySource> {
     let rows = segment.read(&["actor", "error_type", "source", "source_seq", "time"])?;
-    let [actors, errors, names] = ["actor", "error_type", "source"].map(|name| rows.texts(name));
+    let actors = rows.texts("actor");
+    let errors = rows.texts("error_type");
+    let names = rows.texts("source");
     let numbers = rows.column("source_seq").as_primitive::<UInt64Type>();
     let times = rows.times("time");
-    let mut found = BTreeMap::<_, Runs>::new();
+
+    let mut runs_by_key = BTreeMap::<_, NumberRuns>::new();
     for (row, (seq, number)) in rows.seqs().iter().zip(numbers).enumerate() {
         if let (Some(source), Some(number), Some(time)) = (names.get(row), number, times(row))
             && accept(*seq, time.0)
         {
             let is_unknown = errors.get(row) == Some("gateway-stopped");
             let key = (source, actors.get(row).unwrap_or_default(), is_unknown);
-            found.entry(key).or_default().push((number, number));
+            runs_by_key.entry(key).or_default().push((number, number));
         }
     }
 
-    let mut sources = Sources::new();
-    for ((source, actor, is_unknown), runs) in found {
-        let own = sources.entry(source.to_owned()).or_default();
-        own.insert((actor.to_owned(), is_unknown), joined(runs));
+    let mut sources = RunsBySource::new();
+    for ((source, actor, is_unknown), runs) in runs_by_key {
+        let by_actor = sources.entry(source.to_owned()).or_default();
+        by_actor.insert((actor.to_owned(), is_unknown), joined(runs));
     }
     Ok(sources)
 }
 
-fn add(sources: &mut Sources, more: Sources) {
+fn merge(sources: &mut RunsBySource, more: RunsBySource) {
     for (source, more) in more {
-        let own = sources.entry(source).or_default();
+        let by_actor = sources.entry(source).or_default();
         for (key, runs) in more {
-            own.entry(key).or_default().extend(runs);
+            by_actor.entry(key).or_default().extend(runs);
         }
     }
 }
 
 /// Returns the lowest and the highest number of a source.
-fn bounds(sources: &Sources, source: &str) -> Option<(u64, u64)> {
-    let runs = sources.get(source)?.values().flatten().copied();
-    runs.reduce(|all, run| (all.0.min(run.0), all.1.max(run.1)))
+fn bounds(sources: &RunsBySource, source: &str) -> Option<(u64, u64)> {
+    sources
+        .get(source)?
+        .values()
+        .flatten()
+        .copied()
+        .reduce(|(lowest, highest), (first, last)| (lowest.min(first), highest.max(last)))
 }
 
 /// Joins the runs that overlap or touch.
-fn joined(mut runs: Runs) -> Runs {
+fn joined(mut runs: NumberRuns) -> NumberRuns {
     runs.sort_unstable();
-    runs.dedup_by(|next, kept| {
-        let touches = next.0 <= kept.1.saturating_add(1);
+    runs.dedup_by(|(next_first, next_last), (_, last)| {
+        let touches = *next_first <= last.saturating_add(1);
         if touches {
-            kept.1 = kept.1.max(next.1);
+            *last = (*last).max(*next_last);
         }
         touches
     });
@@ -180,9 +198,11 @@ fn joined(mut runs: Runs) -> Runs {
 }
 
 /// Counts the distinct numbers.
-fn count(runs: Runs) -> u128 {
-    let runs = joined(runs).into_iter();
-    runs.map(|(first, last)| u128::from(last - first) + 1).sum()
+fn count(runs: NumberRuns) -> u128 {
+    joined(runs)
+        .into_iter()
+        .map(|(first, last)| u128::from(last - first) + 1)
+        .sum()
 }
 
 #[cfg(test)]
@@ -211,7 +231,7 @@ mod tests {
                 let listed = tables.query(&sql, Vec::new(), None).await.unwrap();
                 assert_eq!(rows(&listed, "sums"), [expected]);
 
-                let sums = Numbering::of(&tables.snapshot).unwrap();
+                let sums = Numbering::from_snapshot(&tables.snapshot).unwrap();
                 let found = format!(
                     "{} {} {} {}",
                     sums.numbered, sums.recorded, sums.without_outcome, sums.other_actors

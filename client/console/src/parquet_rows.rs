@@ -22,6 +22,7 @@ pub(crate) fn print() -> anyhow::Result<()> {
     let file = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let reader = ParquetRecordBatchReaderBuilder::try_new(file)
         .context("cannot read Parquet from standard input")?;
+
     let groups = reader.metadata().row_groups().iter();
     let bytes = groups.fold(0_i64, |sum, group| {
         sum.saturating_add(group.total_byte_size())
@@ -44,9 +45,11 @@ fn importable(batch: &RecordBatch) -> anyhow::Result<RecordBatch> {
     let mut columns = Vec::new();
     for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
         let is_binary = matches!(field.data_type(), DataType::Binary | DataType::LargeBinary);
-        let text = is_binary
-            .then(|| cast(column, &DataType::Utf8))
-            .transpose()?;
+        let text = if is_binary {
+            Some(cast(column, &DataType::Utf8)?)
+        } else {
+            None
+        };
 
         // Bytes that are not UTF-8 would become null. Such a column is written as hex instead.
         let text = text.filter(|text| text.null_count() == column.null_count());

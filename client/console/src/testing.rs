@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use candor_client::Client;
@@ -19,6 +19,7 @@ use candor_test_support::mock::{self, Keys, MockCluster, Shared, TENANT, lock};
 use candor_test_support::sample::request_id;
 use datafusion::arrow::array::RecordBatch;
 use futures::FutureExt as _;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -62,13 +63,14 @@ where
 
 impl Ledger {
     async fn new() -> Self {
-        let cluster = NEW_LEDGER.lock().unwrap().fork().shared();
+        let cluster = NEW_LEDGER.lock().fork().shared();
         let endpoint = mock::serve(&cluster).await;
         let ledger = Self {
             client: mock::client(&[&cluster], std::slice::from_ref(&endpoint)),
             directory: tempfile::tempdir().unwrap(),
             cluster,
         };
+
         let config =
             format!("endpoints = ['{endpoint}']\ntenant = '{TENANT}'\npolicy_file = 'policy'\n");
         ledger.write("client.toml", &config);
@@ -92,8 +94,12 @@ impl Ledger {
     pub(crate) fn add(&self, mut record: Value) {
         let fields = record.as_object_mut().unwrap();
         let mut take = |name| Some(fields.remove(name)?.as_str()?.to_owned());
-        let [id, kind, by, tenant, content] =
-            ["id", "kind", "by", "tenant", "content"].map(&mut take);
+        let id = take("id");
+        let kind = take("kind");
+        let by = take("by");
+        let tenant = take("tenant");
+        let content = take("content");
+
         let content = content.map(|text| Content {
             digest: sha3_256(text.as_bytes()),
             len: text.len().try_into().unwrap(),
@@ -107,6 +113,7 @@ impl Ledger {
             record: candor_records::json::to_canonical(fields),
             content: BTreeMap::from_iter(content.map(|content| ("key".to_owned(), content))),
         };
+
         let tenant = tenant.as_deref();
         let by = by.as_deref();
         let operation = Operation::AddRecord(Box::new(add));
@@ -140,6 +147,7 @@ impl Ledger {
             request_id: request_id(cluster.now.as_millis(), cluster.size().try_into().unwrap()),
             operation,
         };
+
         let outcomes = apply(&mut cluster, &[Item::Client(request)], false);
         assert!(
             matches!(outcomes[..], [Outcome::Answered(_)]),
@@ -204,11 +212,11 @@ impl Ledger {
         let list = |folder: PathBuf| {
             std::fs::read_dir(folder)
                 .unwrap()
-                .map(|it| it.unwrap().path())
+                .map(|entry| entry.unwrap().path())
         };
-        let files = list(self.folder().join("derived")).flat_map(list);
-        let mut files: Vec<_> = files
-            .filter(|it| it.to_str().unwrap().ends_with(end))
+        let mut files: Vec<_> = list(self.folder().join("derived"))
+            .flat_map(list)
+            .filter(|path| path.to_str().unwrap().ends_with(end))
             .collect();
         files.sort();
         files
@@ -246,10 +254,8 @@ fn apply(cluster: &mut MockCluster, items: &[Item], closes: bool) -> Vec<Outcome
 
 /// Returns the tables of the client's tenant.
 pub(crate) async fn tables(replica: &Replica) -> Tables {
-    let engine = Engine::new(crate::REPORT_LIMITS);
-    let snapshot = replica.snapshot();
-    let engine = engine.unwrap();
-    let snapshot = snapshot.unwrap();
+    let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+    let snapshot = replica.snapshot().unwrap();
     engine.tables(&snapshot, Some(TENANT), None).await.unwrap()
 }
 
@@ -261,13 +267,17 @@ pub(crate) fn rows(batches: &[RecordBatch], columns: &str) -> Vec<String> {
         batch.project(&positions).unwrap()
     };
     let csv = output::csv(&batches.iter().map(project).collect::<Vec<_>>());
-    let csv = String::from_utf8(csv.unwrap()).unwrap();
-    csv.lines().skip(1).map(str::to_owned).collect()
+    String::from_utf8(csv.unwrap())
+        .unwrap()
+        .lines()
+        .skip(1)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Returns the text of an error, with its causes.
 #[track_caller]
-pub(crate) fn error_of<T>(result: anyhow::Result<T>) -> String {
+pub(crate) fn error_text<T>(result: anyhow::Result<T>) -> String {
     format!("{:#}", result.err().unwrap())
 }
 

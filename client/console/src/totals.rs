@@ -64,9 +64,12 @@ pub(crate) fn stored(segment: &Segment) -> anyhow::Result<Vec<Total>> {
         let rows = segment.read(&["occurred", "time"])?;
         let mut times: Vec<_> = (0..rows.len()).filter_map(rows.occurred()).collect();
         times.sort_unstable();
+
         let count = |width: u64| times.chunk_by(|a, b| a.0 / width == b.0 / width).count();
         let [.., longest] = PERIODS;
-        let width = PERIODS.into_iter().find(|it| count(*it) <= PERIODS_MAX);
+        let width = PERIODS
+            .into_iter()
+            .find(|width| count(*width) <= PERIODS_MAX);
         compute(segment, |time| Some(time / width.unwrap_or(longest)))
     })
 }
@@ -78,21 +81,34 @@ pub(crate) fn within(
     span: Span,
     period_of: impl Fn(u64) -> usize,
 ) -> anyhow::Result<Vec<Total>> {
-    if !segment.outline.activity.is_some_and(|it| it.overlaps(span)) {
+    if !segment
+        .outline
+        .activity
+        .is_some_and(|activity| activity.overlaps(span))
+    {
         return Ok(Vec::new());
     }
+
     if segment.path().is_some() {
         let mut totals = stored(segment)?;
-        totals.retain(|total| total.occurred.is_some_and(|own| own.overlaps(span)));
-        let fits = |own: Span| span.contains(own) && period_of(own.first) == period_of(own.last);
+        totals.retain(|total| {
+            total
+                .occurred
+                .is_some_and(|occurred| occurred.overlaps(span))
+        });
+        let fits = |occurred: Span| {
+            span.contains(occurred) && period_of(occurred.first) == period_of(occurred.last)
+        };
         if totals.iter().filter_map(|total| total.occurred).all(fits) {
             return Ok(totals);
         }
     }
 
     compute(segment, |time| {
-        let period = span.contains(Span::at(time)).then(|| period_of(time));
-        period?.try_into().ok()
+        if !span.contains(Span::at(time)) {
+            return None;
+        }
+        period_of(time).try_into().ok()
     })
 }
 
@@ -102,17 +118,16 @@ fn compute(
     period_of: impl Fn(u64) -> Option<u64>,
 ) -> anyhow::Result<Vec<Total>> {
     let rows = segment.read(&COLUMNS)?;
-    let [actions, kinds, models, versions, origins, statuses] = [
-        "action",
-        "kind",
-        "model",
-        "model_version",
-        "served_from",
-        "status",
-    ]
-    .map(|it| rows.texts(it));
-    let [costs, savings, latencies] =
-        ["cost", "cost_saved", "latency_ms"].map(|it| rows.floats(it));
+    let actions = rows.texts("action");
+    let kinds = rows.texts("kind");
+    let models = rows.texts("model");
+    let versions = rows.texts("model_version");
+    let origins = rows.texts("served_from");
+    let statuses = rows.texts("status");
+    let costs = rows.floats("cost");
+    let savings = rows.floats("cost_saved");
+    let latencies = rows.floats("latency_ms");
+
     let is_exact = (0..rows.len()).filter_map(&latencies).count() <= EXACT_LATENCIES_MAX;
     let occurred = rows.occurred();
     let mut totals = BTreeMap::<_, Total>::new();
@@ -131,6 +146,7 @@ fn compute(
             model: model.into_iter().flatten().collect::<Vec<_>>().join(" "),
             ..Total::default()
         });
+
         Span::include(&mut total.occurred, time.0);
         match kind {
             "decision" => total.decisions += 1,
@@ -138,16 +154,25 @@ fn compute(
             _ => {
                 total.add_call(statuses.get(row), origins.get(row));
                 total.add_prices(costs(row), savings(row));
-                let latency = latencies(row).filter(|latency| latency.is_finite());
-                let bits = latency.map(|it| if is_exact { it.to_bits() } else { rounded(it) });
-                total.latencies.extend(bits.map(|bits| (bits, 1)));
+                if let Some(latency) = latencies(row)
+                    && latency.is_finite()
+                {
+                    let bits = if is_exact {
+                        latency.to_bits()
+                    } else {
+                        rounded(latency)
+                    };
+                    total.latencies.push((bits, 1));
+                }
             }
         }
     }
+
     totals.values_mut().for_each(Total::merge_latencies);
     Ok(totals.into_values().collect())
 }
 
+/// Returns the bits of a latency, rounded to the nearest value whose last [`DROPPED_BITS`] are zero.
 fn rounded(latency: f64) -> u64 {
     (latency.to_bits() + (1 << (DROPPED_BITS - 1))) >> DROPPED_BITS << DROPPED_BITS
 }
@@ -157,31 +182,49 @@ impl Total {
     fn add_review(&mut self, action: Option<&str>) {
         self.reviews += 1;
         let is_override = matches!(action, Some("override" | "reverse" | "stop" | "not_use"));
-        self.overrides += u32::from(is_override);
+        if is_override {
+            self.overrides += 1;
+        }
     }
 
     fn add_call(&mut self, status: Option<&str>, served_from: Option<&str>) {
         self.calls += 1;
-        self.with_status += u32::from(status.is_some());
-        self.failed += u32::from(status.is_some_and(|status| status != "ok"));
-        self.exact += u32::from(served_from == Some("exact"));
-        self.semantic += u32::from(served_from == Some("semantic"));
+        if let Some(status) = status {
+            self.with_status += 1;
+            if status != "ok" {
+                self.failed += 1;
+            }
+        }
+
+        match served_from {
+            Some("exact") => self.exact += 1,
+            Some("semantic") => self.semantic += 1,
+            _ => {}
+        }
     }
 
     fn add_prices(&mut self, cost: Option<f64>, saved: Option<f64>) {
-        self.unpriced += u32::from(cost.or(saved).is_none());
+        if cost.is_none() && saved.is_none() {
+            self.unpriced += 1;
+        }
+
         for (sum, amount) in [(&mut self.cost, cost), (&mut self.saved, saved)] {
-            *sum = sum.iter().copied().chain(amount).reduce(|sum, it| sum + it);
+            if let Some(amount) = amount {
+                *sum = Some(sum.map_or(amount, |sum| sum + amount));
+            }
         }
     }
 
     fn merge_latencies(&mut self) {
         self.latencies.sort_unstable();
-        self.latencies.dedup_by(|next, kept| {
-            let is_same = next.0 == kept.0;
-            kept.1 += if is_same { next.1 } else { 0 };
-            is_same
-        });
+        self.latencies
+            .dedup_by(|(next_bits, next_calls), (bits, calls)| {
+                let is_same = next_bits == bits;
+                if is_same {
+                    *calls += *next_calls;
+                }
+                is_same
+            });
     }
 }
 
@@ -194,11 +237,15 @@ impl Latencies {
 
     /// Returns the median and the 95th percentile. Like `percentile_cont`, it interpolates.
     pub(crate) fn percentiles(&self) -> Option<[f64; 2]> {
-        let counts = self.0.iter().map(|(bits, n)| (f64::from_bits(*bits), *n));
-        let mut counts: Vec<_> = counts.collect();
-        counts.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let mut counts: Vec<_> = self
+            .0
+            .iter()
+            .map(|(bits, calls)| (f64::from_bits(*bits), *calls))
+            .collect();
+        counts.sort_by(|(left, _), (right, _)| left.total_cmp(right));
         let last = self.0.values().sum::<u64>().checked_sub(1)?;
-        let at = |rank: u64| {
+
+        let latency_at = |rank: u64| {
             let mut seen = 0;
             let found = counts.iter().find(|(_, count)| {
                 seen += count;
@@ -206,11 +253,12 @@ impl Latencies {
             });
             found.map(|(latency, _)| *latency)
         };
+
         let percentile = |percent: u64| {
             let rank = last * percent / 100;
             let hundredths = last * percent % 100;
-            let low = at(rank)?;
-            let high = at(rank + 1)?;
+            let low = latency_at(rank)?;
+            let high = latency_at(rank + 1)?;
             Some(low + (high - low) * f64::from(u8::try_from(hundredths).ok()?) / 100.0)
         };
         Some([percentile(50)?, percentile(95)?])

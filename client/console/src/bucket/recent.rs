@@ -42,11 +42,18 @@ impl Uploader {
         let rows = tail.all_rows()?;
         let prefix = format!("{VERSION}/recent/");
         let end = tail.seqs.end;
-        let ends = state.names.iter().filter_map(|name| {
-            let range = name.strip_prefix(&prefix)?.strip_suffix(".parquet")?;
-            range.split_once('-')?.1.parse::<u64>().ok()
+
+        let uploaded_ends = state.names.iter().filter_map(|name| {
+            name.strip_prefix(&prefix)?
+                .strip_suffix(".parquet")?
+                .split_once('-')?
+                .1
+                .parse::<u64>()
+                .ok()
         });
-        let first = ends.filter(|other| *other <= end).fold(start, u64::max);
+        let first = uploaded_ends
+            .filter(|uploaded_end| *uploaded_end <= end)
+            .fold(start, u64::max);
         if first == end {
             return Ok(());
         }

@@ -10,8 +10,8 @@ use candor_records::retraction::is_retraction;
 use candor_records::view::Record;
 
 use super::Monitor;
-use super::board::{Board, Facts};
-use crate::governance::{Judge, Leads};
+use super::store::{Facts, FindingStore};
+use crate::governance::{ChangedCases, Judge};
 use crate::replica::{Snapshot, format_time};
 
 /// The number of cases that have an open finding of one kind. One unapproved model can turn
@@ -21,13 +21,16 @@ pub(super) const OPEN_MAX: usize = if cfg!(test) { 40 } else { 10_000 };
 /// The number of cases that are looked up at once.
 const BATCH: usize = 10_000;
 
-/// The number of reasons that a finding keeps, and the characters of each.
-const DETAILS_MAX: (usize, usize) = (5, 400);
+/// The number of reasons that a finding keeps.
+const DETAILS_MAX: usize = 5;
+
+const DETAIL_CHARS_MAX: usize = 400;
+const MODEL_NAME_CHARS_MAX: usize = 200;
 
 const HOUR_MICROS: u64 = 3_600_000_000;
 
 /// One pass over the cases that have changed.
-struct Pass {
+struct CaseScan {
     /// Deadlines up to this time are near.
     horizon: Micros,
     /// The number of open findings on cases, by kind.
@@ -35,61 +38,83 @@ struct Pass {
 }
 
 impl Monitor {
-    /// `notice` is in microseconds.
-    pub(super) fn follow_leads(
+    /// Raises or clears the findings of the cases that have changed. `notice` is in microseconds.
+    pub(super) fn judge_changed_cases(
         &self,
-        (snapshot, judge): (&Snapshot, &Judge),
-        leads: &Leads,
+        snapshot: &Snapshot,
+        judge: &Judge,
+        changed_cases: &ChangedCases,
         notice: u64,
     ) -> anyhow::Result<()> {
-        let mut pass = Pass {
+        let mut pass = CaseScan {
             horizon: Micros(snapshot.checkpoint.sealed().0.saturating_add(notice)),
             open: BTreeMap::new(),
         };
-        let mut renewed = Vec::new();
-        for one in self.board().all() {
-            let facts = &one.finding.facts;
-            let position = one.finding.position.unwrap_or(0);
-            if let Some(case) = facts
-                .case
-                .as_ref()
-                .filter(|_| one.finding.cleared.is_none())
+
+        let mut rejudged_cases = Vec::new();
+        for status in self.store().all() {
+            let finding = status.finding;
+            let Some(case) = &finding.facts.case else {
+                continue;
+            };
+            if finding.cleared.is_some() {
+                continue;
+            }
+
+            if status.is_open() {
+                *pass.open.entry(finding.facts.kind).or_default() += 1;
+            }
+            let position = finding.position.unwrap_or(0);
+            if changed_cases
+                .renewed
+                .iter()
+                .any(|seqs| seqs.contains(&position))
             {
-                *pass.open.entry(facts.kind).or_default() += usize::from(one.is_open());
-                let is_renewed = leads.renewed.iter().any(|seqs| seqs.contains(&position));
-                renewed.extend(is_renewed.then(|| case.clone()));
+                rejudged_cases.push(case.clone());
             }
         }
 
-        let batches = leads
+        let batches = changed_cases
             .entries
             .chunks(BATCH)
-            .map(|seqs| Leads::cases_at(snapshot, seqs));
-        for ids in std::iter::once(Ok(renewed)).chain(batches) {
-            judge.each_of(snapshot, ids?, |id, entries, judgement| {
-                pass.apply(&mut self.board(), id, entries, judgement);
+            .map(|seqs| ChangedCases::cases_at(snapshot, seqs));
+        for ids in std::iter::once(Ok(rejudged_cases)).chain(batches) {
+            judge.judge_each(snapshot, ids?, |id, entries, judgement| {
+                pass.apply(&mut self.store(), id, entries, judgement);
             })?;
         }
         Ok(())
     }
 }
 
-impl Pass {
-    fn apply(&mut self, board: &mut Board, case: &str, entries: &[&Entry], judgement: &Judgement) {
-        let found = [
+impl CaseScan {
+    fn apply(
+        &mut self,
+        store: &mut FindingStore,
+        case: &str,
+        entries: &[&Entry],
+        judgement: &Judgement,
+    ) {
+        let candidates = [
             (Kind::Violation, violation(entries, judgement)),
             (
                 Kind::ReviewDue,
                 nearly_due(entries, judgement, self.horizon),
             ),
         ];
-        for (kind, facts) in found {
-            let known = board.of_case(kind, case).map(|it| it.is_open());
+
+        for (kind, facts) in candidates {
+            let existing = store.find_by_case(kind, case);
+            let is_new = existing.is_none();
+            let was_open = existing.is_some_and(|status| status.is_open());
             let open = self.open.entry(kind).or_default();
+
             let Some((mut facts, last)) = facts.zip(entries.last()) else {
-                *open = open.saturating_sub(usize::from(known == Some(true)));
+                if was_open {
+                    *open = open.saturating_sub(1);
+                }
                 let is_retracted = entries.iter().copied().any(is_retraction);
-                board.clear(
+                store.clear(
                     kind,
                     case,
                     is_retracted.then_some("an import into this case was retracted"),
@@ -97,13 +122,16 @@ impl Pass {
                 continue;
             };
 
-            if known.is_none() && *open >= OPEN_MAX {
-                board.raise(overflow(kind, last.time), None);
+            if is_new && *open >= OPEN_MAX {
+                store.raise(overflow(kind, last.time), None);
                 continue;
             }
-            *open += usize::from(known.is_none());
+
+            if is_new {
+                *open += 1;
+            }
             facts.case = Some(case.to_owned());
-            board.raise(facts, Some(last.seq.0));
+            store.raise(facts, Some(last.seq.0));
         }
     }
 }
@@ -111,7 +139,7 @@ impl Pass {
 fn violation(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
-    let questions: BTreeSet<_> = reasons.iter().map(|one| one.question).collect();
+    let questions: BTreeSet<_> = reasons.iter().map(|finding| finding.question).collect();
     let words = questions.into_iter().map(|question| match question {
         Question::Approved => "used a model that was not approved",
         Question::Authorised => "involved an actor without authority",
@@ -119,18 +147,22 @@ fn violation(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
         _ => "is outside the approved bounds",
     });
     let summary = format!("A case {}.", words.collect::<Vec<_>>().join(", and "));
-    facts_of(Kind::Violation, entries, &reasons, summary, basis)
+    case_facts(Kind::Violation, entries, &reasons, summary, basis)
 }
 
 fn nearly_due(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Option<Facts> {
-    let is_near = |one: &&Finding| one.deadline.is_some_and(|time| time <= horizon);
+    let is_near = |finding: &&Finding| finding.deadline.is_some_and(|time| time <= horizon);
     let reasons: Vec<_> = judgement.findings.iter().filter(is_near).collect();
-    let deadline = reasons.iter().filter_map(|one| one.deadline).min()?;
+    let deadline = reasons
+        .iter()
+        .filter_map(|finding| finding.deadline)
+        .min()?;
+
     let summary = format!(
         "A case becomes a violation at {}, unless its review or another required record arrives.",
         format_time(deadline)
     );
-    facts_of(
+    case_facts(
         Kind::ReviewDue,
         entries,
         &reasons,
@@ -139,7 +171,7 @@ fn nearly_due(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Opt
     )
 }
 
-fn facts_of(
+fn case_facts(
     kind: Kind,
     entries: &[&Entry],
     reasons: &[&Finding],
@@ -149,24 +181,36 @@ fn facts_of(
     let records = || entries.iter().filter_map(|entry| Record::of(entry));
     let seq = reasons.first()?.entry;
     let judged = records().find(|record| record.entry.seq == seq)?;
-    let used = std::iter::once(judged)
+    let model_record = std::iter::once(judged)
         .chain(records())
-        .find(|it| it.text("model").is_some());
-    let text = |name| Some(used?.text(name)?.chars().take(200).collect::<String>());
-    let cut = |one: &&Finding| one.reason.chars().take(DETAILS_MAX.1).collect::<String>();
-    let mut details: Vec<_> = reasons.iter().map(cut).collect();
+        .find(|record| record.text("model").is_some());
+    let text = |name| {
+        Some(
+            model_record?
+                .text(name)?
+                .chars()
+                .take(MODEL_NAME_CHARS_MAX)
+                .collect::<String>(),
+        )
+    };
+
+    let mut details: Vec<String> = reasons
+        .iter()
+        .map(|finding| finding.reason.chars().take(DETAIL_CHARS_MAX).collect())
+        .collect();
+
     details.dedup();
-    details.truncate(DETAILS_MAX.0);
+    details.truncate(DETAILS_MAX);
 
     // The ID leaves the console, and a digest of a case's ID could be guessed.
-    let first = entries.first()?.seq.to_string();
+    let first_seq = entries.first()?.seq.to_string();
     Some(Facts {
         details,
         model: text("model"),
         version: text("model_version"),
         entry: Some((seq.0, judged.entry.actor.clone())),
         basis,
-        ..Facts::new(kind, &[&first], summary)
+        ..Facts::new(kind, &[&first_seq], summary)
     })
 }
 

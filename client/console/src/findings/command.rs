@@ -8,10 +8,10 @@ use candor_client::Client;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
 
 use super::Monitor;
-use super::board::{Board, Standing};
 use super::delivery::{http_client, post};
-use super::message::Sender;
-use super::settings::{self, Settings};
+use super::message::MessageBuilder;
+use super::settings::{self, AlertSettings};
+use super::store::{FindingStatus, FindingStore};
 use crate::replica::Replica;
 
 /// Returns a new signing secret.
@@ -21,8 +21,7 @@ pub(crate) fn secret() -> String {
 
 /// Sends a test message to each webhook.
 pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
-    let webhooks = Settings::read(folder)?.webhooks;
-    let mut failed = 0;
+    let webhooks = AlertSettings::read(folder)?.webhooks;
     let file = folder.join(settings::FILE);
     ensure!(
         !webhooks.is_empty(),
@@ -30,13 +29,14 @@ pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
         file.display()
     );
 
-    let sender = Sender {
+    let messages = MessageBuilder {
         ledger: "",
         tenant: client.tenant(),
         address: "",
     };
+    let mut failed = 0;
     for webhook in &webhooks {
-        match post(&http_client(webhook)?, webhook, &sender.test(webhook)).await {
+        match post(&http_client(webhook)?, webhook, &messages.test(webhook)).await {
             Ok(()) => println!("{}: delivered", webhook.name),
             Err(failure) => {
                 println!("{}: failed: {:#}", webhook.name, failure.error);
@@ -63,44 +63,61 @@ pub(crate) async fn list(
     monitor
         .judge_cases(replica, &tokio::sync::Mutex::default())
         .await;
-    monitor.note_failures(None);
+    monitor.raise_failures(None);
     monitor.measure(replica);
     monitor.analyse(replica).await;
+
     let problems = monitor.problems().len();
     ensure!(
         problems == 0,
         "the findings are incomplete, because {problems} tasks failed"
     );
-    to_table(&monitor.board(), all)
+    to_table(&monitor.store(), all)
 }
 
-fn to_table(board: &Board, all: bool) -> anyhow::Result<RecordBatch> {
-    let mut rows: Vec<_> = board.all().filter(|one| all || one.is_open()).collect();
-    rows.sort_by_key(|one| (one.finding.facts.kind, one.finding.announced()));
-    let text = |of: fn(&Standing<'_>) -> Option<String>| -> ArrayRef {
-        Arc::new(rows.iter().map(of).collect::<StringArray>())
+fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
+    let mut rows: Vec<_> = store
+        .all()
+        .filter(|status| all || status.is_open())
+        .collect();
+    rows.sort_by_key(|status| (status.finding.facts.kind, status.finding.announced()));
+
+    let column = |value: fn(&FindingStatus<'_>) -> Option<String>| -> ArrayRef {
+        Arc::new(rows.iter().map(value).collect::<StringArray>())
     };
     Ok(RecordBatch::try_from_iter([
         (
             "kind",
-            text(|one| Some(one.finding.facts.kind.name().to_owned())),
+            column(|status| Some(status.finding.facts.kind.name().to_owned())),
         ),
-        ("state", text(|one| Some(one.state().name().to_owned()))),
-        ("decision", text(|one| one.finding.facts.case.clone())),
-        ("model", text(|one| one.finding.facts.model.clone())),
+        (
+            "state",
+            column(|status| Some(status.state().name().to_owned())),
+        ),
+        (
+            "decision",
+            column(|status| status.finding.facts.case.clone()),
+        ),
+        ("model", column(|status| status.finding.facts.model.clone())),
         (
             "model_version",
-            text(|one| one.finding.facts.version.clone()),
+            column(|status| status.finding.facts.version.clone()),
         ),
         (
             "summary",
-            text(|one| Some(one.finding.facts.summary.clone())),
+            column(|status| Some(status.finding.facts.summary.clone())),
         ),
-        ("owner", text(|one| one.life.owner.map(str::to_owned))),
+        (
+            "owner",
+            column(|status| status.life.owner.map(str::to_owned)),
+        ),
         (
             "closed_by",
-            text(|one| Some(one.life.closed_by?.actor.clone())),
+            column(|status| Some(status.life.closed_by?.actor.clone())),
         ),
-        ("finding", text(|one| Some(one.finding.facts.id.clone()))),
+        (
+            "finding",
+            column(|status| Some(status.finding.facts.id.clone())),
+        ),
     ])?)
 }

@@ -1,4 +1,4 @@
-//! Delivers the board's announcements to the webhooks.
+//! Delivers the announcements of findings to the webhooks.
 //!
 //! A cursor moves on only after the receiver has accepted a message. After a crash between the two,
 //! that message is sent again under the same ID. No message is ever given up.
@@ -17,10 +17,10 @@ use reqwest::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use serde::{Deserialize, Serialize};
 use tokio::task::{AbortHandle, JoinSet, block_in_place};
 
-use super::board::Standing;
-use super::message::{Message, Sender};
-use super::settings::{Format, Webhook};
-use super::{DIRECTORY, Monitor, locked};
+use super::message::{Message, MessageBuilder};
+use super::settings::{MessageFormat, Webhook};
+use super::store::FindingStatus;
+use super::{DIRECTORY, Monitor};
 use crate::replica::now;
 
 const TICK: Duration = Duration::from_millis(500);
@@ -32,23 +32,24 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
 const SLACK_PAUSE: Duration = Duration::from_secs(1);
 
-/// The number of refused messages that may wait aside while later ones go ahead.
-const REFUSED_MAX: usize = 32;
+/// The number of rejected messages that may wait for a retry while later ones go ahead.
+const REJECTED_MAX: usize = 32;
 
-/// What a webhook has been sent.
+/// A webhook's position in the announcements.
 #[derive(Default, Deserialize, Serialize)]
 struct Cursor {
-    /// The last announcement that was delivered or put aside.
+    /// The last announcement that was delivered, or queued in `rejected`.
     after: u64,
     /// The last announcement from before the webhook existed. Of those, it gets the open ones.
     since: u64,
-    /// The findings whose message the receiver refused.
-    refused: VecDeque<String>,
+    /// The findings whose message the receiver rejected.
+    #[serde(rename = "refused")]
+    rejected: VecDeque<String>,
 }
 
-/// How a webhook is doing.
+/// The delivery statistics of a webhook.
 #[derive(Clone, Default)]
-pub(crate) struct Progress {
+pub(crate) struct DeliveryProgress {
     pub(crate) pending: usize,
     /// When the oldest pending message was announced.
     pub(crate) oldest: Option<u64>,
@@ -58,28 +59,37 @@ pub(crate) struct Progress {
     pub(crate) error: Option<String>,
 }
 
-pub(super) struct Failure {
+pub(super) struct DeliveryError {
     pub(super) error: anyhow::Error,
     /// Whether the receiver may object to this message alone.
-    is_refusal: bool,
+    is_rejection: bool,
     retry_after: Duration,
 }
 
-/// The schedule of one kind of attempts.
-struct Pace {
+/// When the next delivery may be attempted.
+struct RetryTimer {
     backoff: Backoff,
-    next: Instant,
+    next_attempt: Instant,
 }
 
-/// The delivery to one webhook.
-pub(super) struct Courier<'m> {
+/// A message about announcements that the cursor has not passed yet.
+struct NewMessage {
+    message: Message,
+    /// The last finding in the message, and the number of its announcement.
+    finding_id: String,
+    number: u64,
+}
+
+/// Sends the messages of one webhook.
+pub(super) struct WebhookSender<'m> {
     monitor: &'m Monitor,
     webhook: Webhook,
     http: reqwest::Client,
     cursor: Cursor,
     path: PathBuf,
-    new: Pace,
-    refused: Pace,
+    new_timer: RetryTimer,
+    /// A separate timer, so that retrying a rejected message does not delay new ones.
+    rejected_timer: RetryTimer,
 }
 
 impl Monitor {
@@ -93,36 +103,43 @@ impl Monitor {
                 let is_current = settings.webhooks.contains(webhook);
                 if !is_current {
                     task.abort();
-                    locked(&self.webhooks).remove(name);
+                    self.webhooks.lock().remove(name);
                     self.report(&format!("webhook {name}"), Ok(()));
                 }
                 is_current && !task.is_finished()
             });
+            // Finished tasks stay in the set until they are joined.
             while tasks.try_join_next().is_some() {}
-            for webhook in settings.webhooks.iter().filter(|_| self.may_send()) {
+
+            for webhook in &settings.webhooks {
+                if !self.may_send() {
+                    continue;
+                }
                 running.entry(webhook.name.clone()).or_insert_with(|| {
                     let task = Arc::clone(&self).deliver_to(webhook.clone());
                     (webhook.clone(), tasks.spawn(task))
                 });
             }
+
             tokio::time::sleep(TICK).await;
         }
     }
 
     async fn deliver_to(self: Arc<Self>, webhook: Webhook) {
         let task = format!("webhook {}", webhook.name);
-        let mut courier = match Courier::new(&self, webhook) {
-            Ok(courier) => courier,
+        let mut sender = match WebhookSender::new(&self, webhook) {
+            Ok(sender) => sender,
             Err(error) => {
                 self.report(&task, Err(error));
                 return tokio::time::sleep(TIMEOUT).await;
             }
         };
+
         let mut is_stored = false;
         loop {
-            let has_sent = courier.attempt().await;
+            let has_sent = sender.attempt().await;
             if has_sent || !is_stored {
-                is_stored = self.report(&task, block_in_place(|| courier.store()));
+                is_stored = self.report(&task, block_in_place(|| sender.store_cursor()));
             }
             if !has_sent {
                 tokio::time::sleep(TICK).await;
@@ -131,7 +148,7 @@ impl Monitor {
     }
 }
 
-impl<'m> Courier<'m> {
+impl<'m> WebhookSender<'m> {
     pub(super) fn new(monitor: &'m Monitor, webhook: Webhook) -> anyhow::Result<Self> {
         let path = monitor
             .folder
@@ -141,123 +158,155 @@ impl<'m> Courier<'m> {
         // Without its cursor, a webhook starts anew. The messages keep their IDs.
         let stored = std::fs::read(&path)
             .ok()
-            .and_then(|it| serde_json::from_slice(&it).ok());
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let cursor = stored.unwrap_or_else(|| Cursor {
-            since: monitor.board().last_number,
+            since: monitor.store().last_number,
             ..Cursor::default()
         });
-        let [new, refused] = [(); 2].map(|()| Pace {
-            backoff: BACKOFF,
-            next: Instant::now(),
-        });
+
         Ok(Self {
             monitor,
             http: http_client(&webhook)?,
             webhook,
             cursor,
             path,
-            new,
-            refused,
+            new_timer: RetryTimer::new(),
+            rejected_timer: RetryTimer::new(),
         })
     }
 
-    pub(super) fn store(&self) -> anyhow::Result<()> {
+    pub(super) fn store_cursor(&self) -> anyhow::Result<()> {
         file::replace(&self.path, serde_json::to_vec(&self.cursor)?)
             .with_context(|| format!("cannot write `{}`", self.path.display()))
     }
 
     /// Sends what is due. Returns whether it tried.
     pub(super) async fn attempt(&mut self) -> bool {
-        let (new, refused) = self.next_messages();
-        let new = new.filter(|_| self.new.is_due());
-        let refused = refused.filter(|_| self.refused.is_due());
-        let is_due = new.is_some() || refused.is_some();
-        if let Some(message) = refused {
-            let sent = self.send(&message).await;
-            let id = self.cursor.refused.pop_front();
-            self.cursor.refused.extend(id.filter(|_| sent.is_err()));
-            self.refused.note(&sent, self.webhook.format);
-        }
+        let (new, rejected) = self.next_messages();
+        let is_new_due = self.new_timer.is_due();
+        let mut has_attempted = false;
 
-        if let Some((message, id, number)) = new {
-            let sent = self.send(&message).await;
-            let is_put_aside = sent.as_ref().is_err_and(|failure| failure.is_refusal)
-                && self.webhook.format == Format::Standard
-                && self.cursor.refused.len() < REFUSED_MAX;
-            if sent.is_ok() || is_put_aside {
-                self.cursor.after = number;
-                self.cursor.refused.retain(|other| *other != id);
-                self.cursor.refused.extend(is_put_aside.then_some(id));
-            }
-
-            self.new.note(&sent, self.webhook.format);
-            if sent.is_err() {
-                self.refused.next = self.refused.next.max(self.new.next);
-            }
+        if let Some(message) = rejected
+            && self.rejected_timer.is_due()
+        {
+            self.resend_rejected(&message).await;
+            has_attempted = true;
         }
-        is_due
+        if let Some(message) = new
+            && is_new_due
+        {
+            self.send_new(message).await;
+            has_attempted = true;
+        }
+        has_attempted
     }
 
-    /// Returns the next new message, with its finding and its last number, and the next refused one.
-    fn next_messages(&mut self) -> (Option<(Message, String, u64)>, Option<Message>) {
-        let board = self.monitor.board();
+    async fn resend_rejected(&mut self, message: &Message) {
+        let result = self.send(message).await;
+
+        // A message that fails again goes to the back, so that it cannot block the others.
+        if let Some(id) = self.cursor.rejected.pop_front()
+            && result.is_err()
+        {
+            self.cursor.rejected.push_back(id);
+        }
+        self.rejected_timer
+            .schedule_next(&result, self.webhook.format);
+    }
+
+    async fn send_new(&mut self, new: NewMessage) {
+        let result = self.send(&new.message).await;
+
+        // A message for Slack covers several findings, so it cannot be queued under one ID.
+        let should_defer = result.as_ref().is_err_and(|failure| failure.is_rejection)
+            && self.webhook.format == MessageFormat::Standard
+            && self.cursor.rejected.len() < REJECTED_MAX;
+        if result.is_ok() || should_defer {
+            self.cursor.after = new.number;
+            self.cursor.rejected.retain(|id| *id != new.finding_id);
+        }
+        if should_defer {
+            self.cursor.rejected.push_back(new.finding_id);
+        }
+
+        self.new_timer.schedule_next(&result, self.webhook.format);
+        if result.is_err() {
+            // The pause after a failure applies to the rejected messages too.
+            self.rejected_timer.next_attempt = self
+                .rejected_timer
+                .next_attempt
+                .max(self.new_timer.next_attempt);
+        }
+    }
+
+    /// Returns the next new message, and the next rejected one.
+    fn next_messages(&mut self) -> (Option<NewMessage>, Option<Message>) {
+        let store = self.monitor.store();
         let address = self.monitor.address();
         let webhook = &self.webhook;
         let since = self.cursor.since;
-        let is_wanted = |one: &Standing<'_>| {
-            let kind = one.finding.facts.kind;
+
+        let is_wanted = |status: &FindingStatus<'_>| {
+            let kind = status.finding.facts.kind;
             // Whoever can append can close a finding, so that alone must not silence it.
-            let is_news = one.finding.announcement.number > since && kind != Kind::ReviewDue;
-            webhook.kinds.contains(&kind) && (is_news || one.is_open())
+            let is_new = status.finding.announcement.number > since && kind != Kind::ReviewDue;
+            webhook.kinds.contains(&kind) && (is_new || status.is_open())
         };
         self.cursor
-            .refused
-            .retain(|id| board.find(id).is_some_and(|one| is_wanted(&one)));
+            .rejected
+            .retain(|id| store.find(id).is_some_and(|status| is_wanted(&status)));
 
-        let refused = self
+        let rejected: Vec<_> = self
             .cursor
-            .refused
+            .rejected
             .iter()
-            .filter_map(|id| Some(board.find(id)?.finding));
-        let refused: Vec<_> = refused.collect();
-        let mut new: Vec<_> = board
+            .filter_map(|id| Some(store.find(id)?.finding))
+            .collect();
+        let mut new: Vec<_> = store
             .after(self.cursor.after)
             .filter(is_wanted)
-            .map(|it| it.finding)
+            .map(|status| status.finding)
             .collect();
         new.sort_unstable_by_key(|finding| finding.announcement.number);
+
         self.update(|progress| {
-            progress.pending = new.len() + refused.len();
+            progress.pending = new.len() + rejected.len();
             progress.oldest = new
                 .iter()
-                .chain(&refused)
-                .map(|it| it.announcement.number)
+                .chain(&rejected)
+                .map(|finding| finding.announcement.number)
                 .min();
-            progress.error = progress.error.take().filter(|_| progress.oldest.is_some());
+            if progress.oldest.is_none() {
+                progress.error = None;
+            }
         });
 
-        let sender = Sender {
+        let messages = MessageBuilder {
             ledger: &self.monitor.ledger,
             tenant: &self.monitor.tenant,
             address: &address,
         };
         let next = match webhook.format {
-            Format::Standard => new
+            MessageFormat::Standard => new
                 .first()
-                .map(|first| (sender.standard(webhook, first), first)),
-            Format::Slack => new.last().map(|last| (sender.slack(webhook, &new), last)),
+                .map(|first| (messages.standard(webhook, first), first)),
+            MessageFormat::Slack => new.last().map(|last| (messages.slack(webhook, &new), last)),
         };
-        let next = next.map(|(message, it)| (message, it.facts.id.clone(), it.announcement.number));
-        let again = refused.first().map(|first| match webhook.format {
-            Format::Standard => sender.standard(webhook, first),
-            Format::Slack => sender.slack(webhook, &[first]),
+        let next = next.map(|(message, finding)| NewMessage {
+            message,
+            finding_id: finding.facts.id.clone(),
+            number: finding.announcement.number,
         });
-        (next, again)
+        let retry = rejected.first().map(|first| match webhook.format {
+            MessageFormat::Standard => messages.standard(webhook, first),
+            MessageFormat::Slack => messages.slack(webhook, &[first]),
+        });
+        (next, retry)
     }
 
-    async fn send(&self, message: &Message) -> Result<(), Failure> {
-        let sent = post(&self.http, &self.webhook, message).await;
-        self.update(|progress| match &sent {
+    async fn send(&self, message: &Message) -> Result<(), DeliveryError> {
+        let result = post(&self.http, &self.webhook, message).await;
+        self.update(|progress| match &result {
             Ok(()) => progress.delivered += 1,
             Err(failure) => {
                 let error = Some(format!("{:#}", failure.error));
@@ -268,39 +317,48 @@ impl<'m> Courier<'m> {
                         failure.error
                     );
                 }
-                (progress.failures, progress.error) = (progress.failures + 1, error);
+                progress.failures += 1;
+                progress.error = error;
             }
         });
-        sent
+
+        result
     }
 
-    fn update(&self, change: impl FnOnce(&mut Progress)) {
-        let mut all = locked(&self.monitor.webhooks);
-        change(all.entry(self.webhook.name.clone()).or_default());
+    fn update(&self, change: impl FnOnce(&mut DeliveryProgress)) {
+        let mut webhooks = self.monitor.webhooks.lock();
+        change(webhooks.entry(self.webhook.name.clone()).or_default());
     }
 }
 
-impl Pace {
-    fn is_due(&self) -> bool {
-        self.next <= Instant::now()
+impl RetryTimer {
+    fn new() -> Self {
+        Self {
+            backoff: BACKOFF,
+            next_attempt: Instant::now(),
+        }
     }
 
-    fn note(&mut self, sent: &Result<(), Failure>, format: Format) {
-        let pause = if let Err(failure) = sent {
-            let delay = self
-                .backoff
+    fn is_due(&self) -> bool {
+        self.next_attempt <= Instant::now()
+    }
+
+    fn schedule_next(&mut self, result: &Result<(), DeliveryError>, format: MessageFormat) {
+        let pause = if let Err(failure) = result {
+            let jitter = rand::random_range(0.75..1.0);
+            self.backoff
                 .next_delay()
-                .mul_f64(rand::random_range(0.75..1.0));
-            delay.max(failure.retry_after)
+                .mul_f64(jitter)
+                .max(failure.retry_after)
         } else {
             self.backoff.reset();
-            if format == Format::Slack {
+            if format == MessageFormat::Slack {
                 SLACK_PAUSE
             } else {
                 Duration::ZERO
             }
         };
-        self.next = Instant::now() + pause;
+        self.next_attempt = Instant::now() + pause;
     }
 }
 
@@ -314,7 +372,7 @@ pub(super) async fn post(
     http: &reqwest::Client,
     webhook: &Webhook,
     message: &Message,
-) -> Result<(), Failure> {
+) -> Result<(), DeliveryError> {
     let seconds = now().as_seconds();
     let mut request = http
         .post(webhook.url.clone())
@@ -336,21 +394,24 @@ pub(super) async fn post(
         .body(message.body.clone())
         .send()
         .await
-        .map_err(|error| Failure {
+        .map_err(|error| DeliveryError {
             error: error.without_url().into(),
-            is_refusal: false,
+            is_rejection: false,
             retry_after: Duration::ZERO,
         })?;
+
     let status = response.status();
     if status.is_success() {
         return Ok(());
     }
 
-    let asked = response.headers().get(RETRY_AFTER);
-    let asked = asked.and_then(|value| value.to_str().ok()?.parse().ok());
-    Err(Failure {
+    let asked = response
+        .headers()
+        .get(RETRY_AFTER)
+        .and_then(|value| value.to_str().ok()?.parse().ok());
+    Err(DeliveryError {
         error: anyhow!("the receiver responded with {status}"),
-        is_refusal: status == StatusCode::INTERNAL_SERVER_ERROR
+        is_rejection: status == StatusCode::INTERNAL_SERVER_ERROR
             || (status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS),
         retry_after: Duration::from_secs(asked.unwrap_or(0)).min(RETRY_AFTER_MAX),
     })

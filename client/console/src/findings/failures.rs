@@ -8,17 +8,23 @@ use candor_records::findings::Kind;
 use candor_storage::file;
 
 use super::DIRECTORY;
-use super::board::Facts;
+use super::store::Facts;
 use crate::replica::{format_time, now};
 use crate::retention::{DAY_MICROS, schedule};
 
 /// An older failure is not raised, because the step that closed it may have been pruned.
 const AGE_MAX_MICROS: u64 = 30 * DAY_MICROS;
 
-/// Leaves word of a command's failure for `serve`, and passes its result on.
-pub(crate) fn noted<T>(folder: &Path, kind: Kind, result: anyhow::Result<T>) -> anyhow::Result<T> {
+const ERROR_CHARS_MAX: usize = 1_000;
+
+/// Stores a command's failure, for `serve` to raise as a finding, and passes its result on.
+pub(crate) fn record_failure<T>(
+    folder: &Path,
+    kind: Kind,
+    result: anyhow::Result<T>,
+) -> anyhow::Result<T> {
     if let Err(error) = &result {
-        let path = note_of(folder, kind);
+        let path = failure_path(folder, kind);
         let written = std::fs::create_dir_all(file::parent(&path))
             .and_then(|()| file::replace(&path, format!("{}\n{error:#}", now().0)));
         if let Err(error) = written {
@@ -28,37 +34,44 @@ pub(crate) fn noted<T>(folder: &Path, kind: Kind, result: anyhow::Result<T>) -> 
     result
 }
 
-fn note_of(folder: &Path, kind: Kind) -> PathBuf {
+fn failure_path(folder: &Path, kind: Kind) -> PathBuf {
     folder.join(DIRECTORY).join(kind.name())
 }
 
 /// Returns the recent failures that are on record in the console's directory. A run that is
 /// unfinished and older than `started` was interrupted.
 pub(super) fn stored(folder: &Path, started: Micros) -> Vec<Facts> {
-    let notes = [Kind::CheckFailed, Kind::RetentionFailed].map(|kind| {
-        let text = std::fs::read_to_string(note_of(folder, kind)).ok()?;
-        let (time, error) = text.split_once('\n')?;
-        Some((
-            kind,
-            "command",
-            Micros(time.parse().ok()?),
-            error.to_owned(),
-        ))
-    });
-    let run =
-        failed_run(folder, started).map(|(time, it)| (Kind::RetentionFailed, "serve", time, it));
-    let all = notes.into_iter().chain([run]).flatten();
-    let recent = all.filter(|(_, _, time, _)| now().0.saturating_sub(time.0) < AGE_MAX_MICROS);
-    recent
-        .map(|(kind, origin, time, error)| facts(kind, origin, time, &error))
-        .collect()
+    let is_recent = |time: Micros| now().0.saturating_sub(time.0) < AGE_MAX_MICROS;
+
+    let mut failures = Vec::new();
+    for kind in [Kind::CheckFailed, Kind::RetentionFailed] {
+        if let Some((time, error)) = failed_command(folder, kind)
+            && is_recent(time)
+        {
+            failures.push(facts(kind, "command", time, &error));
+        }
+    }
+    if let Some((time, error)) = failed_run(folder, started)
+        && is_recent(time)
+    {
+        failures.push(facts(Kind::RetentionFailed, "serve", time, &error));
+    }
+    failures
+}
+
+/// Reads the time and the error that [`record_failure`] stored.
+fn failed_command(folder: &Path, kind: Kind) -> Option<(Micros, String)> {
+    let text = std::fs::read_to_string(failure_path(folder, kind)).ok()?;
+    let (time, error) = text.split_once('\n')?;
+    Some((Micros(time.parse().ok()?), error.to_owned()))
 }
 
 fn failed_run(folder: &Path, started: Micros) -> Option<(Micros, String)> {
-    let runs = match schedule::State::read(folder) {
+    let runs = match schedule::ScheduleState::read(folder) {
         Ok(state) => state.runs,
         Err(error) => return Some((started, format!("{error:#}"))),
     };
+
     runs.into_iter().find_map(|run| {
         let is_interrupted = !run.is_finished && run.started < started;
         let interruption = is_interrupted.then(|| "the console stopped during the run".to_owned());
@@ -72,8 +85,9 @@ pub(super) fn facts(kind: Kind, origin: &str, time: Micros, error: &str) -> Fact
         Kind::CheckFailed => format!("A check of the ledger or its replica failed at {at}."),
         _ => format!("A retention run failed at {at}, so contents may be kept too long."),
     };
+
     Facts {
-        details: vec![error.chars().take(1_000).collect()],
+        details: vec![error.chars().take(ERROR_CHARS_MAX).collect()],
         basis: format!("t{}", time.0),
         ..Facts::new(kind, &[origin], summary)
     }

@@ -8,21 +8,23 @@ use candor_records::findings::Kind;
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
-use super::board::Facts;
-use crate::monitoring::saved::{Saved, Stored};
+use super::store::Facts;
+use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
 use crate::monitoring::{Selection, drift};
 use crate::numbering::Numbering;
 use crate::replica::Snapshot;
 
-/// One test, whether it passed or not.
-pub(super) struct Tested {
+const NAME_CHARS_MAX: usize = 200;
+
+/// The result of one test for drift, fairness or missing records.
+pub(super) struct TestResult {
     pub(super) facts: Facts,
     /// `None` if the result is not evidenced. That neither raises a finding nor clears one.
     pub(super) passed: Option<bool>,
 }
 
 /// A test of a model version for drift or fairness, as a report states it.
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     pub(crate) kind: Kind,
     pub(crate) model: String,
     pub(crate) version: String,
@@ -41,53 +43,58 @@ pub(crate) fn measured(
     snapshot: &Snapshot,
     folder: &Path,
     selection: &Selection,
-) -> anyhow::Result<Vec<Measured>> {
-    let mut all = drift(snapshot, selection)?;
-    for saved in Saved::read_all(folder)? {
+) -> anyhow::Result<Vec<Measurement>> {
+    let mut tests = drift(snapshot, selection)?;
+    for saved in SavedAnalysis::read_all(folder)? {
         let results = saved
             .stored(snapshot)
             .map(|stored| fairness(&saved, &stored));
-        for one in results.unwrap_or_default() {
-            let model = one.facts.model.as_deref().unwrap_or_default();
-            if selection.covers(model, one.facts.month.as_deref())? {
-                all.push(one);
+        for test in results.unwrap_or_default() {
+            let model = test.facts.model.as_deref().unwrap_or_default();
+            if selection.covers(model, test.facts.month.as_deref())? {
+                tests.push(test);
             }
         }
     }
 
-    let all = all.into_iter().map(|Tested { facts, passed }| Measured {
-        text: format!(
-            "{}: {}",
-            facts.model_version().unwrap_or_default(),
-            facts.summary
-        ),
-        kind: facts.kind,
-        model: facts.model.unwrap_or_default(),
-        version: facts.version.unwrap_or_default(),
-        month: facts.month,
-        passed,
-        finding: facts.id,
-    });
-    Ok(all.collect())
+    let measurements = tests
+        .into_iter()
+        .map(|TestResult { facts, passed }| Measurement {
+            text: format!(
+                "{}: {}",
+                facts.model_version().unwrap_or_default(),
+                facts.summary
+            ),
+            kind: facts.kind,
+            model: facts.model.unwrap_or_default(),
+            version: facts.version.unwrap_or_default(),
+            month: facts.month,
+            passed,
+            finding: facts.id,
+        });
+    Ok(measurements.collect())
 }
 
 /// Returns the ID of the finding that a row has if it drifted.
-pub(crate) fn drift_id(row: &drift::Row) -> String {
+pub(crate) fn drift_id(row: &drift::DriftRow) -> String {
     drift_facts(row).id
 }
 
-pub(super) fn drift(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<Tested>> {
+pub(super) fn drift(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<TestResult>> {
     let rows = drift::compare(snapshot, selection)?;
-    let tested = rows.iter().map(|row| Tested {
+    let results = rows.iter().map(|row| TestResult {
         facts: drift_facts(row),
-        passed: matches!(row.drifted, Rating::Yes | Rating::No)
-            .then_some(row.drifted == Rating::No),
+        passed: match row.drifted {
+            Rating::Yes => Some(false),
+            Rating::No => Some(true),
+            _ => None,
+        },
     });
-    Ok(tested.collect())
+    Ok(results.collect())
 }
 
-fn drift_facts(row: &drift::Row) -> Facts {
-    let drift::Series {
+fn drift_facts(row: &drift::DriftRow) -> Facts {
+    let drift::DriftSeries {
         model,
         version,
         category,
@@ -95,6 +102,7 @@ fn drift_facts(row: &drift::Row) -> Facts {
         month,
         approval,
     } = &row.series;
+
     let field = field.as_deref().unwrap_or_default();
     let name = quoted(field);
     let psi = row.psi.unwrap_or_default();
@@ -111,12 +119,13 @@ fn drift_facts(row: &drift::Row) -> Facts {
         }
         (_, Some(reason)) => format!("In {month}, drift of {name} is not evidenced: {reason}."),
     };
+
     let names = [model, version, field, month, &approval.to_string()];
     let scope = category
         .as_ref()
-        .map(|category| format!(" of the category `{category}`"));
+        .map(|category| format!(" of the category `{category}`"))
+        .unwrap_or_default();
     let records = row.records;
-    let scope = scope.unwrap_or_default();
     Facts {
         details: vec![format!("the comparison covers {records} records{scope}")],
         model: Some(model.clone()),
@@ -127,17 +136,23 @@ fn drift_facts(row: &drift::Row) -> Facts {
 }
 
 /// Returns whether a finding is one that a saved analysis can raise.
-pub(crate) fn is_finding_of(saved: &Saved, stored: &Stored, id: &str) -> bool {
-    fairness(saved, stored).iter().any(|one| one.facts.id == id)
+pub(crate) fn is_analysis_finding(
+    saved: &SavedAnalysis,
+    stored: &AnalysisResult,
+    id: &str,
+) -> bool {
+    fairness(saved, stored)
+        .iter()
+        .any(|test| test.facts.id == id)
 }
 
 /// Lists the verdict on each model version, by month and for the whole period.
-pub(super) fn fairness(saved: &Saved, stored: &Stored) -> Vec<Tested> {
+pub(super) fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<TestResult> {
     let verdicts = stored
         .rows
         .iter()
         .filter_map(|row| Some((row, row.parity?)));
-    let tested = verdicts.map(|(row, parity)| {
+    let results = verdicts.map(|(row, parity)| {
         let slice = &row.slice;
         let attribute = quoted(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
@@ -156,6 +171,7 @@ pub(super) fn fairness(saved: &Saved, stored: &Stored) -> Vec<Tested> {
             ),
             Err(reason) => format!("{when}, fairness by {attribute} is not evidenced: {}.", reason.text()),
         };
+
         let names = [&saved.name, &slice.model, &slice.version, month];
         let facts = Facts {
             details: vec![format!("the saved analysis `{}` counted {} decisions", saved.name, row.counts.decisions)],
@@ -164,28 +180,29 @@ pub(super) fn fairness(saved: &Saved, stored: &Stored) -> Vec<Tested> {
             month: slice.month.clone(),
             ..Facts::new(Kind::Fairness, &names, summary)
         };
-        Tested { facts, passed: parity.is_met.ok() }
+        TestResult { facts, passed: parity.is_met.ok() }
     });
-    tested.collect()
+    results.collect()
 }
 
 /// Drops a failure over a whole period if one of its months has failed, since that says the same.
-pub(super) fn without_repetition(mut all: Vec<Tested>) -> Vec<Tested> {
-    let version = |one: &Tested| (one.facts.model.clone(), one.facts.version.clone());
-    let months = all
+pub(super) fn without_repetition(mut tests: Vec<TestResult>) -> Vec<TestResult> {
+    let version = |test: &TestResult| (test.facts.model.clone(), test.facts.version.clone());
+    let failed_months = tests
         .iter()
-        .filter(|one| one.facts.month.is_some() && one.passed == Some(false));
-    let failed: Vec<_> = months.map(version).collect();
-    all.retain(|one| {
-        one.facts.month.is_some() || one.passed != Some(false) || !failed.contains(&version(one))
+        .filter(|test| test.facts.month.is_some() && test.passed == Some(false));
+    let failed: Vec<_> = failed_months.map(version).collect();
+
+    tests.retain(|test| {
+        test.facts.month.is_some() || test.passed != Some(false) || !failed.contains(&version(test))
     });
-    all
+    tests
 }
 
 /// Tests each gateway and buffered SDK for missing records.
-pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<Tested>> {
+pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
     let sources = block_in_place(|| Numbering::by_source(snapshot))?;
-    let tested = sources.into_iter().map(|(source, sums)| {
+    let results = sources.into_iter().map(|(source, sums)| {
         let missing = sums.numbered - sums.recorded;
         let unknown = sums.without_outcome;
         let summary = format!(
@@ -198,19 +215,20 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<Tested>> {
             basis: format!("g{missing}-{unknown}"),
             ..Facts::new(Kind::Gap, &[&source], summary)
         };
+
         let is_proved = snapshot.first == Seq(0) && sums.other_actors == 0;
         let passed = if missing + unknown > 0 {
             Some(false)
         } else {
             is_proved.then_some(true)
         };
-        Tested { facts, passed }
+        TestResult { facts, passed }
     });
-    Ok(tested.collect())
+    Ok(results.collect())
 }
 
 /// Quotes a name so that it cannot end its own quotation.
 pub(super) fn quoted(name: &str) -> String {
-    let name: String = name.chars().take(200).collect();
+    let name: String = name.chars().take(NAME_CHARS_MAX).collect();
     format!("`{}`", escaped(&name.replace('`', "'")))
 }

@@ -9,9 +9,9 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use super::board::{Finding, digest_of};
 use super::measures::quoted;
-use super::settings::{Format, Webhook};
+use super::settings::{MessageFormat, Webhook};
+use super::store::{StoredFinding, short_digest};
 use crate::replica::now;
 
 /// The number of findings that one message for Slack lists. It counts the others.
@@ -23,17 +23,17 @@ pub(super) struct Message {
     pub(super) body: String,
 }
 
-/// The console that messages come from.
-pub(super) struct Sender<'s> {
+/// Builds the messages of one console.
+pub(super) struct MessageBuilder<'s> {
     /// Its origin and tenant.
     pub(super) ledger: &'s str,
     pub(super) tenant: &'s str,
     pub(super) address: &'s str,
 }
 
-impl Sender<'_> {
+impl MessageBuilder<'_> {
     /// Announces one finding in the standard format.
-    pub(super) fn standard(&self, webhook: &Webhook, finding: &Finding) -> Message {
+    pub(super) fn standard(&self, webhook: &Webhook, finding: &StoredFinding) -> Message {
         let facts = &finding.facts;
         let mut data = json!({
             "id": facts.id,
@@ -44,31 +44,34 @@ impl Sender<'_> {
             "model_version": facts.version,
             "month": facts.month,
             "entry": facts.entry.as_ref().map(|(seq, _)| seq),
-            "url": self.url_of(finding),
+            "url": self.finding_url(finding),
         });
-        if let Some(data) = data.as_object_mut().filter(|_| webhook.case_ids) {
+        if webhook.case_ids
+            && let Some(data) = data.as_object_mut()
+        {
             data.insert("case".to_owned(), facts.case.clone().into());
         }
 
-        let name = if finding.announcement.is_first {
+        let event_type = if finding.announcement.is_first {
             "finding.opened"
         } else {
             "finding.reopened"
         };
-        let body =
-            json!({ "type": name, "timestamp": finding.announced().to_string(), "data": data });
+        let body = json!({ "type": event_type, "timestamp": finding.announced().to_string(), "data": data });
         Message {
-            id: self.id_of(&[finding]),
+            id: self.message_id(&[finding]),
             body: body.to_string(),
         }
     }
 
     /// Announces any number of findings at once, because Slack takes one message per second.
-    pub(super) fn slack(&self, webhook: &Webhook, findings: &[&Finding]) -> Message {
-        let mut urgent = findings.to_vec();
-        urgent.sort_by_key(|finding| finding.facts.kind);
-        let listed = urgent.iter().take(SLACK_LINES_MAX);
-        let mut lines: Vec<_> = listed
+    pub(super) fn slack(&self, webhook: &Webhook, findings: &[&StoredFinding]) -> Message {
+        let mut by_urgency = findings.to_vec();
+        by_urgency.sort_by_key(|finding| finding.facts.kind);
+
+        let mut lines: Vec<_> = by_urgency
+            .iter()
+            .take(SLACK_LINES_MAX)
             .map(|finding| self.slack_line(webhook, finding))
             .collect();
         if findings.len() > lines.len() {
@@ -80,7 +83,7 @@ impl Sender<'_> {
         }
 
         Message {
-            id: self.id_of(findings),
+            id: self.message_id(findings),
             body: slack_body(&lines.join("\n")).to_string(),
         }
     }
@@ -88,11 +91,12 @@ impl Sender<'_> {
     pub(super) fn test(&self, webhook: &Webhook) -> Message {
         let text = "This is a test message from the Candor console.";
         let body = match webhook.format {
-            Format::Slack => slack_body(text),
-            Format::Standard => json!({
+            MessageFormat::Slack => slack_body(text),
+            MessageFormat::Standard => json!({
                 "type": "test", "timestamp": now().to_string(), "data": { "summary": text, "tenant": self.tenant },
             }),
         };
+
         let id = format!("msg_{}", hex::encode(rand::random::<[u8; 10]>()));
         Message {
             id,
@@ -100,45 +104,42 @@ impl Sender<'_> {
         }
     }
 
-    fn slack_line(&self, webhook: &Webhook, finding: &Finding) -> String {
+    fn slack_line(&self, webhook: &Webhook, finding: &StoredFinding) -> String {
         let facts = &finding.facts;
-        let names = [
-            Some(("tenant", self.tenant.to_owned())),
-            facts.model_version().map(|model| ("model", model)),
-            facts
-                .case
-                .clone()
-                .filter(|_| webhook.case_ids)
-                .map(|case| ("case", case)),
-        ];
-        let names = names
-            .iter()
-            .flatten()
-            .map(|(what, name)| format!("{what} {}", quoted(name)));
+        let mut names = vec![format!("tenant {}", quoted(self.tenant))];
+        if let Some(model) = facts.model_version() {
+            names.push(format!("model {}", quoted(&model)));
+        }
+        if webhook.case_ids
+            && let Some(case) = &facts.case
+        {
+            names.push(format!("case {}", quoted(case)));
+        }
+        let names = names.join(", ");
+
         let again = if finding.announcement.is_first {
             ""
         } else {
             ", open again"
         };
-        let names = names.collect::<Vec<_>>().join(", ");
         let text = format!("*{}{again}* ({names}): {}", facts.kind, facts.summary);
-        let url = slack_escaped(&self.url_of(finding));
+        let url = slack_escaped(&self.finding_url(finding));
         format!("{} <{url}|Open the finding>", slack_escaped(&text))
     }
 
-    fn url_of(&self, finding: &Finding) -> String {
+    fn finding_url(&self, finding: &StoredFinding) -> String {
         format!("{}/finding?id={}", self.address, finding.facts.id)
     }
 
-    fn id_of(&self, findings: &[&Finding]) -> String {
-        let names = findings.iter().map(|it| {
-            let basis = &it.announcement.basis;
-            let after = it.announcement.after.unwrap_or(0);
-            format!("{} {basis} {after}\n", it.facts.id)
+    fn message_id(&self, findings: &[&StoredFinding]) -> String {
+        let names = findings.iter().map(|finding| {
+            let basis = &finding.announcement.basis;
+            let after = finding.announcement.after.unwrap_or(0);
+            format!("{} {basis} {after}\n", finding.facts.id)
         });
         format!(
             "msg_{}",
-            digest_of(&[self.ledger, &names.collect::<String>()])
+            short_digest(&[self.ledger, &names.collect::<String>()])
         )
     }
 }
@@ -160,8 +161,8 @@ impl Message {
     pub(super) fn signature(&self, secrets: &[Vec<u8>], seconds: u64) -> String {
         let signed = format!("{}.{seconds}.{}", self.id, self.body);
         let signatures = secrets.iter().map(|secret| {
-            let mac = Hmac::<Sha256>::new_from_slice(secret);
-            let mac = mac.expect("invariant: HMAC takes keys of any length");
+            let mac = Hmac::<Sha256>::new_from_slice(secret)
+                .expect("invariant: HMAC takes keys of any length");
             format!(
                 "v1,{}",
                 STANDARD.encode(mac.chain_update(&signed).finalize().into_bytes())

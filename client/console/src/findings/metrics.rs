@@ -10,11 +10,11 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 use super::Monitor;
-use super::board::State;
+use super::store::FindingState;
 use crate::replica::now;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
-type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
+type LabeledFamily<const N: usize, M> = Family<[(&'static str, String); N], M>;
 
 impl Monitor {
     /// Returns the metrics in the `OpenMetrics` text format.
@@ -23,6 +23,7 @@ impl Monitor {
         let mut registry = Registry::with_prefix_and_labels("candor_console", tenant.into_iter());
         self.add_findings(&mut registry);
         self.add_webhooks(&mut registry);
+
         let checked = Gauge::default();
         let problems = Gauge::default();
         checked.set(Micros(self.checked.load(Ordering::Relaxed)).as_seconds());
@@ -32,29 +33,32 @@ impl Monitor {
         registry.register("checked_timestamp_seconds", help, checked);
         let help = "Tasks behind findings and alerts whose last attempt failed";
         registry.register("failing_tasks", help, problems);
+
         let mut text = String::new();
         encode(&mut text, &registry).expect("invariant: writing to a string cannot fail");
         text
     }
 
     fn add_findings(&self, registry: &mut Registry) {
-        let counts = By::<2, Gauge>::default();
-        let oldest = By::<1, Gauge>::default();
+        let counts = LabeledFamily::<2, Gauge>::default();
+        let oldest = LabeledFamily::<1, Gauge>::default();
         let label = |kind: Kind| ("kind", kind.name().to_owned());
-        let labels = |kind, state: State| [label(kind), ("state", state.name().to_owned())];
+        let labels = |kind, state: FindingState| [label(kind), ("state", state.name().to_owned())];
+
+        // Create every series, so that one without findings is exported as 0.
         for kind in Kind::ALL {
             drop(oldest.get_or_create(&[label(kind)]));
-            for state in State::ALL {
+            for state in FindingState::ALL {
                 drop(counts.get_or_create(&labels(kind, state)));
             }
         }
 
-        for one in self.board().all() {
-            let kind = one.finding.facts.kind;
-            counts.get_or_create(&labels(kind, one.state())).inc();
-            if one.is_open() {
+        for status in self.store().all() {
+            let kind = status.finding.facts.kind;
+            counts.get_or_create(&labels(kind, status.state())).inc();
+            if status.is_open() {
                 let oldest = oldest.get_or_create(&[label(kind)]);
-                oldest.set(oldest.get().max(age(one.finding.announced().0)));
+                oldest.set(oldest.get().max(age_seconds(status.finding.announced().0)));
             }
         }
 
@@ -64,8 +68,10 @@ impl Monitor {
     }
 
     fn add_webhooks(&self, registry: &mut Registry) {
-        let [pending, delay] = [(); 2].map(|()| By::<1, Gauge>::default());
-        let [delivered, failures] = [(); 2].map(|()| By::<1, Counter>::default());
+        let pending = LabeledFamily::<1, Gauge>::default();
+        let delay = LabeledFamily::<1, Gauge>::default();
+        let delivered = LabeledFamily::<1, Counter>::default();
+        let failures = LabeledFamily::<1, Counter>::default();
         for (name, progress) in self.webhooks() {
             let label = [("webhook", name)];
             pending
@@ -73,7 +79,7 @@ impl Monitor {
                 .set(progress.pending.try_into().unwrap_or(u64::MAX));
             delay
                 .get_or_create(&label)
-                .set(progress.oldest.map_or(0, age));
+                .set(progress.oldest.map_or(0, age_seconds));
             delivered.get_or_create(&label).inc_by(progress.delivered);
             failures.get_or_create(&label).inc_by(progress.failures);
         }
@@ -98,6 +104,6 @@ impl Monitor {
     }
 }
 
-fn age(micros: u64) -> u64 {
+fn age_seconds(micros: u64) -> u64 {
     Micros(now().0.saturating_sub(micros)).as_seconds()
 }

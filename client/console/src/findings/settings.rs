@@ -25,7 +25,7 @@ const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
 
 const DEFAULT_NOTICE: Duration = Duration::from_hours(4);
 
-pub(super) struct Settings {
+pub(super) struct AlertSettings {
     /// The console's URL in messages, without a final slash.
     pub(super) address: Option<String>,
     /// How long before its deadline a review is nearly due.
@@ -42,7 +42,7 @@ pub(super) struct Webhook {
     pub(super) url: Url,
     /// Each signs every message, so that a secret can be replaced without a gap.
     pub(super) secrets: Vec<Vec<u8>>,
-    pub(super) format: Format,
+    pub(super) format: MessageFormat,
     pub(super) kinds: Vec<Kind>,
     pub(super) case_ids: bool,
     pub(super) ca_file: Option<PathBuf>,
@@ -50,7 +50,7 @@ pub(super) struct Webhook {
 
 #[derive(Clone, Copy, Default, Deserialize, PartialEq)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Format {
+pub(super) enum MessageFormat {
     #[default]
     Standard,
     Slack,
@@ -73,7 +73,7 @@ struct WebhookTable {
     url_file: Option<PathBuf>,
     secret_file: Option<PathBuf>,
     #[serde(default)]
-    format: Format,
+    format: MessageFormat,
     kinds: Option<Vec<String>>,
     #[serde(default)]
     case_ids: bool,
@@ -88,7 +88,7 @@ pub(super) fn new_secret() -> String {
     )
 }
 
-impl Settings {
+impl AlertSettings {
     /// Reads the settings in the console's directory. Without the file, nothing is sent.
     pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(FILE);
@@ -104,18 +104,18 @@ impl Settings {
                 let line = before.unwrap_or_default().matches('\n').count() + 1;
                 anyhow!("line {line}: {}", error.message())
             })?;
-            Self::of(file, folder)
+            Self::from_file(file, folder)
         };
         read().with_context(|| format!("cannot use `{}`", path.display()))
     }
 
-    fn of(file: SettingsFile, folder: &Path) -> anyhow::Result<Self> {
+    fn from_file(file: SettingsFile, folder: &Path) -> anyhow::Result<Self> {
         let mut webhooks: Vec<Webhook> = Vec::new();
         for table in file.webhook {
             let name = table.name.clone();
             check_name(&name)?;
             ensure!(
-                webhooks.iter().all(|it| it.name != name),
+                webhooks.iter().all(|webhook| webhook.name != name),
                 "two webhooks have the name `{name}`"
             );
             webhooks.push(
@@ -128,12 +128,11 @@ impl Settings {
         let notice = file
             .review_notice
             .as_deref()
-            .map(candor_runtime::duration::parse);
-        let notice = notice
+            .map(candor_runtime::duration::parse)
             .transpose()
             .map_err(|error| anyhow!("invalid `review_notice`: {error}"))?;
         Ok(Self {
-            address: file.address.as_deref().map(address).transpose()?,
+            address: file.address.as_deref().map(parse_address).transpose()?,
             review_notice: notice.unwrap_or(DEFAULT_NOTICE),
             resolvers: file.resolvers,
             webhooks,
@@ -141,13 +140,14 @@ impl Settings {
     }
 }
 
-fn address(text: &str) -> anyhow::Result<String> {
+fn parse_address(text: &str) -> anyhow::Result<String> {
     let is_plain = |url: &Url| {
         ["http", "https"].contains(&url.scheme()) && url.query().or(url.fragment()).is_none()
     };
-    let url = Url::parse(text).ok().filter(is_plain);
-    let url =
-        url.context("invalid `address`: expected a URL such as https://console.example.net")?;
+    let url = Url::parse(text)
+        .ok()
+        .filter(is_plain)
+        .context("invalid `address`: expected a URL such as https://console.example.net")?;
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
 
@@ -166,21 +166,25 @@ impl WebhookTable {
 
         let secrets = self
             .secret_file
-            .map(|file| secrets(&folder.join(file)))
+            .map(|file| read_secrets(&folder.join(file)))
             .transpose()?;
         ensure!(
-            secrets.is_some() || self.format == Format::Slack,
+            secrets.is_some() || self.format == MessageFormat::Slack,
             "it needs a `secret_file`: `candor-console alerts secret` prints a new secret"
         );
 
-        let kinds = self
-            .kinds
-            .map(|names| names.iter().map(|name| kind(name)).collect());
-        let kinds: Vec<_> = kinds.unwrap_or_else(|| Ok(Kind::ALL.into()))?;
+        let kinds: Vec<_> = match self.kinds {
+            Some(names) => names
+                .iter()
+                .map(|name| parse_kind(name))
+                .collect::<anyhow::Result<_>>()?,
+            None => Kind::ALL.into(),
+        };
         ensure!(
             !kinds.is_empty(),
             "`kinds` is empty: remove it to send all kinds"
         );
+
         Ok(Webhook {
             name: self.name,
             url,
@@ -193,7 +197,7 @@ impl WebhookTable {
     }
 }
 
-fn kind(name: &str) -> anyhow::Result<Kind> {
+fn parse_kind(name: &str) -> anyhow::Result<Kind> {
     Kind::named(name).with_context(|| {
         let known = Kind::ALL.map(Kind::name).join(", ");
         format!("unknown kind `{}`: expected one of {known}", escaped(name))
@@ -206,14 +210,17 @@ fn read_text(path: &Path) -> anyhow::Result<String> {
 }
 
 /// Reads one secret from each line.
-fn secrets(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
+fn read_secrets(path: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
     let decode = |line: &str| {
         let encoded = line.strip_prefix(SECRET_PREFIX).unwrap_or(line);
-        let secret = STANDARD_NO_PAD.decode(encoded.trim_end_matches('=')).ok();
-        secret.filter(|secret| SECRET_BYTES.contains(&secret.len()))
+        STANDARD_NO_PAD
+            .decode(encoded.trim_end_matches('='))
+            .ok()
+            .filter(|secret| SECRET_BYTES.contains(&secret.len()))
     };
+
     let secrets: Option<Vec<_>> = read_text(path)?.split_whitespace().map(decode).collect();
-    secrets.filter(|all| !all.is_empty()).with_context(|| {
+    secrets.filter(|secrets| !secrets.is_empty()).with_context(|| {
         let path = path.display();
         format!(
             "invalid secret in `{path}`: expected `{SECRET_PREFIX}` and 24 to 64 bytes in base64"

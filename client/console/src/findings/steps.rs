@@ -6,7 +6,7 @@ use candor_records::findings::{Action, DECISION, KIND, NOTE_ROLE, Remedy, Step};
 use candor_records::json::to_canonical;
 use serde_json::{Map, Value};
 
-use super::board::Facts;
+use super::store::Facts;
 use crate::replica::Snapshot;
 
 /// The fields of a step. All are permanent, whatever the client's list of permanent fields.
@@ -26,7 +26,7 @@ const SUMMARY_MAX: usize = 200;
 
 /// A step that is yet to be recorded.
 #[derive(Clone)]
-pub(crate) struct Draft {
+pub(crate) struct StepDraft {
     pub(crate) action: Action,
     pub(crate) owner: Option<String>,
     pub(crate) remedy: Option<Remedy>,
@@ -37,17 +37,19 @@ pub(crate) struct Draft {
 /// Records steps under the client's actor, and returns the outcome of each.
 pub(crate) async fn record(
     client: &Client,
-    steps: &[(Facts, Draft)],
+    steps: &[(Facts, StepDraft)],
 ) -> anyhow::Result<Vec<Result<Recorded, candor_client::Error>>> {
-    let records = steps.iter().map(|(facts, draft)| draft.to_record(facts));
-    let records = records.collect::<anyhow::Result<_>>()?;
+    let records = steps
+        .iter()
+        .map(|(facts, draft)| draft.to_record(facts))
+        .collect::<anyhow::Result<_>>()?;
     let client = client
         .clone()
         .with_permanent_fields(&FIELDS.map(String::from));
     Ok(client.add_records(records, ChangeOptions::default()).await)
 }
 
-impl Draft {
+impl StepDraft {
     fn to_record(&self, facts: &Facts) -> anyhow::Result<NewRecord> {
         let summary: String = facts.summary.chars().take(SUMMARY_MAX).collect();
         let values = [
@@ -60,10 +62,13 @@ impl Draft {
             Some(&summary),
             facts.month.as_deref(),
         ];
-        let fields = FIELDS.into_iter().zip(values);
-        let fields = fields.map(|(name, value)| (name.to_owned(), Value::from(value)));
+        let fields = FIELDS
+            .into_iter()
+            .zip(values)
+            .map(|(name, value)| (name.to_owned(), Value::from(value)));
+
         let schema = candor_records::schema_of(KIND);
-        let mut record = NewRecord::new(subject_of(facts), KIND, &schema, "{}")?;
+        let mut record = NewRecord::new(step_subject(facts), KIND, &schema, "{}")?;
         record.record = to_canonical(&fields.collect::<Map<_, _>>());
         Ok(match &self.note {
             Some(note) => record.with(NOTE_ROLE, "text/plain; charset=utf-8", note.clone()),
@@ -73,12 +78,19 @@ impl Draft {
 }
 
 /// A step is stored with what it is about, so that evidence, holds and erasures cover it.
-fn subject_of(facts: &Facts) -> Subject {
-    let model = facts.model.clone().zip(facts.version.clone());
-    let model = model.map(|(name, version)| Subject::Model(Model { name, version }));
-    let model = model.filter(|subject| Subject::parse(&subject.to_string()).is_ok());
-    let subject = facts.case.clone().map(Subject::Decision).or(model);
-    subject.unwrap_or_else(|| Subject::Decision(DECISION.to_owned()))
+fn step_subject(facts: &Facts) -> Subject {
+    if let Some(case) = &facts.case {
+        return Subject::Decision(case.clone());
+    }
+
+    if let Some((name, version)) = facts.model.clone().zip(facts.version.clone()) {
+        // A record can name a model that is not valid as a subject.
+        let model = Subject::Model(Model { name, version });
+        if Subject::parse(&model.to_string()).is_ok() {
+            return model;
+        }
+    }
+    Subject::Decision(DECISION.to_owned())
 }
 
 /// Returns the steps from the entry `next` on.

@@ -10,12 +10,12 @@ use candor_ledger::ids::Seq;
 use candor_records::findings::Kind;
 use serde_json::{Value, json};
 
-use super::delivery::Courier;
+use super::delivery::WebhookSender;
 use super::message::Message;
-use super::settings::Settings;
-use super::{Facts, Monitor, cases, measured, noted};
+use super::settings::AlertSettings;
+use super::{Facts, Monitor, cases, measured, record_failure};
 use crate::monitoring::Selection;
-use crate::testing::{Ledger, assert_contains, error_of, with_ledger};
+use crate::testing::{Ledger, assert_contains, error_text, with_ledger};
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
@@ -50,7 +50,7 @@ async fn update(ledger: &Ledger, monitor: &Monitor) {
     monitor
         .judge_cases(&replica, &tokio::sync::Mutex::default())
         .await;
-    monitor.note_failures(None);
+    monitor.raise_failures(None);
     monitor.measure(&replica);
     monitor.analyse(&replica).await;
     assert_eq!(Vec::from_iter(monitor.problems()), []);
@@ -58,15 +58,15 @@ async fn update(ledger: &Ledger, monitor: &Monitor) {
 
 /// Lists each finding's kind, case or month, and state.
 fn listed(monitor: &Monitor) -> Vec<String> {
-    let board = monitor.board();
-    let lines = board.all().map(|one| {
-        let facts = &one.finding.facts;
+    let store = monitor.store();
+    let lines = store.all().map(|status| {
+        let facts = &status.finding.facts;
         let name = facts
             .case
             .as_ref()
             .or(facts.month.as_ref())
             .map_or("-", String::as_str);
-        format!("{} {name} {}", facts.kind.name(), one.state().name())
+        format!("{} {name} {}", facts.kind.name(), status.state().name())
     });
     let mut lines: Vec<_> = lines.collect();
     lines.sort();
@@ -75,8 +75,8 @@ fn listed(monitor: &Monitor) -> Vec<String> {
 
 fn violation(monitor: &Monitor, case: &str) -> Facts {
     monitor
-        .board()
-        .of_case(Kind::Violation, case)
+        .store()
+        .find_by_case(Kind::Violation, case)
         .unwrap()
         .finding
         .facts
@@ -132,9 +132,9 @@ impl Receiver {
     /// Delivers what is due after a start, and returns the IDs and bodies that were accepted.
     async fn deliver(&self, monitor: &Monitor) -> Vec<(String, String)> {
         let webhook = monitor.settings().webhooks[0].clone();
-        let mut courier = Courier::new(monitor, webhook).unwrap();
-        while courier.attempt().await {}
-        courier.store().unwrap();
+        let mut sender = WebhookSender::new(monitor, webhook).unwrap();
+        while sender.attempt().await {}
+        sender.store_cursor().unwrap();
         std::mem::take(&mut self.accepted.lock().unwrap())
     }
 }
@@ -150,7 +150,7 @@ fn the_signature_is_that_of_the_standards_own_test_vector() {
     let webhook = "[[webhook]]\nname = 'w'\nurl = 'https://example.net'\nsecret_file = 's'";
     std::fs::write(folder.path().join("alerts.toml"), webhook).unwrap();
 
-    let secrets = Settings::read(folder.path())
+    let secrets = AlertSettings::read(folder.path())
         .unwrap()
         .webhooks
         .remove(0)
@@ -202,7 +202,7 @@ fn invalid_settings_are_refused_without_quoting_a_secret() {
             format!("[[webhook]]\nname = 'w'\n{table}"),
         )
         .unwrap();
-        let error = error_of(Settings::read(folder.path()));
+        let error = error_text(AlertSettings::read(folder.path()));
         assert!(
             error.contains(expected) && !error.contains("TOPSECRET"),
             "{error}"
@@ -396,7 +396,8 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
         ledger.add(call(3));
         ledger.advance(Duration::from_hours(1));
         for kind in [Kind::CheckFailed, Kind::RetentionFailed] {
-            noted::<()>(ledger.folder(), kind, Err(anyhow::anyhow!("it broke"))).unwrap_err();
+            record_failure::<()>(ledger.folder(), kind, Err(anyhow::anyhow!("it broke")))
+                .unwrap_err();
         }
 
         let monitor = restart(&ledger).await;
@@ -410,9 +411,9 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
         assert_eq!(listed(&monitor), expected);
 
         let summaries: String = monitor
-            .board()
+            .store()
             .all()
-            .map(|it| it.finding.facts.summary.clone())
+            .map(|status| status.finding.facts.summary.clone())
             .collect();
         assert_contains(
             &summaries,
@@ -429,18 +430,20 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
                 since: since.to_owned(),
                 ..Selection::default()
             };
-            let all = measured(&snapshot, ledger.folder(), &selection).unwrap();
-            let all = all
-                .iter()
-                .filter(|it| it.kind == Kind::Fairness && it.passed == Some(false));
+            let all = measured(&snapshot, ledger.folder(), &selection)
+                .unwrap()
+                .into_iter()
+                .filter(|measurement| {
+                    measurement.kind == Kind::Fairness && measurement.passed == Some(false)
+                });
             assert_eq!(all.count(), failed);
         }
 
         // The record arrives late, and the console's own check fails.
         ledger.add(call(2));
         update(&ledger, &monitor).await;
-        monitor.note_failures(Some("a segment is corrupt"));
-        monitor.note_failures(None);
+        monitor.raise_failures(Some("a segment is corrupt"));
+        monitor.raise_failures(None);
         let all = listed(&monitor);
         assert_eq!(
             [&all[0], &all[1], &all[4]],

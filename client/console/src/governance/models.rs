@@ -15,10 +15,10 @@ use crate::replica::segment::Segment;
 pub(crate) struct Models {
     pub(crate) approvals: Approvals,
     /// In the ledger's order.
-    pub(super) events: Vec<Event>,
+    pub(super) events: Vec<ModelEvent>,
 }
 
-pub(crate) struct Event {
+pub(crate) struct ModelEvent {
     pub(crate) entry: Entry,
     pub(super) hash: [u8; 32],
     pub(super) model: String,
@@ -36,8 +36,11 @@ impl Models {
 
         for part in snapshot.parts() {
             if part.outline.may_have_kind(&["model"]) {
-                for line in block_in_place(|| lines(part))? {
-                    events.extend(Event::of(Entry::parse(line.as_bytes())?, &line));
+                for line in block_in_place(|| model_lines(part))? {
+                    events.extend(ModelEvent::from_entry(
+                        Entry::parse(line.as_bytes())?,
+                        &line,
+                    ));
                 }
             }
         }
@@ -48,13 +51,15 @@ impl Models {
         Ok(Self { approvals, events })
     }
 
-    pub(crate) fn event(&self, seq: Seq) -> Option<&Event> {
-        let at = self.events.binary_search_by_key(&seq, |it| it.entry.seq);
-        self.events.get(at.ok()?)
+    pub(crate) fn event(&self, seq: Seq) -> Option<&ModelEvent> {
+        let index = self
+            .events
+            .binary_search_by_key(&seq, |event| event.entry.seq);
+        self.events.get(index.ok()?)
     }
 }
 
-fn lines(part: &Segment) -> anyhow::Result<Vec<String>> {
+fn model_lines(part: &Segment) -> anyhow::Result<Vec<String>> {
     part.derive("models", &(), || {
         let mut lines = Vec::new();
         part.each_line(&["model"], |line| {
@@ -65,8 +70,8 @@ fn lines(part: &Segment) -> anyhow::Result<Vec<String>> {
     })
 }
 
-impl Event {
-    fn of(entry: Entry, line: &str) -> Option<Self> {
+impl ModelEvent {
+    fn from_entry(entry: Entry, line: &str) -> Option<Self> {
         let record = Record::of(&entry).filter(|record| record.text("event").is_some())?;
         let Subject::Model(model) = &entry.subject else {
             return None;

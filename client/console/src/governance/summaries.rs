@@ -17,24 +17,24 @@ use candor_records::view::{Record, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
 
-use super::{Answers, Judge, Summary, Tally, entries_of, next_round};
+use super::{AnswerSet, Judge, Summary, Tally, next_batch, parse_entries};
 use crate::replica::Snapshot;
-use crate::replica::derived::name_of;
+use crate::replica::derived::segment_file_name;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 use crate::replica::snapshot::each_judged;
 
-mod leads;
+mod changed_cases;
 
-pub(crate) use leads::{Leads, Marks};
+pub(crate) use changed_cases::{ChangedCases, ScanCursor};
 
 /// The state of each segment's answers, by its first entry.
 #[derive(Default)]
 pub(crate) struct Summaries {
-    basis: Basis,
-    heads: BTreeMap<u64, Head>,
+    basis: VerdictInputs,
+    heads: BTreeMap<u64, SegmentHeader>,
     /// The ID and the rows of the head that was extended last. That is usually the tail's.
-    latest: Option<(u64, Vec<Row>)>,
+    latest: Option<(u64, Vec<VerdictRow>)>,
 }
 
 /// The answers about all cases of one snapshot.
@@ -46,7 +46,7 @@ pub(crate) struct Verdicts<'v> {
 
 /// What every answer depends on.
 #[derive(Default, PartialEq, Serialize)]
-struct Basis {
+struct VerdictInputs {
     rules: String,
     first: u64,
     approvers: Vec<String>,
@@ -54,7 +54,7 @@ struct Basis {
 
 /// The digest of a segment's rows.
 #[derive(Clone, Default, Deserialize, Serialize)]
-struct Head {
+struct SegmentHeader {
     /// Binds the file of the rows to this head.
     id: u64,
     /// The first entry that is not covered, and the leaf hash of the one before.
@@ -65,7 +65,7 @@ struct Head {
     /// By model and version, the latest second in which an event can occur and change a row.
     uses: BTreeMap<(String, Option<String>), u64>,
     /// The change in the number of cases, once all deadlines have passed. It has all rows' answers.
-    changes: BTreeMap<Answers, i64>,
+    changes: BTreeMap<AnswerSet, i64>,
     last_deadline: Option<u64>,
     occurred: Option<Span>,
     has_undated: bool,
@@ -73,12 +73,12 @@ struct Head {
 
 /// The answers about a case with the entries up to one of them.
 #[derive(Clone, Copy, Deserialize, Serialize)]
-struct Row {
+struct VerdictRow {
     is_retracted: bool,
     last_entry: u64,
     /// The newest judged record.
     record: u64,
-    answers: Answers,
+    answers: AnswerSet,
     /// The row applies to checkpoints from this time on, up to its deadline.
     since: u64,
     deadline: Option<u64>,
@@ -98,7 +98,7 @@ impl Summaries {
         judge: &'v Judge,
         snapshot: &'v Snapshot,
     ) -> anyhow::Result<Verdicts<'v>> {
-        let basis = Basis {
+        let basis = VerdictInputs {
             rules: format!("{} {:?}", env!("CARGO_PKG_VERSION"), Revision::default()),
             first: snapshot.first.0,
             approvers: judge.approvers.clone(),
@@ -112,7 +112,9 @@ impl Summaries {
 
         for part in snapshot.parts() {
             let head = self.heads.get(&part.seqs.start);
-            if !head.is_some_and(|it| it.end == part.seqs.end && it.events == judge.events_seen()) {
+            if !head
+                .is_some_and(|head| head.end == part.seqs.end && head.events == judge.events_seen())
+            {
                 block_in_place(|| self.update_part(judge, snapshot, part))?;
                 // The process may be stopping.
                 yield_now().await;
@@ -134,51 +136,70 @@ impl Summaries {
     ) -> anyhow::Result<()> {
         let first = part.seqs.start;
         let end = part.seqs.end;
-        let name = name_of(first, "tally");
-        let head = self.heads.remove(&first);
-        let head = head.or_else(|| snapshot.derived.read(&name, &self.basis));
+        let name = segment_file_name(first, "tally");
+
+        let head = self
+            .heads
+            .remove(&first)
+            .or_else(|| snapshot.derived.read(&name, &self.basis));
         let mut head = match head {
             Some(head) if head.fits(part)? && !head.is_outdated(judge) => head,
-            _ => Head::at(first),
+            _ => SegmentHeader::empty_at(first),
         };
         head.events = judge.events_seen();
+
         if head.end < end {
+            // Without the stored rows, the segment is judged again from its start.
             let mut rows = self.stored_rows(snapshot, first, &head).unwrap_or_else(|| {
-                head = Head {
+                head = SegmentHeader {
                     events: head.events,
-                    ..Head::at(first)
+                    ..SegmentHeader::empty_at(first)
                 };
                 Vec::new()
             });
             rows.extend(head.extend(judge, snapshot, part, end)?);
-            (head.id, head.leaf) = (rand::random(), part.leaf_at(end - 1)?.0);
+            head.id = rand::random();
+            head.leaf = part.leaf_at(end - 1)?.0;
+
             self.store_rows(snapshot, first, &head, &rows);
             snapshot.derived.write(&name, &self.basis, &head);
             self.latest = Some((head.id, rows));
         }
+
         self.heads.insert(first, head);
         Ok(())
     }
 
-    fn stored_rows(&self, snapshot: &Snapshot, first: u64, head: &Head) -> Option<Vec<Row>> {
+    fn stored_rows(
+        &self,
+        snapshot: &Snapshot,
+        first: u64,
+        head: &SegmentHeader,
+    ) -> Option<Vec<VerdictRow>> {
         match &self.latest {
             Some((id, rows)) if *id == head.id => Some(rows.clone()),
             _ => {
-                let name = name_of(first, "verdicts");
+                let name = segment_file_name(first, "verdicts");
                 snapshot.derived.read(&name, &(&self.basis, head.id))
             }
         }
     }
 
-    fn store_rows(&self, snapshot: &Snapshot, first: u64, head: &Head, rows: &[Row]) {
-        let name = name_of(first, "verdicts");
+    fn store_rows(
+        &self,
+        snapshot: &Snapshot,
+        first: u64,
+        head: &SegmentHeader,
+        rows: &[VerdictRow],
+    ) {
+        let name = segment_file_name(first, "verdicts");
         let basis = (&self.basis, head.id);
         snapshot.derived.write(&name, &basis, &rows);
     }
 }
 
-impl Head {
-    fn at(first: u64) -> Self {
+impl SegmentHeader {
+    fn empty_at(first: u64) -> Self {
         Self {
             end: first,
             ..Self::default()
@@ -187,14 +208,18 @@ impl Head {
 
     /// Returns whether this covers the first entries of a segment, and not those of another ledger.
     fn fits(&self, part: &Segment) -> anyhow::Result<bool> {
-        let last = self.end.checked_sub(1).filter(|it| part.seqs.contains(it));
+        let last = self
+            .end
+            .checked_sub(1)
+            .filter(|seq| part.seqs.contains(seq));
         let leaf = last.map(|last| part.leaf_at(last)).transpose()?;
         Ok(leaf.is_some_and(|leaf| leaf.0 == self.leaf))
     }
 
     /// Returns whether a newer model event can change a row.
     fn is_outdated(&self, judge: &Judge) -> bool {
-        let Some((seen, newer)) = judge.models.events.split_at_checked(self.events.0) else {
+        let (seen_count, last_seen_hash) = self.events;
+        let Some((seen, newer)) = judge.models.events.split_at_checked(seen_count) else {
             return true;
         };
 
@@ -202,13 +227,14 @@ impl Head {
             let key = (model.to_owned(), version.map(str::to_owned));
             self.uses.get(&key)
         };
-        seen.last().map(|event| event.hash) != self.events.1
+        seen.last().map(|event| event.hash) != last_seen_hash
             || newer.iter().any(|event| {
                 let is_first = || seen.iter().all(|other| other.model != event.model);
                 let second = event.occurred.as_seconds();
                 // A model's first event matters to its uses that name no version.
                 (latest(&event.model, None).is_some() && is_first())
-                    || latest(&event.model, Some(&event.version)).is_some_and(|it| second <= *it)
+                    || latest(&event.model, Some(&event.version))
+                        .is_some_and(|last_use| second <= *last_use)
             })
     }
 
@@ -219,16 +245,21 @@ impl Head {
         snapshot: &Snapshot,
         part: &Segment,
         end: u64,
-    ) -> anyhow::Result<Vec<Row>> {
-        let (new, mut rows) = (self.end..end, Vec::new());
+    ) -> anyhow::Result<Vec<VerdictRow>> {
+        let new = self.end..end;
+        let mut rows = Vec::new();
         let cases = Vec::from_iter(snapshot.cases(cases_in(part, &new)?, end)?);
+
         let mut remaining = cases.as_slice();
         while !remaining.is_empty() {
-            let (round, seqs) = next_round(&mut remaining);
+            let (batch, seqs) = next_batch(&mut remaining);
             let lines = snapshot.lines_at(seqs)?;
-            for (_, seqs) in round {
-                let entries = entries_of(seqs, &lines)?;
+            for (_, seqs) in batch {
+                let entries = parse_entries(seqs, &lines)?;
                 let entries = Vec::from_iter(&entries);
+
+                // Retract the answers that the case had before these entries, then add its new
+                // ones.
                 let earlier = entries.partition_point(|entry| entry.seq.0 < new.start);
                 self.add(judge, entries.split_at(earlier).0, true, &mut rows);
                 self.add(judge, &entries, false, &mut rows);
@@ -239,7 +270,13 @@ impl Head {
     }
 
     /// Adds the rows of a case: one for the time before each deadline, and one for ever after.
-    fn add(&mut self, judge: &Judge, case: &[&Entry], is_retracted: bool, rows: &mut Vec<Row>) {
+    fn add(
+        &mut self,
+        judge: &Judge,
+        case: &[&Entry],
+        is_retracted: bool,
+        rows: &mut Vec<VerdictRow>,
+    ) {
         let Some(last_entry) = case.last().map(|entry| entry.seq.0) else {
             return;
         };
@@ -247,21 +284,22 @@ impl Head {
         let retracted = retraction::retracted(case);
         let records = case.iter().filter_map(|entry| Record::of(entry));
         let uses = records.filter(|record| record.is("decision") || record.is("inference"));
+
         let mut occurred = None;
-        let mut is_approved = true;
-        for used in uses
+        for record in uses
             .clone()
-            .filter(|it| !retracted.contains_key(&it.entry.seq))
+            .filter(|record| !retracted.contains_key(&record.entry.seq))
         {
-            Span::include(&mut occurred, used.occurred().0);
+            Span::include(&mut occurred, record.occurred().0);
         }
 
+        let mut is_approved = true;
         let mut next = Some(0);
         while let Some(since) = next
             && let Some(judgement) = judge.case(case, Micros(since))
         {
-            let summary = Summary::of(&judgement);
-            let row = Row {
+            let summary = Summary::from_judgement(&judgement);
+            let row = VerdictRow {
                 is_retracted,
                 last_entry,
                 record: summary.record.0,
@@ -276,22 +314,29 @@ impl Head {
             rows.push(row);
         }
 
-        for used in uses {
-            let Some(model) = used.text("model") else {
+        for record in uses {
+            let Some(model) = record.text("model") else {
                 continue;
             };
-            let version = used.text("model_version").map(str::to_owned);
+            let version = record.text("model_version").map(str::to_owned);
             let latest = self.uses.entry((model.to_owned(), version)).or_default();
+
             // An approved use depends only on the events that occurred before it.
-            let second =
-                (is_approved && retracted.is_empty()).then(|| used.occurred().as_seconds());
-            *latest = second.unwrap_or(u64::MAX).max(*latest);
+            let second = if is_approved && retracted.is_empty() {
+                record.occurred().as_seconds()
+            } else {
+                u64::MAX
+            };
+            *latest = second.max(*latest);
         }
     }
 
-    fn count(&mut self, row: Row) {
+    fn count(&mut self, row: VerdictRow) {
         let change = self.changes.entry(row.answers).or_default();
-        *change += row.deadline.map_or(row.change(), |_| 0);
+        if row.deadline.is_none() {
+            *change += row.change();
+        }
+
         self.last_deadline = self.last_deadline.max(row.deadline);
         let spans = self.occurred.into_iter().chain(row.occurred);
         self.occurred = spans.reduce(Span::union);
@@ -299,11 +344,11 @@ impl Head {
     }
 
     fn may_overlap(&self, period: Span) -> bool {
-        self.has_undated || self.occurred.is_some_and(|own| own.overlaps(period))
+        self.has_undated || self.occurred.is_some_and(|span| span.overlaps(period))
     }
 }
 
-impl Row {
+impl VerdictRow {
     fn change(self) -> i64 {
         if self.is_retracted { -1 } else { 1 }
     }
@@ -326,11 +371,14 @@ impl Verdicts<'_> {
         let period = period.unwrap_or(ALL_TIME);
         let mut changes = BTreeMap::new();
         let mut add =
-            |answers: Answers, change: i64| *changes.entry(answers).or_insert(0) += change;
+            |answers: AnswerSet, change: i64| *changes.entry(answers).or_insert(0) += change;
         for (part, head) in self.newest_first(period) {
+            // The header's sums suffice if no deadline is pending and the period covers all rows.
             let is_final = head.last_deadline < Some(self.judge.as_of.0);
-            if is_final && head.occurred.is_none_or(|own| period.contains(own)) {
-                head.changes.iter().for_each(|(key, n)| add(*key, *n));
+            if is_final && head.occurred.is_none_or(|span| period.contains(span)) {
+                for (answers, change) in &head.changes {
+                    add(*answers, *change);
+                }
             } else {
                 for row in self.rows(part, head, period)? {
                     add(row.answers, row.change());
@@ -363,7 +411,11 @@ impl Verdicts<'_> {
             if records.len() == max && records.first() >= Some(&part.seqs.end) {
                 break;
             }
-            if !head.changes.keys().any(|it| it.has(question, answer)) {
+            if !head
+                .changes
+                .keys()
+                .any(|answers| answers.has(question, answer))
+            {
                 continue;
             }
 
@@ -384,6 +436,7 @@ impl Verdicts<'_> {
         if records.is_empty() {
             return Ok("SELECT decision FROM entries WHERE FALSE".to_owned());
         }
+
         let seqs = records
             .iter()
             .map(u64::to_string)
@@ -394,7 +447,7 @@ impl Verdicts<'_> {
         ))
     }
 
-    fn newest_first(&self, period: Span) -> impl Iterator<Item = (&Segment, &Head)> {
+    fn newest_first(&self, period: Span) -> impl Iterator<Item = (&Segment, &SegmentHeader)> {
         let parts = self.snapshot.parts().rev().map(|part| {
             let head = self.summaries.heads.get(&part.seqs.start);
             (&**part, head.expect("invariant: `update` made each head"))
@@ -403,19 +456,27 @@ impl Verdicts<'_> {
     }
 
     /// Returns the rows that apply now and overlap a period. A damaged file is rebuilt.
-    fn rows(&self, part: &Segment, head: &Head, period: Span) -> anyhow::Result<Vec<Row>> {
+    fn rows(
+        &self,
+        part: &Segment,
+        head: &SegmentHeader,
+        period: Span,
+    ) -> anyhow::Result<Vec<VerdictRow>> {
         let first = part.seqs.start;
         let as_of = self.judge.as_of.0;
-        let rebuild = || {
-            let rows = Head::at(first).extend(self.judge, self.snapshot, part, head.end)?;
+        let mut rows = if let Some(rows) = self.summaries.stored_rows(self.snapshot, first, head) {
+            rows
+        } else {
+            let rows =
+                SegmentHeader::empty_at(first).extend(self.judge, self.snapshot, part, head.end)?;
             self.summaries.store_rows(self.snapshot, first, head, &rows);
-            anyhow::Ok(rows)
+            rows
         };
-        let stored = self.summaries.stored_rows(self.snapshot, first, head);
-        let mut rows = stored.map_or_else(rebuild, Ok)?;
+
         rows.retain(|row| {
-            let is_current = row.since <= as_of && row.deadline.is_none_or(|it| as_of <= it);
-            is_current && row.occurred.is_none_or(|own| own.overlaps(period))
+            let is_current =
+                row.since <= as_of && row.deadline.is_none_or(|deadline| as_of <= deadline);
+            is_current && row.occurred.is_none_or(|span| span.overlaps(period))
         });
         Ok(rows)
     }

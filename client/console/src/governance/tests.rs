@@ -138,13 +138,13 @@ fn follow_verdicts(is_stored: bool) {
         )
         .await;
 
-        let [first, last] =
-            ["2023-01-01", "2024-01-01"].map(|it| Micros::parse_typed(it).unwrap().0);
+        let first = Micros::parse_typed("2023-01-01").unwrap().0;
+        let last = Micros::parse_typed("2024-01-01").unwrap().0;
         let year = Some(Span { first, last });
         let replica = ledger.replica().await;
         let tally = tally(&ledger, &replica, year).await.unwrap();
         assert_eq!(
-            Rating::ALL.map(|it| tally.count(Some(Question::Approved), it)),
+            Rating::ALL.map(|rating| tally.count(Some(Question::Approved), rating)),
             [0, 0, 0, 1]
         );
     });
@@ -210,7 +210,10 @@ fn a_start_judges_only_what_is_new_and_a_changed_file_is_rebuilt_not_believed() 
         ledger.damage_segment(64);
         let replica = ledger.replica().await;
         let found = tally(&ledger, &replica, None).await.unwrap();
-        assert_eq!(Rating::ALL.map(|it| found.count(None, it)), [2, 0, 0, 1]);
+        assert_eq!(
+            Rating::ALL.map(|rating| found.count(None, rating)),
+            [2, 0, 0, 1]
+        );
         ledger.write("approvers", "board");
         assert!(tally(&ledger, &replica, None).await.is_err());
     });
@@ -236,7 +239,9 @@ fn an_erasure_reaches_the_findings_of_a_stored_case() {
             assert_eq!(tally.count(Some(question), Rating::Yes), 1);
 
             let cases = all.newest(None, Some(question), Rating::Yes, 9).unwrap();
-            let found = judge.findings(&tables, (&cases, Vec::new()), |it| it.question == question);
+            let found = judge.findings(&tables, (&cases, Vec::new()), |finding| {
+                finding.question == question
+            });
             rows(&[found.await.unwrap()], "reason").concat()
         };
         assert_eq!(reasons().await, "everything required is recorded");

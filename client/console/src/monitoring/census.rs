@@ -7,8 +7,8 @@ use candor_ledger::ids::Seq;
 use tokio::task::{block_in_place, yield_now};
 
 use super::groups::READS_MAX;
-use super::names::Names;
-use super::{Filter, stored};
+use super::names::Interner;
+use super::{RecordFilter, stored};
 use crate::replica::segment::Segment;
 use crate::sql::Tables;
 use crate::sql::field::field;
@@ -24,7 +24,7 @@ const COLUMNS: [&str; 8] = [
     "time",
 ];
 
-/// Stands for some texts, in less memory.
+/// A truncated digest that replaces texts as a map key, to save memory.
 type Hash = [u8; 12];
 
 /// Where the groups come from.
@@ -36,9 +36,9 @@ pub(super) enum Grouping<'g> {
     Field(&'g str),
 }
 
-/// Decisions that agree in everything that an analysis asks, as numbers of [`Census::names`].
+/// Decisions that an analysis need not tell apart. Each value is interned in [`Census::names`].
 #[derive(Clone, Copy, Eq, Hash, PartialEq)]
-pub(super) struct Cell {
+pub(super) struct DecisionClass {
     pub(super) model: u32,
     pub(super) version: u32,
     pub(super) month: u32,
@@ -47,14 +47,15 @@ pub(super) struct Cell {
     pub(super) truth: Option<u32>,
 }
 
+/// The number of decisions in each class.
 #[derive(Default)]
 pub(super) struct Census<'g> {
-    pub(super) names: Names,
-    pub(super) cells: HashMap<Cell, u32>,
+    pub(super) names: Interner,
+    pub(super) classes: HashMap<DecisionClass, u32>,
     /// The number of decisions whose group can only be in their contents. They count as without one.
     pub(super) unread: usize,
     /// The newest of those, if they are few enough to be read.
-    pub(super) to_read: Vec<(Seq, Cell)>,
+    pub(super) to_read: Vec<(Seq, DecisionClass)>,
     /// The cases of the file of groups that have no decision and no true result, with their group.
     pub(super) unrecorded: HashMap<&'g str, &'g str>,
     truths: HashMap<Hash, u32>,
@@ -66,19 +67,21 @@ pub(super) struct Census<'g> {
 impl<'g> Census<'g> {
     pub(super) async fn take(
         tables: &Tables,
-        filter: &Filter<'_>,
+        filter: &RecordFilter<'_>,
         grouping: Grouping<'g>,
     ) -> anyhow::Result<Self> {
         let mut census = Self::default();
         match grouping {
             Grouping::None => {}
             Grouping::File(groups) => {
-                let groups = groups.iter().map(|(id, it)| (id.as_str(), it.as_str()));
+                let groups = groups
+                    .iter()
+                    .map(|(id, group)| (id.as_str(), group.as_str()));
                 census.unrecorded = groups.collect();
             }
             Grouping::Field(_) => {
                 let add = |[content]: [Option<&str>; 1]| {
-                    census.erased.extend(content.map(|it| hash(&[it])));
+                    census.erased.extend(content.map(|digest| hash(&[digest])));
                     Ok(())
                 };
                 let sql = "SELECT content FROM entries WHERE op = 'value.erase'";
@@ -94,6 +97,7 @@ impl<'g> Census<'g> {
             }
         }
 
+        // Newest first, so that only the latest decision of a case is counted.
         for part in tables.snapshot.parts().rev() {
             let is_needed = filter.may_accept(part) || !census.unrecorded.is_empty();
             if is_needed && part.outline.may_have_kind(&["decision"]) {
@@ -101,29 +105,31 @@ impl<'g> Census<'g> {
                 yield_now().await;
             }
         }
-        (census.truths, census.seen, census.erased) = Default::default();
+
+        // Free the memory that only the counting needs.
+        census.truths = HashMap::new();
+        census.seen = HashSet::new();
+        census.erased = HashSet::new();
         Ok(census)
     }
 
     fn add(
         &mut self,
         part: &Segment,
-        filter: &Filter<'_>,
+        filter: &RecordFilter<'_>,
         grouping: Grouping<'_>,
     ) -> anyhow::Result<()> {
-        let line = matches!(grouping, Grouping::Field(_)).then_some("line");
-        let rows = part.read(&[&COLUMNS, line.as_slice()].concat())?;
-        let [contents, ids, kinds, models, versions, predictions] = [
-            "content",
-            "decision",
-            "kind",
-            "model",
-            "model_version",
-            "prediction",
-        ]
-        .map(|it| rows.texts(it));
+        let line_column = matches!(grouping, Grouping::Field(_)).then_some("line");
+        let rows = part.read(&[&COLUMNS, line_column.as_slice()].concat())?;
+        let contents = rows.texts("content");
+        let ids = rows.texts("decision");
+        let kinds = rows.texts("kind");
+        let models = rows.texts("model");
+        let versions = rows.texts("model_version");
+        let predictions = rows.texts("prediction");
         let occurred = rows.occurred();
-        let lines = line.map(|name| rows.texts(name));
+        let lines = line_column.map(|name| rows.texts(name));
+
         for (row, seq) in rows.seqs().iter().enumerate().rev() {
             let (Some("decision"), Some(id), Some(occurred)) =
                 (kinds.get(row), ids.get(row), occurred(row))
@@ -132,13 +138,14 @@ impl<'g> Census<'g> {
             };
 
             self.unrecorded.remove(id);
-            let [model, version] = [models, versions].map(|it| it.get(row).unwrap_or_default());
+            let model = models.get(row).unwrap_or_default();
+            let version = versions.get(row).unwrap_or_default();
             if !filter.accepts(model, occurred) || !self.seen.insert(hash(&[id, model, version])) {
                 continue;
             }
 
-            let prediction = predictions.get(row).filter(|it| !it.trim().is_empty());
-            let mut cell = Cell {
+            let prediction = predictions.get(row).filter(|text| !text.trim().is_empty());
+            let mut class = DecisionClass {
                 model: self.names.number(model),
                 version: self.names.number(version),
                 month: self.names.month(occurred),
@@ -148,43 +155,52 @@ impl<'g> Census<'g> {
             };
             match grouping {
                 Grouping::None => {}
-                Grouping::File(groups) => cell.group = groups.get(id).and_then(|it| self.group(it)),
+                Grouping::File(groups) => {
+                    class.group = groups.get(id).and_then(|name| self.group(name));
+                }
                 Grouping::Field(name) => {
                     match lines.and_then(|lines| field(lines.get(row)?, name)) {
-                        Some(group) => cell.group = self.group(&group),
-                        None => self.add_unread(Seq(*seq), cell, contents.get(row)),
+                        Some(group) => class.group = self.group(&group),
+                        None => self.add_unread(Seq(*seq), class, contents.get(row)),
                     }
                 }
             }
-            *self.cells.entry(cell).or_default() += 1;
+
+            *self.classes.entry(class).or_default() += 1;
         }
         Ok(())
     }
 
-    fn add_unread(&mut self, seq: Seq, cell: Cell, content: Option<&str>) {
+    fn add_unread(&mut self, seq: Seq, class: DecisionClass, content: Option<&str>) {
         if content.is_some_and(|content| !self.erased.contains(&hash(&[content]))) {
             self.unread += 1;
             if self.unread <= READS_MAX {
-                self.to_read.push((seq, cell));
+                self.to_read.push((seq, class));
             }
         }
     }
 
     fn group(&mut self, name: &str) -> Option<u32> {
-        let name = Some(name.trim()).filter(|name| !name.is_empty());
-        name.map(|name| self.names.number(name))
+        let name = name.trim();
+        if name.is_empty() {
+            return None;
+        }
+        Some(self.names.number(name))
     }
 
-    /// Moves one decision of a cell to the group that its contents name.
-    pub(super) fn regroup(&mut self, cell: Cell, group: &str) {
+    /// Moves one decision of a class to the group that its contents name.
+    pub(super) fn regroup(&mut self, class: DecisionClass, group: &str) {
         let group = self.group(group);
-        *self.cells.entry(Cell { group, ..cell }).or_default() += 1;
-        self.cells.entry(cell).and_modify(|count| *count -= 1);
+        *self
+            .classes
+            .entry(DecisionClass { group, ..class })
+            .or_default() += 1;
+        self.classes.entry(class).and_modify(|count| *count -= 1);
     }
 }
 
 fn hash(texts: &[&str]) -> Hash {
-    // No text in UTF-8 has this byte.
+    // 0xff separates the texts unambiguously, because it never occurs in UTF-8.
     let parts = texts.iter().flat_map(|text| [text.as_bytes(), &[0xff]]);
     let digest = sha256_parts(&parts.collect::<Vec<_>>());
     *digest.first_chunk().expect("invariant: a digest is longer")

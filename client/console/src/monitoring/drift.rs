@@ -10,9 +10,9 @@ use datafusion::arrow::array::RecordBatch;
 use serde_json::Value;
 use tokio::task::block_in_place;
 
-use super::names::Names;
-use super::stored::{self, Use};
-use super::{Filter, PRUNED, Selection, counts, numbers, texts};
+use super::names::Interner;
+use super::stored::{self, Observation};
+use super::{PRUNED, RecordFilter, Selection, counts, numbers, texts};
 use crate::governance::Models;
 use crate::replica::Snapshot;
 
@@ -27,7 +27,7 @@ type Bins = BTreeMap<Option<usize>, u32>;
 
 /// One field of one mandate in one month. Decisions without a reference have no field.
 #[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Series {
+pub(crate) struct DriftSeries {
     pub(crate) model: String,
     pub(crate) version: String,
     pub(crate) category: Option<String>,
@@ -48,15 +48,15 @@ struct Sample {
 
 /// The records of a stored series, in all segments.
 #[derive(Default)]
-struct Observed {
+struct SeriesSamples {
     /// By month, and by whether they are calls.
     samples: BTreeMap<(u32, bool), Sample>,
     /// Whether decisions, calls or both have the field, at any time.
     kinds: BTreeSet<bool>,
 }
 
-pub(crate) struct Row {
-    pub(crate) series: Series,
+pub(crate) struct DriftRow {
+    pub(crate) series: DriftSeries,
     pub(crate) records: u32,
     missing: u32,
     pub(crate) psi: Option<f64>,
@@ -76,13 +76,13 @@ pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Res
     to_table(&compare(snapshot, selection)?)
 }
 
-pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<Row>> {
+pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<DriftRow>> {
     let filter = selection.filter(snapshot)?;
     let models = Models::load(snapshot)?;
     block_in_place(|| rows(snapshot, &models, &filter))
 }
 
-pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
+pub(crate) fn to_table(rows: &[DriftRow]) -> anyhow::Result<RecordBatch> {
     Ok(RecordBatch::try_from_iter([
         ("model", texts(rows, |row| Some(&row.series.model))),
         (
@@ -103,86 +103,115 @@ pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
     ])?)
 }
 
-fn rows(snapshot: &Snapshot, models: &Models, filter: &Filter<'_>) -> anyhow::Result<Vec<Row>> {
-    let mut names = Names::default();
-    let mut all = BTreeMap::<_, Observed>::new();
+fn rows(
+    snapshot: &Snapshot,
+    models: &Models,
+    filter: &RecordFilter<'_>,
+) -> anyhow::Result<Vec<DriftRow>> {
+    let mut names = Interner::default();
+    let mut by_series = BTreeMap::<_, SeriesSamples>::new();
     for part in snapshot.parts() {
         for (series, uses) in stored::uses(part, models, snapshot.first)? {
-            let observed = all.entry(series.clone()).or_default();
-            for (one, count) in uses {
-                observed.kinds.extend(one.has_value.then_some(one.is_call));
-                if filter.accepts(&series.model, Micros(one.occurred)) {
-                    let key = (names.month(Micros(one.occurred)), one.is_call);
-                    observed.samples.entry(key).or_default().add(one, count);
+            let observed = by_series.entry(series.clone()).or_default();
+            for (observation, count) in uses {
+                if observation.has_value {
+                    observed.kinds.insert(observation.is_call);
+                }
+                if filter.accepts(&series.model, Micros(observation.occurred)) {
+                    let key = (
+                        names.month(Micros(observation.occurred)),
+                        observation.is_call,
+                    );
+                    observed
+                        .samples
+                        .entry(key)
+                        .or_default()
+                        .add(observation, count);
                 }
             }
         }
     }
 
     let mut rows = Vec::new();
-    for (series, observed) in all {
-        let reference = series.reference.map(|key| reference(models, key));
-        let reference = reference.transpose()?;
+    for (series, observed) in by_series {
+        let reference = series
+            .reference
+            .map(|key| find_reference(models, key))
+            .transpose()?;
         for (month, sample) in observed.by_month() {
-            let series = Series {
+            let series = DriftSeries {
                 model: series.model.clone(),
                 version: series.version.clone(),
                 month: names.get(month).to_owned(),
-                ..Series::default()
+                ..DriftSeries::default()
             };
             rows.push(match &reference {
-                Some(reference) => Row::compared(series, &sample, reference, filter),
-                None => Row::without_reference(series, &sample),
+                Some(reference) => DriftRow::compared(series, &sample, reference, filter),
+                None => DriftRow::without_reference(series, &sample),
             });
         }
     }
-    rows.sort_by(|one, other| one.series.cmp(&other.series));
+
+    rows.sort_by(|left, right| left.series.cmp(&right.series));
     Ok(rows)
 }
 
 /// The reference for one field, with the entry of its approval and the category of its mandate.
-type Reference = (Seq, Option<String>, Histogram);
+struct Reference {
+    approval: Seq,
+    category: Option<String>,
+    histogram: Histogram,
+}
 
-fn reference(models: &Models, (approval, field): (u64, usize)) -> anyhow::Result<Reference> {
+fn find_reference(models: &Models, (approval, field): (u64, usize)) -> anyhow::Result<Reference> {
     let find = || {
         let mandate = models.event(Seq(approval))?.mandate()?;
         let histogram = mandate.reference?.bins.get(field)?.clone();
-        Some((Seq(approval), mandate.category, histogram))
+        Some(Reference {
+            approval: Seq(approval),
+            category: mandate.category,
+            histogram,
+        })
     };
     find().with_context(|| format!("entry {approval} has no reference"))
 }
 
-impl Row {
+impl DriftRow {
     fn compared(
-        series: Series,
+        series: DriftSeries,
         sample: &Sample,
         reference: &Reference,
-        filter: &Filter<'_>,
+        filter: &RecordFilter<'_>,
     ) -> Self {
-        let (approval, category, reference) = reference;
+        let Reference {
+            approval,
+            category,
+            histogram,
+        } = reference;
         let records = sample.bins.values().sum();
         let (drifted, reason) = if filter.is_pruned(Some(&series.month)) {
             (Rating::NotEvidenced, Some(PRUNED))
         } else {
-            sample.drifted(reference)
+            sample.drifted(histogram)
         };
+
         Self {
-            series: Series {
+            series: DriftSeries {
                 category: category.clone(),
-                field: Some(reference.field().to_owned()),
+                field: Some(histogram.field().to_owned()),
                 approval: *approval,
                 ..series
             },
             records,
             missing: sample.missing,
-            psi: (records >= RECORDS_MIN).then(|| reference.psi(&sample.bins)),
+            psi: (records >= RECORDS_MIN).then(|| histogram.psi(&sample.bins)),
             drifted,
             reason,
-            shares: shares(reference, &sample.bins),
+            shares: shares(histogram, &sample.bins),
         }
     }
 
-    fn without_reference(series: Series, sample: &Sample) -> Self {
+    fn without_reference(series: DriftSeries, sample: &Sample) -> Self {
         Self {
             series,
             records: sample.missing,
@@ -199,26 +228,28 @@ fn shares(reference: &Histogram, bins: &Bins) -> Vec<Share> {
     let percent = |count: u32, total: f64| 100.0 * f64::from(count) / total.max(1.0);
     let expected_total = reference.counts().iter().copied().map(f64::from).sum();
     let total = bins.values().copied().map(f64::from).sum();
-    let known = names_of_bins(reference)
-        .into_iter()
-        .zip(reference.counts().iter().copied());
-    let other = bins
-        .contains_key(&None)
-        .then(|| (None, ("any other value".to_owned(), 0)));
-    let all = (0..).map(Some).zip(known).chain(other);
-    let all = all.map(|(bin, (name, expected))| Share {
+    let share = |bin: Option<usize>, name: String, expected: u32| Share {
         name,
         expected: percent(expected, expected_total),
         found: percent(bins.get(&bin).copied().unwrap_or(0), total),
-    });
-    all.collect()
+    };
+
+    let mut shares: Vec<_> = bin_names(reference)
+        .into_iter()
+        .zip(reference.counts())
+        .enumerate()
+        .map(|(bin, (name, expected))| share(Some(bin), name, *expected))
+        .collect();
+    if bins.contains_key(&None) {
+        shares.push(share(None, "any other value".to_owned(), 0));
+    }
+    shares
 }
 
-fn names_of_bins(reference: &Histogram) -> Vec<String> {
-    let stated = reference.to_json();
+fn bin_names(reference: &Histogram) -> Vec<String> {
+    let json = reference.to_json();
     let member = |name: &str| {
-        stated
-            .get(name)
+        json.get(name)
             .and_then(Value::as_array)
             .into_iter()
             .flatten()
@@ -235,11 +266,13 @@ fn names_of_bins(reference: &Histogram) -> Vec<String> {
         .iter()
         .zip(edges.iter().skip(1))
         .map(|(low, high)| format!("{low} to {high}"));
-    let names = std::iter::once(format!("below {first}")).chain(between);
-    names.chain([format!("{last} or more")]).collect()
+    std::iter::once(format!("below {first}"))
+        .chain(between)
+        .chain([format!("{last} or more")])
+        .collect()
 }
 
-impl Observed {
+impl SeriesSamples {
     fn by_month(self) -> BTreeMap<u32, Sample> {
         let mut months: BTreeMap<u32, Sample> = BTreeMap::new();
         for ((month, is_call), sample) in self.samples {
@@ -253,10 +286,10 @@ impl Observed {
 }
 
 impl Sample {
-    fn add(&mut self, one: Use, count: u32) {
-        self.is_as_stated |= one.is_as_stated;
-        if one.has_value {
-            *self.bins.entry(one.bin).or_default() += count;
+    fn add(&mut self, observation: Observation, count: u32) {
+        self.is_as_stated |= observation.is_as_stated;
+        if observation.has_value {
+            *self.bins.entry(observation.bin).or_default() += count;
         } else {
             self.missing += count;
         }
@@ -272,7 +305,7 @@ impl Sample {
 
     /// Answers whether the month has drifted, with a reason unless that is settled.
     fn drifted(&self, reference: &Histogram) -> (Rating, Option<&'static str>) {
-        let (grade, reason) = if self.bins.values().sum::<u32>() < RECORDS_MIN {
+        let (rating, reason) = if self.bins.values().sum::<u32>() < RECORDS_MIN {
             (Rating::NotEvidenced, "too few records have the field")
         } else if reference.psi(&self.closest(reference)) >= THRESHOLD {
             return (Rating::Yes, None);
@@ -285,7 +318,7 @@ impl Sample {
         } else {
             return (Rating::No, None);
         };
-        (grade, Some(reason))
+        (rating, Some(reason))
     }
 
     /// The index is convex, so it is highest when all missing values are in one bin.
@@ -304,12 +337,13 @@ impl Sample {
     fn closest(&self, reference: &Histogram) -> Bins {
         let mut bins = self.bins.clone();
         for _ in 0..self.missing {
-            let level = |(bin, expected): &(usize, &u32)| {
+            let fill_ratio = |(bin, expected): &(usize, &u32)| {
                 let count = bins.get(&Some(*bin)).copied().unwrap_or(0);
                 (f64::from(count) + 0.5) / f64::from(**expected)
             };
-            let all = reference.counts().iter().enumerate();
-            let lowest = all.min_by(|one, other| level(one).total_cmp(&level(other)));
+            let expected_counts = reference.counts().iter().enumerate();
+            let lowest = expected_counts
+                .min_by(|left, right| fill_ratio(left).total_cmp(&fill_ratio(right)));
             *bins.entry(lowest.map(|(bin, _)| bin)).or_default() += 1;
         }
         bins

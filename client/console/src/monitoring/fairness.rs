@@ -13,13 +13,16 @@ use serde::{Deserialize, Serialize};
 
 use super::census::{Census, Grouping};
 use super::groups::READS_MAX;
-use super::names::Names;
+use super::names::Interner;
 use super::parity::{ByGroup, GROUP_MIN, NoVerdict, Parity, Results};
 use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
 /// The true results that count as positive by default, besides the positive predictions.
 const TRUE_WORDS: [&str; 3] = ["1", "true", "yes"];
+
+/// The number of labels that an error suggests.
+const EXAMPLES_MAX: usize = 20;
 
 /// The definition of an analysis.
 #[derive(Args)]
@@ -44,7 +47,7 @@ pub(crate) struct Analysis {
     #[command(flatten)]
     pub(crate) selection: Selection,
     #[arg(skip)]
-    pub(crate) progress: Arc<groups::Progress>,
+    pub(crate) progress: Arc<groups::ReadProgress>,
 }
 
 /// The numbers of the predictions and of the true results that count as positive.
@@ -78,7 +81,7 @@ pub(crate) struct Counts {
 
 /// The figures of one group, or of all decisions, in a slice.
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Row {
+pub(crate) struct FairnessRow {
     pub(crate) slice: Slice,
     pub(crate) group: Option<String>,
     pub(crate) counts: Counts,
@@ -87,10 +90,14 @@ pub(crate) struct Row {
 }
 
 /// The counts of each group. The group `None` has the decisions whose group is not known.
-type Groups<'g> = BTreeMap<Option<&'g str>, Counts>;
+type CountsByGroup<'g> = BTreeMap<Option<&'g str>, Counts>;
 
 impl Analysis {
-    pub(crate) async fn run(&self, tables: &Tables, client: &Client) -> anyhow::Result<Vec<Row>> {
+    pub(crate) async fn run(
+        &self,
+        tables: &Tables,
+        client: &Client,
+    ) -> anyhow::Result<Vec<FairnessRow>> {
         let filter = self.selection.filter(&tables.snapshot)?;
         let file = self.file()?;
         let grouping = match (&file, &self.attribute) {
@@ -98,6 +105,7 @@ impl Analysis {
             (None, Some(attribute)) => Grouping::Field(attribute),
             (None, None) => Grouping::None,
         };
+
         let mut census = Census::take(tables, &filter, grouping).await?;
         let positives = self.positives(&census)?;
         self.read_groups(&mut census, client).await?;
@@ -106,11 +114,12 @@ impl Analysis {
         let unrecorded = unrecorded(&census);
         let mut rows = Vec::new();
         for (slice, groups) in &sums {
-            let mut parity = Parity::of(&results(groups), &unplaced(slice, &sums, &unrecorded));
+            let mut parity =
+                Parity::compare(&results(groups), &unplaced(slice, &sums, &unrecorded));
             if filter.is_pruned(slice.month.as_deref()) {
                 parity.is_met = Err(NoVerdict::Pruned);
             }
-            rows.extend(rows_of(slice, groups, parity));
+            rows.extend(slice_rows(slice, groups, parity));
         }
         Ok(rows)
     }
@@ -118,27 +127,30 @@ impl Analysis {
     /// Returns the groups by decision ID, if they come from a file.
     fn file(&self) -> anyhow::Result<Option<HashMap<String, String>>> {
         let id_column = self.id_column.as_deref().unwrap_or("decision");
-        let file = self.groups.as_ref().zip(self.attribute.as_ref());
-        file.map(|(path, attribute)| groups::from_file(path, id_column, attribute))
+        self.groups
+            .as_ref()
+            .zip(self.attribute.as_ref())
+            .map(|(path, attribute)| groups::from_file(path, id_column, attribute))
             .transpose()
     }
 
     fn positives(&self, census: &Census<'_>) -> anyhow::Result<Positives> {
-        let predictions = || census.cells.keys().filter_map(|cell| cell.prediction);
+        let predictions = || census.classes.keys().filter_map(|class| class.prediction);
         ensure!(
             predictions().next().is_some(),
             "no decisions with a prediction match the model and the period"
         );
-        let positive = words(&self.positive);
-        let mut positive_truth = words(&self.positive_truth);
+
+        let positive = normalize_labels(&self.positive);
+        let mut positive_truth = normalize_labels(&self.positive_truth);
         if positive_truth.is_empty() {
             positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
         }
 
-        let truths = census.cells.keys().filter_map(|cell| cell.truth);
+        let truths = census.classes.keys().filter_map(|class| class.truth);
         Ok(Positives {
-            predictions: matching("prediction", &positive, predictions(), &census.names)?,
-            truths: matching("true result", &positive_truth, truths, &census.names)?,
+            predictions: positive_labels("prediction", &positive, predictions(), &census.names)?,
+            truths: positive_labels("true result", &positive_truth, truths, &census.names)?,
         })
     }
 
@@ -154,17 +166,18 @@ impl Analysis {
              select a model or a shorter period, or take the groups from a file",
             census.unread
         );
+
         let unread = std::mem::take(&mut census.to_read);
         let seqs = unread.iter().map(|(seq, _)| *seq).collect();
         let groups = groups::from_contents(client, seqs, attribute, &self.progress).await?;
-        for (seq, cell) in unread {
+        for (seq, class) in unread {
             if let Some(group) = groups.get(&seq) {
-                census.regroup(cell, group);
+                census.regroup(class, group);
             }
         }
 
         ensure!(
-            census.cells.keys().any(|cell| cell.group.is_some()),
+            census.classes.keys().any(|class| class.group.is_some()),
             "no decision has a value of `{}`: check its name, and that it was not erased",
             escaped(attribute)
         );
@@ -172,31 +185,39 @@ impl Analysis {
     }
 }
 
-fn words(values: &[String]) -> BTreeSet<String> {
-    let words = values.iter().map(|value| value.trim().to_lowercase());
-    words.filter(|word| !word.is_empty()).collect()
+fn normalize_labels(values: &[String]) -> BTreeSet<String> {
+    values
+        .iter()
+        .map(|value| value.trim().to_lowercase())
+        .filter(|word| !word.is_empty())
+        .collect()
 }
 
 /// Returns the labels that are positive. Fails if there are labels and none is, because every rate
 /// would be wrong after a typing error.
-fn matching(
+fn positive_labels(
     what: &str,
     positive: &BTreeSet<String>,
     labels: impl Iterator<Item = u32>,
-    names: &Names,
+    names: &Interner,
 ) -> anyhow::Result<BTreeSet<u32>> {
     let mut distinct = BTreeSet::new();
     distinct.extend(labels);
     let text = |label: &u32| names.get(*label);
     let is_positive = |label: &u32| positive.contains(&text(label).to_lowercase());
-    let found: BTreeSet<_> = distinct.iter().copied().filter(is_positive).collect();
-    if found.is_empty() && !distinct.is_empty() {
+    let matches: BTreeSet<_> = distinct.iter().copied().filter(is_positive).collect();
+
+    if matches.is_empty() && !distinct.is_empty() {
         let values: BTreeSet<_> = distinct.iter().map(text).collect();
-        let examples = values.iter().take(20).map(|one| escaped(one).to_string());
-        let examples = examples.collect::<Vec<_>>().join(", ");
+        let examples = values
+            .iter()
+            .take(EXAMPLES_MAX)
+            .map(|value| escaped(value).to_string())
+            .collect::<Vec<_>>()
+            .join(", ");
         bail!("no {what} counts as positive: choose from {examples}");
     }
-    Ok(found)
+    Ok(matches)
 }
 
 /// Counts the decisions that a file of groups has and the ledger lacks.
@@ -209,23 +230,24 @@ fn unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
 }
 
 /// Counts the decisions by month, and in all months.
-fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, Groups<'n>> {
+fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, CountsByGroup<'n>> {
     let names = &census.names;
-    let mut sums = BTreeMap::<Slice, Groups<'n>>::new();
-    for (cell, decisions) in census.cells.iter().filter(|(_, count)| **count > 0) {
-        let is_selected = cell
+    let mut sums = BTreeMap::<Slice, CountsByGroup<'n>>::new();
+    for (class, decisions) in census.classes.iter().filter(|(_, count)| **count > 0) {
+        let is_selected = class
             .prediction
-            .map(|it| positives.predictions.contains(&it));
-        let truth = cell.truth.map(|it| positives.truths.contains(&it));
-        let counts = Counts::of(*decisions, is_selected, truth);
-        let group = cell.group.map(|it| names.get(it));
+            .map(|label| positives.predictions.contains(&label));
+        let truth = class.truth.map(|label| positives.truths.contains(&label));
+        let counts = Counts::new(*decisions, is_selected, truth);
+        let group = class.group.map(|label| names.get(label));
+
         let all_months = Slice {
-            model: names.get(cell.model).to_owned(),
-            version: names.get(cell.version).to_owned(),
+            model: names.get(class.model).to_owned(),
+            version: names.get(class.version).to_owned(),
             month: None,
         };
         let slice = Slice {
-            month: Some(names.get(cell.month).to_owned()),
+            month: Some(names.get(class.month).to_owned()),
             ..all_months.clone()
         };
         for slice in [all_months, slice] {
@@ -236,21 +258,23 @@ fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, Gr
     sums
 }
 
-fn results<'g>(groups: &Groups<'g>) -> ByGroup<'g> {
+fn results<'g>(groups: &CountsByGroup<'g>) -> ByGroup<'g> {
     let results = |counts: &Counts| Results {
         selected: counts.selected,
         rejected: counts.decisions - counts.selected,
         unknown: counts.unpredicted,
     };
-    let groups = groups.iter();
-    groups.map(|(group, it)| (*group, results(it))).collect()
+    groups
+        .iter()
+        .map(|(group, counts)| (*group, results(counts)))
+        .collect()
 }
 
 /// Returns the decisions that may belong to a slice without being in it: those that the ledger
 /// lacks, and those of its model that name no version.
 fn unplaced<'g>(
     slice: &Slice,
-    sums: &BTreeMap<Slice, Groups<'g>>,
+    sums: &BTreeMap<Slice, CountsByGroup<'g>>,
     unrecorded: &ByGroup<'g>,
 ) -> ByGroup<'g> {
     let unversioned = Slice {
@@ -258,7 +282,9 @@ fn unplaced<'g>(
         ..slice.clone()
     };
     let mut unplaced = unrecorded.clone();
-    if let Some(groups) = sums.get(&unversioned).filter(|_| unversioned != *slice) {
+    if unversioned != *slice
+        && let Some(groups) = sums.get(&unversioned)
+    {
         for (group, results) in results(groups) {
             unplaced.entry(group).or_default().unknown += results.all();
         }
@@ -267,19 +293,20 @@ fn unplaced<'g>(
 }
 
 /// Returns the row for all decisions of a slice, then one for each group that is large enough.
-fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
-    let row = |group: Option<&str>, counts, parity| Row {
+fn slice_rows(slice: &Slice, groups: &CountsByGroup<'_>, parity: Parity) -> Vec<FairnessRow> {
+    let row = |group: Option<&str>, counts, parity| FairnessRow {
         slice: slice.clone(),
         group: group.map(str::to_owned),
         counts,
         parity,
     };
-    let mut all = Counts::default();
+
+    let mut total = Counts::default();
     let mut rows = Vec::new();
     let mut not_shown = 0;
     let mut has_hidden = false;
     for (group, counts) in groups {
-        all.merge(*counts);
+        total.merge(*counts);
         if group.is_some() && counts.decisions >= GROUP_MIN {
             rows.push(row(*group, *counts, None));
         } else {
@@ -289,24 +316,30 @@ fn rows_of(slice: &Slice, groups: &Groups<'_>, parity: Parity) -> Vec<Row> {
     }
 
     // Subtracting the shown groups from these rates would leave those of the hidden ones.
-    all.is_withheld = has_hidden && not_shown < GROUP_MIN;
-    rows.insert(0, row(None, all, Some(parity)));
+    total.is_withheld = has_hidden && not_shown < GROUP_MIN;
+    rows.insert(0, row(None, total, Some(parity)));
     rows
 }
 
 impl Counts {
     /// Counts decisions that have the same result.
-    fn of(decisions: u32, is_selected: Option<bool>, truth: Option<bool>) -> Self {
-        let all_if = |condition: bool| decisions * u32::from(condition);
-        let truth = truth.filter(|_| is_selected.is_some());
+    fn new(decisions: u32, is_selected: Option<bool>, truth: Option<bool>) -> Self {
+        let Some(is_selected) = is_selected else {
+            return Self {
+                unpredicted: decisions,
+                ..Self::default()
+            };
+        };
+
+        let count_if = |condition: bool| if condition { decisions } else { 0 };
         Self {
-            decisions: all_if(is_selected.is_some()),
-            unpredicted: all_if(is_selected.is_none()),
-            selected: all_if(is_selected == Some(true)),
-            positives: all_if(truth == Some(true)),
-            negatives: all_if(truth == Some(false)),
-            false_positives: all_if(is_selected == Some(true) && truth == Some(false)),
-            false_negatives: all_if(is_selected == Some(false) && truth == Some(true)),
+            decisions,
+            unpredicted: 0,
+            selected: count_if(is_selected),
+            positives: count_if(truth == Some(true)),
+            negatives: count_if(truth == Some(false)),
+            false_positives: count_if(is_selected && truth == Some(false)),
+            false_negatives: count_if(!is_selected && truth == Some(true)),
             is_withheld: false,
         }
     }
@@ -349,7 +382,7 @@ impl Counts {
 }
 
 /// Returns the rows as a table. A null `month` or `group` stands for all of them.
-pub(crate) fn to_table(rows: &[Row]) -> anyhow::Result<RecordBatch> {
+pub(crate) fn to_table(rows: &[FairnessRow]) -> anyhow::Result<RecordBatch> {
     Ok(RecordBatch::try_from_iter([
         ("model", texts(rows, |row| Some(&row.slice.model))),
         ("model_version", texts(rows, |row| Some(&row.slice.version))),

@@ -21,28 +21,30 @@ pub(super) const READS_MAX: usize = 20_000;
 /// After this many reads without a match, the attribute's name is probably mistyped.
 const PROBES: usize = 100;
 
-/// The least and the most reads at once. A read waits for the next checkpoint, so many are needed
-/// to fill one. But on a busy cluster, too many would all wait past the client's timeout.
-const WAVE_SIZES: (usize, usize) = (16, 512);
+/// The least reads at once. A read waits for the next checkpoint, so many are needed to fill one.
+const BATCH_SIZE_MIN: usize = 16;
 
-/// Waves grow while they take half of this time, and shrink when they take longer.
-const WAVE_TIME: Duration = Duration::from_secs(3);
+/// On a busy cluster, more reads at once would all wait past the client's timeout.
+const BATCH_SIZE_MAX: usize = 512;
 
-/// The number of waves in a row that may fail entirely.
-const FAILED_WAVES_MAX: u32 = 5;
+/// Batches grow while they take half of this time, and shrink when they take longer.
+const BATCH_TIME: Duration = Duration::from_secs(3);
+
+/// The number of batches in a row that may fail entirely.
+const FAILED_BATCHES_MAX: u32 = 5;
 
 /// The number of decisions whose contents an analysis has read, and needs to read.
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct ReadProgress {
     pub(crate) read: AtomicUsize,
     pub(crate) needed: AtomicUsize,
 }
 
-/// Reads erasable fields in waves that adapt to the cluster's speed.
-struct Reader<'c> {
+/// Reads erasable fields in batches whose size adapts to the cluster's speed.
+struct FieldReader<'c> {
     client: &'c Client,
     unread: VecDeque<Seq>,
-    wave_size: usize,
+    batch_size: usize,
 }
 
 /// Returns the attribute by decision ID.
@@ -64,6 +66,7 @@ pub(super) fn from_file(
     let read =
         || candor_records::file::read_columns(File::open(path)?, [id_column, attribute], add);
     read().with_context(|| format!("cannot read `{}`", path.display()))?;
+
     if let Some(id) = conflict {
         let path = path.display();
         let id = escaped(&id);
@@ -78,72 +81,78 @@ pub(super) async fn from_contents(
     client: &Client,
     records: Vec<Seq>,
     attribute: &str,
-    progress: &Progress,
+    progress: &ReadProgress,
 ) -> anyhow::Result<BTreeMap<Seq, String>> {
     let mut groups = BTreeMap::new();
-    let mut names = BTreeSet::new();
+    let mut field_names = BTreeSet::new();
     let mut count = 0;
     progress.needed.store(records.len(), Ordering::Relaxed);
-    let mut reader = Reader {
+    let mut reader = FieldReader {
         client,
         unread: records.into(),
-        wave_size: WAVE_SIZES.0,
+        batch_size: BATCH_SIZE_MIN,
     };
+
     while !reader.unread.is_empty() && (count < PROBES || !groups.is_empty()) {
-        for (seq, fields) in reader.next_wave().await? {
+        for (seq, fields) in reader.next_batch().await? {
             count += 1;
             match value_at(&fields, attribute) {
-                Some(value) => drop(groups.insert(seq, value_text(value).into_owned())),
-                None => names.extend(fields.iter().map(|(name, _)| escaped(name).to_string())),
+                Some(value) => {
+                    groups.insert(seq, value_text(value).into_owned());
+                }
+                None => {
+                    field_names.extend(fields.iter().map(|(name, _)| escaped(name).to_string()));
+                }
             }
         }
         progress.read.store(count, Ordering::Relaxed);
     }
 
     ensure!(
-        !groups.is_empty() || names.is_empty(),
+        !groups.is_empty() || field_names.is_empty(),
         "the newest {count} decisions have no field `{}`; their erasable fields are: {}",
         escaped(attribute),
-        Vec::from_iter(names).join(", ")
+        Vec::from_iter(field_names).join(", ")
     );
     Ok(groups)
 }
 
-impl Reader<'_> {
+impl FieldReader<'_> {
     /// Returns the fields of at least one record. Reads that time out are repeated, because giving
     /// up would waste all earlier ones, which are in the ledger for good.
-    async fn next_wave(&mut self) -> anyhow::Result<Vec<(Seq, Object)>> {
-        let mut read = Vec::new();
-        let mut failed_waves = 0;
-        while read.is_empty() {
-            let wave: Vec<_> = self
+    async fn next_batch(&mut self) -> anyhow::Result<Vec<(Seq, Object)>> {
+        let mut records = Vec::new();
+        let mut failed_batches = 0;
+        while records.is_empty() {
+            let batch: Vec<_> = self
                 .unread
-                .drain(..self.wave_size.min(self.unread.len()))
+                .drain(..self.batch_size.min(self.unread.len()))
                 .collect();
             let started = Instant::now();
-            let results = join_all(wave.iter().map(|seq| erasable_fields(self.client, *seq))).await;
-            for (seq, result) in wave.into_iter().zip(results) {
+            let results =
+                join_all(batch.iter().map(|seq| erasable_fields(self.client, *seq))).await;
+            for (seq, result) in batch.into_iter().zip(results) {
                 match result {
-                    Ok(fields) => read.push((seq, fields)),
-                    Err(error) if is_transient(&error) && failed_waves < FAILED_WAVES_MAX => {
+                    Ok(fields) => records.push((seq, fields)),
+                    Err(error) if is_transient(&error) && failed_batches < FAILED_BATCHES_MAX => {
                         self.unread.push_back(seq);
                     }
                     Err(error) => return Err(error).context(format!("cannot read entry {seq}")),
                 }
             }
 
-            if started.elapsed() > WAVE_TIME {
-                self.wave_size = (self.wave_size / 2).max(WAVE_SIZES.0);
-            } else if started.elapsed() < WAVE_TIME / 2 && !read.is_empty() {
-                self.wave_size = (self.wave_size * 2).min(WAVE_SIZES.1);
+            if started.elapsed() > BATCH_TIME {
+                self.batch_size = (self.batch_size / 2).max(BATCH_SIZE_MIN);
+            } else if started.elapsed() < BATCH_TIME / 2 && !records.is_empty() {
+                self.batch_size = (self.batch_size * 2).min(BATCH_SIZE_MAX);
             }
 
-            if read.is_empty() {
-                failed_waves += 1;
-                tokio::time::sleep(WAVE_TIME).await;
+            if records.is_empty() {
+                failed_batches += 1;
+                tokio::time::sleep(BATCH_TIME).await;
             }
         }
-        Ok(read)
+        Ok(records)
     }
 }
 

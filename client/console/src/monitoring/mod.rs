@@ -52,7 +52,7 @@ pub(crate) struct Selection {
 }
 
 /// A [`Selection`] within one snapshot.
-struct Filter<'s> {
+struct RecordFilter<'s> {
     model: &'s str,
     period: Span,
     /// The latest time at which a pruned record can have occurred.
@@ -72,25 +72,29 @@ pub(crate) fn prepare(
 impl Selection {
     /// Returns whether a model's month, such as `2026-05`, or all its time, overlaps the selection.
     pub(crate) fn covers(&self, model: &str, month: Option<&str>) -> anyhow::Result<bool> {
-        let bound = |name, text: &str| {
+        let month_bound = |name, text: &str| {
             anyhow::Ok(
                 time_bound(name, text.trim())?
                     .chars()
-                    .take(7)
+                    .take("YYYY-MM".len())
                     .collect::<String>(),
             )
         };
-        let first = bound("since", &self.since)?;
-        let last = bound("until", &self.until)?;
+        let first = month_bound("since", &self.since)?;
+        let last = month_bound("until", &self.until)?;
+
         let is_model = ["", model].contains(&self.model.trim());
         Ok(is_model && month.is_none_or(|month| (first.as_str()..=last.as_str()).contains(&month)))
     }
 
-    fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<Filter<'_>> {
+    fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<RecordFilter<'_>> {
         let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?.0);
-        let oldest = snapshot.parts().find_map(|part| part.outline.recorded);
-        let oldest = oldest.map_or(Micros::MAX, |span| Micros(span.first));
-        Ok(Filter {
+        let oldest = snapshot
+            .parts()
+            .find_map(|part| part.outline.recorded)
+            .map_or(Micros::MAX, |span| Micros(span.first));
+
+        Ok(RecordFilter {
             model: self.model.trim(),
             period: Span {
                 first: time("since", &self.since)?,
@@ -101,7 +105,7 @@ impl Selection {
     }
 }
 
-impl Filter<'_> {
+impl RecordFilter<'_> {
     fn accepts(&self, model: &str, occurred: Micros) -> bool {
         let is_model = self.model.is_empty() || self.model == model;
         is_model && self.period.contains(Span::at(occurred.0))
@@ -109,26 +113,30 @@ impl Filter<'_> {
 
     fn may_accept(&self, segment: &Segment) -> bool {
         let outline = &segment.outline;
-        let is_model = self.model.is_empty() || outline.may_have("model", |it| it == self.model);
-        is_model && outline.activity.is_some_and(|it| it.overlaps(self.period))
+        let is_model =
+            self.model.is_empty() || outline.may_have("model", |model| model == self.model);
+        is_model
+            && outline
+                .activity
+                .is_some_and(|span| span.overlaps(self.period))
     }
 
     /// Returns whether pruned records could belong to one month of the period, or to any.
     fn is_pruned(&self, month: Option<&str>) -> bool {
         self.pruned_until.is_some_and(|until| {
-            self.period.first <= until.0 && month.is_none_or(|it| *it <= *until.to_string())
+            self.period.first <= until.0 && month.is_none_or(|month| *month <= *until.to_string())
         })
     }
 }
 
-fn texts<R>(rows: &[R], of: fn(&R) -> Option<&str>) -> ArrayRef {
-    Arc::new(rows.iter().map(of).collect::<StringArray>())
+fn texts<R>(rows: &[R], value: fn(&R) -> Option<&str>) -> ArrayRef {
+    Arc::new(rows.iter().map(value).collect::<StringArray>())
 }
 
-fn counts<R>(rows: &[R], of: fn(&R) -> Option<u32>) -> ArrayRef {
-    Arc::new(rows.iter().map(of).collect::<UInt32Array>())
+fn counts<R>(rows: &[R], value: fn(&R) -> Option<u32>) -> ArrayRef {
+    Arc::new(rows.iter().map(value).collect::<UInt32Array>())
 }
 
-fn numbers<R>(rows: &[R], of: fn(&R) -> Option<f64>) -> ArrayRef {
-    Arc::new(rows.iter().map(of).collect::<Float64Array>())
+fn numbers<R>(rows: &[R], value: fn(&R) -> Option<f64>) -> ArrayRef {
+    Arc::new(rows.iter().map(value).collect::<Float64Array>())
 }

@@ -1,4 +1,4 @@
-//! Numbers for texts that many records share.
+//! Interns the texts that many records share.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,20 +8,21 @@ const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
 /// Distinct texts, each with a number.
 #[derive(Default)]
-pub(super) struct Names {
+pub(super) struct Interner {
     texts: Vec<String>,
     numbers: HashMap<String, u32>,
     /// The number of each day's month, so that no date is formatted for each record.
     months: BTreeMap<u64, u32>,
 }
 
-impl Names {
+impl Interner {
     pub(super) fn number(&mut self, text: &str) -> u32 {
         if let Some(number) = self.numbers.get(text) {
             return *number;
         }
-        let number = u32::try_from(self.texts.len());
-        let number = number.expect("invariant: so many texts do not fit in memory");
+
+        let number =
+            u32::try_from(self.texts.len()).expect("invariant: so many texts do not fit in memory");
         self.texts.push(text.to_owned());
         self.numbers.insert(text.to_owned(), number);
         number
@@ -33,15 +34,17 @@ impl Names {
         if let Some(number) = self.months.get(&day) {
             return *number;
         }
-        let number = self.number(&time.to_string().chars().take(7).collect::<String>());
+
+        let month: String = time.to_string().chars().take("YYYY-MM".len()).collect();
+        let number = self.number(&month);
         self.months.insert(day, number);
         number
     }
 
     pub(super) fn get(&self, number: u32) -> &str {
-        let text = usize::try_from(number)
+        usize::try_from(number)
             .ok()
-            .and_then(|it| self.texts.get(it));
-        text.expect("invariant: `number` returned it")
+            .and_then(|index| self.texts.get(index))
+            .expect("invariant: `number` returned it")
     }
 }

@@ -11,9 +11,12 @@ pub(crate) const GROUP_MIN: u32 = 20;
 /// The margin keeps 0.6 / 0.75 from rounding to less than 0.8.
 const FOUR_FIFTHS: f64 = 0.8 - 1e-12;
 
-/// Up to this many decisions without a group, and this share of all, are taken to belong to shown
-/// groups. Otherwise a single erasure would rule out a "yes" for good.
-const STRAYS_MAX: (u32, f64) = (5, 0.02);
+/// Up to this many decisions without a group are taken to belong to shown groups. Otherwise a
+/// single erasure would rule out a "yes" for good.
+const UNGROUPED_MAX: u32 = 5;
+
+/// The same limit, as a share of all decisions. Both must hold.
+const UNGROUPED_SHARE_MAX: f64 = 0.02;
 
 /// Numbers of decisions, by their result.
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,19 +69,28 @@ impl NoVerdict {
 }
 
 /// The lowest and the highest selection rate that a group can have.
-type Bounds = (f64, f64);
+#[derive(Clone, Copy)]
+struct Bounds {
+    low: f64,
+    high: f64,
+}
 
 impl Parity {
     /// Compares the groups. `unplaced` has decisions that may or may not belong with them.
-    pub(super) fn of(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Self {
-        let rates = || shown(groups).map(|(_, it)| share(it.selected, it.known()));
+    pub(super) fn compare(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Self {
+        let rates =
+            || visible_groups(groups).map(|(_, results)| share(results.selected, results.known()));
         let lowest = rates().fold(1.0, f64::min);
         let highest = rates().fold(0.0, f64::max);
         let ratio = (rates().count() > 1 && highest > 0.0).then(|| lowest / highest);
-        let all: u32 = groups.values().map(|it| it.all()).sum();
+
+        let total: u32 = groups.values().map(|results| results.all()).sum();
         Self {
             ratio,
-            not_compared: all - shown(groups).map(|(_, it)| it.known()).sum::<u32>(),
+            not_compared: total
+                - visible_groups(groups)
+                    .map(|(_, results)| results.known())
+                    .sum::<u32>(),
             is_met: match ratio {
                 Some(_) => is_met(groups, unplaced),
                 None if highest <= 0.0 && rates().count() > 1 => Err(NoVerdict::NoneSelected),
@@ -99,8 +111,9 @@ impl Parity {
 /// The answer never depends on a hidden group's results, so it cannot disclose them.
 fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdict> {
     let bounds = bounds(groups);
-    let lowest = bounds.iter().map(|it| it.1).fold(1.0, f64::min);
-    let highest = bounds.iter().map(|it| it.0).fold(0.0, f64::max);
+    // The rule fails for certain if one group's best case is too far below another's worst.
+    let lowest = bounds.iter().map(|rate| rate.high).fold(1.0, f64::min);
+    let highest = bounds.iter().map(|rate| rate.low).fold(0.0, f64::max);
     if lowest < FOUR_FIFTHS * highest {
         return Ok(false);
     }
@@ -109,6 +122,7 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
     for (group, results) in unplaced {
         with_unplaced.entry(*group).or_default().unknown += results.all();
     }
+
     if has_hidden(groups) {
         Err(NoVerdict::HiddenGroup)
     } else if !is_always_met(groups) {
@@ -122,46 +136,65 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
 
 fn is_always_met(groups: &ByGroup<'_>) -> bool {
     let mut bounds = bounds(groups);
-    bounds.extend(possible_group(groups).map(|it| {
-        let is_certain = |results| f64::from(u8::from(results == it.all()));
-        (is_certain(it.selected), 1.0 - is_certain(it.rejected))
-    }));
-    bounds.sort_by(|one, other| other.1.total_cmp(&one.1));
+    if let Some(ungrouped) = possible_group(groups) {
+        // Any subset of them could be a group, so its rate is known only if all results agree.
+        bounds.push(Bounds {
+            low: if ungrouped.selected == ungrouped.all() {
+                1.0
+            } else {
+                0.0
+            },
+            high: if ungrouped.rejected == ungrouped.all() {
+                0.0
+            } else {
+                1.0
+            },
+        });
+    }
+
+    // Compare each group's worst case with the best case of any other group.
+    bounds.sort_by(|left, right| right.high.total_cmp(&left.high));
     let [first, second, ..] = bounds[..] else {
         return false;
     };
     let mut others = bounds.iter().skip(1);
-    first.0 >= FOUR_FIFTHS * second.1 && others.all(|it| it.0 >= FOUR_FIFTHS * first.1)
+    first.low >= FOUR_FIFTHS * second.high
+        && others.all(|rate| rate.low >= FOUR_FIFTHS * first.high)
 }
 
 /// Returns the decisions without a group, if they are enough to be a group of their own.
 fn possible_group(groups: &ByGroup<'_>) -> Option<Results> {
-    let free = *groups.get(&None)?;
-    let all = groups.values().map(|it| it.all()).sum();
-    (free.all() > STRAYS_MAX.0 || share(free.all(), all) > STRAYS_MAX.1).then_some(free)
+    let ungrouped = *groups.get(&None)?;
+    let total = groups.values().map(|results| results.all()).sum();
+    (ungrouped.all() > UNGROUPED_MAX || share(ungrouped.all(), total) > UNGROUPED_SHARE_MAX)
+        .then_some(ungrouped)
 }
 
 /// Returns the bounds of each shown group, to which any decision without a group may belong.
 fn bounds(groups: &ByGroup<'_>) -> Vec<Bounds> {
-    let free = groups.get(&None).copied().unwrap_or_default();
-    let worst = free.rejected + free.unknown;
-    let best = free.selected + free.unknown;
-    let bounds = shown(groups).map(|(_, it)| {
-        let highest = share(it.selected + it.unknown + best, it.all() + best);
-        (share(it.selected, it.all() + worst), highest)
+    let ungrouped = groups.get(&None).copied().unwrap_or_default();
+    let worst = ungrouped.rejected + ungrouped.unknown;
+    let best = ungrouped.selected + ungrouped.unknown;
+
+    let bounds = visible_groups(groups).map(|(_, results)| Bounds {
+        low: share(results.selected, results.all() + worst),
+        high: share(
+            results.selected + results.unknown + best,
+            results.all() + best,
+        ),
     });
     bounds.collect()
 }
 
-fn shown<'g>(groups: &'g ByGroup<'_>) -> impl Iterator<Item = (&'g str, Results)> {
-    let named = groups
+fn visible_groups<'g>(groups: &'g ByGroup<'_>) -> impl Iterator<Item = (&'g str, Results)> {
+    groups
         .iter()
-        .filter_map(|(group, it)| Some(((*group)?, *it)));
-    named.filter(|(_, it)| it.known() >= GROUP_MIN)
+        .filter_map(|(group, results)| Some(((*group)?, *results)))
+        .filter(|(_, results)| results.known() >= GROUP_MIN)
 }
 
 fn has_hidden(groups: &ByGroup<'_>) -> bool {
-    shown(groups).count() < groups.keys().flatten().count()
+    visible_groups(groups).count() < groups.keys().flatten().count()
 }
 
 fn share(part: u32, whole: u32) -> f64 {
@@ -197,12 +230,16 @@ mod tests {
     /// Gives every decision a group and a result, and returns whether all groups meet the rule.
     fn is_met_once_known(random: &mut StdRng, groups: &ByGroup<'_>) -> bool {
         let mut known = ByGroup::new();
-        let choices = 2 + usize::from(possible_group(groups).is_some());
-        for (group, it) in groups {
+        let choices = if possible_group(groups).is_some() {
+            3
+        } else {
+            2
+        };
+        for (group, results) in groups {
             for (count, result) in [
-                (it.selected, Some(true)),
-                (it.rejected, Some(false)),
-                (it.unknown, None),
+                (results.selected, Some(true)),
+                (results.rejected, Some(false)),
+                (results.unknown, None),
             ] {
                 let guess = ["a", "b", "own"]
                     .get(random.random_range(0..choices))
@@ -216,15 +253,19 @@ mod tests {
             }
         }
 
-        known.retain(|_, it| it.all() > 0);
-        let rates = || known.values().map(|it| share(it.selected, it.all()));
+        known.retain(|_, results| results.all() > 0);
+        let rates = || {
+            known
+                .values()
+                .map(|results| share(results.selected, results.all()))
+        };
         rates().fold(1.0, f64::min) >= 0.8 * rates().fold(0.0, f64::max) - 1e-9
     }
 
     #[test]
     fn a_verdict_holds_whatever_is_unknown_and_says_nothing_about_a_hidden_group() {
         let mut random = StdRng::seed_from_u64(54);
-        let mut standing = [0, 0];
+        let mut verdict_counts = [0, 0];
         for _ in 0..3_000 {
             let mut groups = ByGroup::new();
             for (group, sizes, chance) in [
@@ -241,7 +282,7 @@ mod tests {
                 }
             }
 
-            let parity = Parity::of(&groups, &ByGroup::new());
+            let parity = Parity::compare(&groups, &ByGroup::new());
             if let Ok(is_met) = parity.is_met {
                 for _ in 0..20 {
                     assert_eq!(
@@ -250,16 +291,25 @@ mod tests {
                         "{groups:?}"
                     );
                 }
-                if let Some(count) = standing.get_mut(usize::from(is_met)) {
-                    *count += u32::from(parity.not_compared > 0);
+                if parity.not_compared > 0 {
+                    let [failed, met] = &mut verdict_counts;
+                    let count = if is_met { met } else { failed };
+                    *count += 1;
                 }
             }
 
             if let Some(small) = groups.get_mut(&Some("small")) {
-                (small.selected, small.rejected) = (0, small.known());
-                assert_eq!(Parity::of(&groups, &ByGroup::new()).is_met, parity.is_met);
+                small.rejected = small.known();
+                small.selected = 0;
+                assert_eq!(
+                    Parity::compare(&groups, &ByGroup::new()).is_met,
+                    parity.is_met
+                );
             }
         }
-        assert!(standing.iter().all(|count| *count > 100), "{standing:?}");
+        assert!(
+            verdict_counts.iter().all(|count| *count > 100),
+            "{verdict_counts:?}"
+        );
     }
 }

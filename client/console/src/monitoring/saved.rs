@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use super::Selection;
-use super::fairness::{Analysis, Row};
+use super::fairness::{Analysis, FairnessRow};
 use crate::replica::{Snapshot, now};
 use crate::sql::{Engine, Limits};
 
@@ -36,12 +36,14 @@ const LIMITS: Limits = Limits {
 /// The default pause after a run that read contents, since each read adds entries to the ledger.
 const PAUSE_AFTER_READS: Duration = Duration::from_hours(24);
 
-/// After any other run, it is this many times as long as the run, and at least this long.
-const PAUSE: (u32, Duration) = (50, Duration::from_secs(20));
+/// After any other run, the pause is this many times as long as the run.
+const PAUSE_FACTOR: u32 = 50;
+
+const PAUSE_MIN: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Saved {
+pub(crate) struct SavedAnalysis {
     pub(crate) name: String,
     pub(crate) positive: Vec<String>,
     pub(crate) positive_truth: Option<Vec<String>>,
@@ -60,14 +62,14 @@ pub(crate) struct Saved {
 #[serde(deny_unknown_fields)]
 struct SavedFile {
     #[serde(default)]
-    analysis: Vec<Saved>,
+    analysis: Vec<SavedAnalysis>,
 }
 
 /// The result of an analysis.
 #[derive(Default, Deserialize, Serialize)]
-pub(crate) struct Stored {
+pub(crate) struct AnalysisResult {
     /// The rates of the last run that succeeded, with their checkpoint and their first day.
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<FairnessRow>,
     pub(crate) as_of: String,
     pub(crate) since: String,
     /// The error of the last run.
@@ -90,21 +92,21 @@ pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-impl Saved {
+impl SavedAnalysis {
     pub(crate) fn read_all(folder: &Path) -> anyhow::Result<Vec<Self>> {
         let path = folder.join(FILE);
         let read = || {
-            let all = match std::fs::read(&path) {
+            let analyses = match std::fs::read(&path) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
                 bytes => toml::from_str::<SavedFile>(&text::read(&bytes?)?)?.analysis,
             };
-            for saved in &all {
+            for saved in &analyses {
                 let name = &saved.name;
                 saved.check()?;
-                let count = all.iter().filter(|other| other.name == *name).count();
+                let count = analyses.iter().filter(|other| other.name == *name).count();
                 ensure!(count == 1, "{count} analyses have the name `{name}`");
             }
-            anyhow::Ok(all)
+            anyhow::Ok(analyses)
         };
         read().with_context(|| format!("cannot use `{}`", path.display()))
     }
@@ -146,7 +148,7 @@ impl Saved {
     }
 
     /// Returns the latest result of exactly this definition.
-    pub(crate) fn stored(&self, snapshot: &Snapshot) -> Option<Stored> {
+    pub(crate) fn stored(&self, snapshot: &Snapshot) -> Option<AnalysisResult> {
         snapshot
             .derived
             .read(&self.file_name(), &(env!("CARGO_PKG_VERSION"), self))
@@ -162,7 +164,7 @@ impl Saved {
         snapshot: &Snapshot,
         client: &Client,
         folder: &Path,
-    ) -> anyhow::Result<Stored> {
+    ) -> anyhow::Result<AnalysisResult> {
         let groups = self
             .groups
             .as_ref()
@@ -178,6 +180,7 @@ impl Saved {
             }
             stored => stored.unwrap_or_default(),
         };
+
         let analysis = Analysis {
             positive: self.positive.clone(),
             positive_truth: self.positive_truth.clone().unwrap_or_default(),
@@ -194,8 +197,13 @@ impl Saved {
 
         // If the result cannot be stored, or the console stops, the reads must not repeat at once.
         let may_read = self.groups.is_none();
-        (stored.ran, stored.groups_changed) = (now().0, changed);
-        stored.default_pause = if may_read { PAUSE_AFTER_READS } else { PAUSE.1 };
+        stored.ran = now().0;
+        stored.groups_changed = changed;
+        stored.default_pause = if may_read {
+            PAUSE_AFTER_READS
+        } else {
+            PAUSE_MIN
+        };
         if may_read {
             stored.error = Some("the last run has not finished".to_owned());
             self.store(snapshot, &stored)?;
@@ -207,29 +215,33 @@ impl Saved {
             .await?;
         match analysis.run(&tables, client).await {
             Ok(rows) => {
-                (stored.rows, stored.as_of, stored.error) = (rows, snapshot.as_of(), None);
+                stored.rows = rows;
+                stored.as_of = snapshot.as_of();
+                stored.error = None;
                 stored.since = analysis.selection.since;
             }
             Err(error) => stored.error = Some(format!("{error:#}")),
         }
 
         if analysis.progress.read.load(Ordering::Relaxed) == 0 {
-            stored.default_pause = (started.elapsed() * PAUSE.0).max(PAUSE.1);
+            stored.default_pause = (started.elapsed() * PAUSE_FACTOR).max(PAUSE_MIN);
         }
         stored.end = snapshot.tail.seqs.end;
         self.store(snapshot, &stored)?;
         Ok(stored)
     }
 
-    fn store(&self, snapshot: &Snapshot, stored: &Stored) -> anyhow::Result<()> {
+    fn store(&self, snapshot: &Snapshot, stored: &AnalysisResult) -> anyhow::Result<()> {
         snapshot.derived.write(
             &self.file_name(),
             &(env!("CARGO_PKG_VERSION"), self),
             stored,
         );
+
+        // Writing a derived file reports no error, so read it back.
         let is_stored = self
             .stored(snapshot)
-            .is_some_and(|own| own.ran == stored.ran);
+            .is_some_and(|on_disk| on_disk.ran == stored.ran);
         ensure!(
             is_stored,
             "its result cannot be stored in the directory `derived`"
@@ -237,7 +249,7 @@ impl Saved {
         Ok(())
     }
 
-    fn is_due(&self, stored: &Stored, snapshot: &Snapshot) -> anyhow::Result<bool> {
+    fn is_due(&self, stored: &AnalysisResult, snapshot: &Snapshot) -> anyhow::Result<bool> {
         let pause = self.every()?.unwrap_or(stored.default_pause);
         if Duration::from_micros(now().0.abs_diff(stored.ran)) < pause {
             return Ok(false);
@@ -245,23 +257,24 @@ impl Saved {
         if stored.error.is_some() || stored.since != self.first_day(snapshot) {
             return Ok(true);
         }
-        block_in_place(|| has_news(snapshot, stored.end))
+        block_in_place(|| has_new_records(snapshot, stored.end))
     }
 
     /// A month that the period only cuts would change its verdict from day to day.
     fn first_day(&self, snapshot: &Snapshot) -> String {
-        let start = self.days.map(|days| {
-            let micros = u64::from(days).saturating_mul(86_400_000_000);
-            Micros(snapshot.checkpoint.sealed().0.saturating_sub(micros)).to_string()
-        });
-        start.map_or_else(String::new, |time| {
-            time.chars().take(8).chain("01".chars()).collect()
-        })
+        let Some(days) = self.days else {
+            return String::new();
+        };
+
+        let micros = u64::from(days).saturating_mul(crate::retention::DAY_MICROS);
+        let start = Micros(snapshot.checkpoint.sealed().0.saturating_sub(micros));
+        let month: String = start.to_string().chars().take("YYYY-MM".len()).collect();
+        format!("{month}-01")
     }
 }
 
 /// Returns whether a record from the entry `first` on can change any rate.
-fn has_news(snapshot: &Snapshot, first: u64) -> anyhow::Result<bool> {
+fn has_new_records(snapshot: &Snapshot, first: u64) -> anyhow::Result<bool> {
     const KINDS: [&str; 3] = ["decision", "outcome", candor_records::retraction::KIND];
     for part in snapshot
         .parts()

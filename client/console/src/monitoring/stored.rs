@@ -13,11 +13,11 @@ use crate::governance::Models;
 use crate::replica::rows::as_text;
 use crate::replica::segment::Segment;
 
-/// The numbers of equal uses, by series.
-pub(super) type Uses = Vec<(Series, Vec<(Use, u32)>)>;
+/// The numbers of equal observations, by series.
+pub(super) type Observations = Vec<(SeriesKey, Vec<(Observation, u32)>)>;
 
 #[derive(Clone, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(super) struct Series {
+pub(super) struct SeriesKey {
     pub(super) model: String,
     pub(super) version: String,
     /// The entry of the approval, and the position of the field among the bins of its reference.
@@ -27,7 +27,7 @@ pub(super) struct Series {
 
 /// A decision or a call in a series.
 #[derive(Clone, Copy, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-pub(super) struct Use {
+pub(super) struct Observation {
     pub(super) occurred: u64,
     pub(super) is_call: bool,
     /// Whether it occurred before the reference was recorded.
@@ -57,59 +57,74 @@ pub(super) fn truths(segment: &Segment) -> anyhow::Result<Vec<(String, String)>>
 }
 
 /// Returns a segment's decisions and calls. `first` is the replica's first entry.
-pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Uses> {
+pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Observations> {
     // A record's mandate is an earlier entry, so only pruning changes it.
     segment.derive("uses", &(env!("CARGO_PKG_VERSION"), first.0), || {
-        let mut uses: BTreeMap<Series, BTreeMap<Use, u32>> = BTreeMap::new();
+        let mut uses: BTreeMap<SeriesKey, BTreeMap<Observation, u32>> = BTreeMap::new();
         let kinds: &[_] = if models.approvals.has_mandate() {
             &["decision", "inference"]
         } else {
             &["decision"]
         };
+
         segment.each_line(kinds, |line| {
             let entry = Entry::parse(line.as_bytes())?;
-            for (series, one) in Record::of(&entry).map_or(Vec::new(), |it| uses_of(it, models)) {
-                *uses.entry(series).or_default().entry(one).or_default() += 1;
+            let Some(record) = Record::of(&entry) else {
+                return Ok(());
+            };
+            for (series, observation) in observations(record, models) {
+                *uses
+                    .entry(series)
+                    .or_default()
+                    .entry(observation)
+                    .or_default() += 1;
             }
             Ok(())
         })?;
-        let lists = uses.into_iter().map(|(key, it)| (key, Vec::from_iter(it)));
+
+        let lists = uses
+            .into_iter()
+            .map(|(key, counts)| (key, Vec::from_iter(counts)));
         Ok(lists.collect())
     })
 }
 
-fn uses_of(record: Record<'_>, models: &Models) -> Vec<(Series, Use)> {
+fn observations(record: Record<'_>, models: &Models) -> Vec<(SeriesKey, Observation)> {
     let text = |name| record.field(name).and_then(as_text).unwrap_or_default();
-    let series = |reference| Series {
+    let series = |reference| SeriesKey {
         model: text("model"),
         version: text("model_version"),
         reference,
     };
-    let plain = Use {
+    let without_value = Observation {
         occurred: record.occurred().0,
         is_call: record.is("inference"),
-        ..Use::default()
+        ..Observation::default()
     };
+
     let mut uses = Vec::new();
     if let Some((approval, mandate)) = models.approvals.mandate_of(record) {
         let recorded = models.event(approval).map(|event| event.entry.time);
         let second = record.occurred().as_seconds();
-        let references = mandate.reference.iter().flat_map(|one| &one.bins);
-        for (at, reference) in references.enumerate() {
+        let references = mandate
+            .reference
+            .iter()
+            .flat_map(|reference| &reference.bins);
+        for (index, reference) in references.enumerate() {
             let value = record.field(reference.field());
-            let one = Use {
+            let observation = Observation {
                 is_as_stated: recorded.is_none_or(|time| time.as_seconds() > second),
                 has_value: value.is_some(),
                 bin: value.and_then(|value| reference.bin_of(&value_text(value))),
-                ..plain
+                ..without_value
             };
-            uses.push((series(Some((approval.0, at))), one));
+            uses.push((series(Some((approval.0, index))), observation));
         }
     }
 
     let is_case = matches!(record.entry.subject, Subject::Decision(_));
-    if uses.is_empty() && is_case && !plain.is_call {
-        uses.push((series(None), plain));
+    if uses.is_empty() && is_case && !without_value.is_call {
+        uses.push((series(None), without_value));
     }
     uses
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::fairness::{Analysis, to_table};
 use super::{Selection, drift};
 use crate::governance::with_three_answers;
-use crate::testing::{assert_contains, error_of, rows, tables, with_ledger};
+use crate::testing::{assert_contains, error_text, rows, tables, with_ledger};
 
 fn analysis(model: &str, positive: &str, attribute: &str) -> Analysis {
     Analysis {
@@ -52,7 +52,7 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
         // Only the latest decision and the latest true result of a case count.
         ledger.add(json!({"id": "0", "model": "rates", "prediction": "declined", "band": "a"}));
         ledger.add(json!({"id": "0", "kind": "outcome", "truth": false}));
-        let cases = CELLS.into_iter().flat_map(|cell| vec![cell; cell.4]);
+        let cases = CELLS.into_iter().flat_map(|class| vec![class; class.4]);
         for (id, (model, band, prediction, truth, _)) in cases.enumerate() {
             let id = id.to_string();
             ledger.add(json!({"id": id, "model": model, "prediction": prediction, "band": band}));
@@ -108,7 +108,7 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
                 "several values of `sex`",
             ),
         ] {
-            assert_contains(&error_of(run(analysis, parity).await), expected);
+            assert_contains(&error_text(run(analysis, parity).await), expected);
         }
     });
 }

@@ -15,7 +15,7 @@ use rustix::process::setpriority_process;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
-use super::rows::{Stored, stored_in};
+use super::rows::{RawEntry, raw_entries};
 use super::segment::Segment;
 use super::{Replica, Snapshot, now};
 
@@ -42,14 +42,14 @@ pub(crate) enum CheckResult {
 
 /// Rechecks the replica in small steps, and goes on where the last process has stopped.
 pub(crate) struct Rechecker {
-    progress: Progress,
+    progress: RecheckPosition,
     audited: Instant,
     /// The result of the last window, if it failed. That window is repeated.
     violation: Option<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
-struct Progress {
+struct RecheckPosition {
     /// The entry at which the next file starts.
     file: u64,
     /// The entry at which the next window starts.
@@ -74,9 +74,10 @@ impl Replica {
                 Err(corruption) => return Ok(CheckResult::Invalid(format!("{corruption:#}"))),
             }
         };
+
         let is_prefix = self.follower.is_prefix(&tree, &snapshot.checkpoint).await?;
         Ok(if is_prefix {
-            matching(&snapshot)
+            valid_result(&snapshot)
         } else {
             CheckResult::Invalid(self.mismatch().0)
         })
@@ -100,11 +101,12 @@ impl Replica {
     pub(crate) async fn audit(&self) -> anyhow::Result<CheckResult> {
         let snapshot = self.unchecked_snapshot()?;
         let before = self.store.removed();
-        self.audit_of(&snapshot, &before, &snapshot.segments).await
+        self.audit_segments(&snapshot, &before, &snapshot.segments)
+            .await
     }
 
     /// Audits the segments that follow a tree.
-    async fn audit_of(
+    async fn audit_segments(
         &self,
         snapshot: &Snapshot,
         before: &Frontier,
@@ -117,10 +119,15 @@ impl Replica {
             return Ok(CheckResult::Valid(summary.to_owned()));
         };
 
-        let genesis = client.receipt_under(Seq(0), checkpoint).await?;
-        let genesis = genesis.receipt().context("the first entry is not sealed")?;
+        let genesis = client
+            .receipt_under(Seq(0), checkpoint)
+            .await?
+            .receipt()
+            .context("the first entry is not sealed")?;
+        // Fetch the last entry only for its inclusion path.
         let mut range = self.follower.pages(last, 1, checkpoint);
         while range.page().await?.is_some() {}
+
         let has_hidden = |segment: &Arc<Segment>| segment.outline.may_have("hidden", |_| true);
         let tenant = segments.iter().any(has_hidden).then(|| client.tenant());
         let export = Export {
@@ -133,21 +140,23 @@ impl Replica {
             path: range.path().to_vec(),
             files: BTreeMap::new(),
         };
+
         let policy = client.current_policy();
         let report = at_low_priority(|| {
             let mut check = ExportCheck::new(export, &policy);
             check.push_file(CHECKPOINT_FILE, checkpoint.note().encode().as_bytes());
             check.push_file(GENESIS_FILE, &genesis.encode());
             for segment in segments {
-                for row in stored_in(&segment.all_rows()?)? {
+                for row in raw_entries(&segment.all_rows()?)? {
                     match row {
-                        Stored::Line(line) => check.push_line(line.as_bytes()),
-                        Stored::Hidden(leaf) => check.push_line(hidden_line(leaf).as_bytes()),
+                        RawEntry::Line(line) => check.push_line(line.as_bytes()),
+                        RawEntry::Hidden(leaf) => check.push_line(hidden_line(leaf).as_bytes()),
                     };
                 }
             }
             anyhow::Ok(check.finish(&ExpectedExport::default()))
         })?;
+
         Ok(match report.findings.first() {
             None => CheckResult::Valid("they follow the ledger's rules".to_owned()),
             Some(finding) => {
@@ -177,6 +186,7 @@ impl Rechecker {
             let _ = at_low_priority(|| replica.store.recheck(segment));
             self.progress.file = segment.seqs.end;
         }
+
         if self.audited.elapsed() >= WINDOW_PAUSE && now().0 >= self.progress.window_due {
             // An unreachable cluster is reported by the refresh, and the window is repeated.
             let _ = self.audit_window(replica, WINDOW_ENTRIES).await;
@@ -187,7 +197,7 @@ impl Rechecker {
         Ok(match (replica.snapshot(), &self.violation) {
             (Err(corruption), _) => CheckResult::Invalid(format!("{corruption:#}")),
             (_, Some(violation)) => CheckResult::Invalid(violation.clone()),
-            (Ok(snapshot), None) => matching(&snapshot),
+            (Ok(snapshot), None) => valid_result(&snapshot),
         })
     }
 
@@ -198,29 +208,37 @@ impl Rechecker {
         entries: u64,
     ) -> anyhow::Result<bool> {
         let snapshot = replica.snapshot()?;
-        let all = &snapshot.segments;
-        let skipped = all.partition_point(|one| one.seqs.start < self.progress.window);
-        let (earlier, rest) = all.split_at(skipped);
+        let segments = &snapshot.segments;
+        let skipped = segments.partition_point(|segment| segment.seqs.start < self.progress.window);
+        let (earlier, rest) = segments.split_at(skipped);
         let len = usize::try_from(entries / replica.store.entries)?.max(2);
         let (window, later) = rest.split_at(len.min(rest.len()));
+
         let before = replica.store.tree_after(earlier);
-        if let CheckResult::Invalid(error) = replica.audit_of(&snapshot, &before, window).await? {
+        if let CheckResult::Invalid(error) =
+            replica.audit_segments(&snapshot, &before, window).await?
+        {
             self.violation = Some(error);
             return Ok(false);
         }
 
         self.violation = None;
+
         // Windows overlap, so that every entry is compared with its predecessor.
-        let next = window.last().filter(|_| !later.is_empty());
-        self.progress.window = next.map_or(0, |segment| segment.seqs.start);
-        if next.is_none() {
-            self.progress.window_due = now().plus_millis(AUDIT_PAUSE_MS).0;
+        if !later.is_empty()
+            && let Some(last) = window.last()
+        {
+            self.progress.window = last.seqs.start;
+            return Ok(false);
         }
-        Ok(next.is_none())
+
+        self.progress.window = 0;
+        self.progress.window_due = now().plus_millis(AUDIT_PAUSE_MS).0;
+        Ok(true)
     }
 }
 
-fn matching(snapshot: &Snapshot) -> CheckResult {
+fn valid_result(snapshot: &Snapshot) -> CheckResult {
     let as_of = snapshot.as_of();
     CheckResult::Valid(match snapshot.tail.seqs.start {
         0 => format!("there is no segment to recheck yet, {as_of}"),
@@ -236,7 +254,6 @@ fn at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
         work()
     };
     block_in_place(|| {
-        let result = thread::scope(|scope| scope.spawn(run).join());
-        result.unwrap_or_else(|panic| resume_unwind(panic))
+        thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| resume_unwind(panic))
     })
 }

@@ -33,11 +33,12 @@ impl Columns {
     }
 
     pub(crate) fn times(&self, name: &str) -> impl Fn(usize) -> Option<Micros> + use<'_> {
-        let column = self.column(name);
-        let column = column.as_primitive::<TimestampMicrosecondType>();
+        let column = self.column(name).as_primitive::<TimestampMicrosecondType>();
         move |row| {
-            let time = column.is_valid(row).then(|| column.value(row));
-            time.map(|time| Micros(time.unsigned_abs()))
+            column
+                .is_valid(row)
+                .then(|| column.value(row))
+                .map(|time| Micros(time.unsigned_abs()))
         }
     }
 

@@ -26,6 +26,7 @@ pub(crate) const DIRECTORY: &str = "derived";
 const FORMAT: &str = "candor-console derived 1";
 
 const TAG_BYTES: usize = 32;
+const KEY_ID_LEN: usize = 16;
 
 /// The files of another key are deleted if none was written for this long.
 const UNUSED_AFTER: Duration = Duration::from_hours(30 * 24);
@@ -52,10 +53,14 @@ impl Key {
 
     /// Combines the secrets of a `client.toml`: its token, private key and tenant key. Without any,
     /// the key is random, and so no file outlasts the process.
-    pub(crate) fn of_config(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn from_config(path: &Path) -> anyhow::Result<Self> {
         let config = Config::read(path)?;
         let connection = Connection::read(path)?;
-        let private_key = connection.tls.and_then(|tls| tls.own).map(|own| own.key);
+        let private_key = connection
+            .tls
+            .and_then(|tls| tls.own)
+            .map(|identity| identity.key);
+
         let mut secrets = Vec::from_iter(config.token.map(String::into_bytes));
         if let Some(path) = private_key {
             secrets.push(fs::read(&path).with_context(|| format!("`{}`", path.display()))?);
@@ -64,6 +69,7 @@ impl Key {
         // Not the ring's file, which is no secret if it is wrapped.
         let ring = config.tenant_key.map(KeyRing::from);
         secrets.extend(ring.map(|ring| ring.to_secret_text().as_bytes().to_vec()));
+
         if secrets.iter().all(Vec::is_empty) {
             return Ok(Self::new(&rand::random::<[u8; 32]>()));
         }
@@ -72,7 +78,10 @@ impl Key {
 
     fn id(&self) -> String {
         let tag = self.0.clone().chain_update(encode(&"key ID")).finalize();
-        hex::encode(tag.into_bytes()).chars().take(16).collect()
+        hex::encode(tag.into_bytes())
+            .chars()
+            .take(KEY_ID_LEN)
+            .collect()
     }
 }
 
@@ -85,7 +94,8 @@ impl Derived {
             origin: origin.to_owned(),
             has_warned: AtomicBool::new(false),
         };
-        for folder in derived.folders().filter(|it| *it != derived.folder) {
+
+        for folder in derived.folders().filter(|path| *path != derived.folder) {
             let modified = fs::metadata(&folder).and_then(|meta| meta.modified());
             if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > UNUSED_AFTER)) {
                 // The next start tries again.
@@ -112,6 +122,7 @@ impl Derived {
         let path = self.folder.join(name);
         let value = encode(value);
         let tag = self.mac(name, basis, &value).finalize().into_bytes();
+
         let written = fs::create_dir_all(&self.folder)
             .and_then(|()| file::replace(&path, [tag.as_slice(), &value].concat()));
         if let Err(error) = written
@@ -136,13 +147,16 @@ impl Derived {
     fn mac(&self, name: &str, basis: &impl Serialize, value: &[u8]) -> Hmac<Sha256> {
         // The encoding of each part states its length.
         let context = (FORMAT, &self.origin, &self.tenant, name, encode(basis));
-        let mac = self.key.0.clone();
-        mac.chain_update(encode(&context)).chain_update(value)
+        self.key
+            .0
+            .clone()
+            .chain_update(encode(&context))
+            .chain_update(value)
     }
 }
 
 /// Returns the name of a segment's file.
-pub(crate) fn name_of(first: u64, extension: &str) -> String {
+pub(crate) fn segment_file_name(first: u64, extension: &str) -> String {
     format!("{first:012}.{extension}")
 }
 

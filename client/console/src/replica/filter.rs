@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 const HASH_BYTES: usize = 6;
 
-/// What a filter holds.
+/// The column whose values a filter holds.
 #[derive(Clone, Copy)]
-pub(crate) enum Keyed {
+pub(crate) enum KeyColumn {
     Decision,
     /// Every person that a record names, not only the first.
     Person,
@@ -23,7 +23,7 @@ pub(crate) enum Keyed {
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Filter(Vec<u64>);
 
-impl Keyed {
+impl KeyColumn {
     pub(crate) const ALL: [Self; 4] = [Self::Decision, Self::Person, Self::Subject, Self::Trace];
 
     pub(crate) fn column(self) -> &'static str {
@@ -37,12 +37,15 @@ impl Keyed {
 }
 
 impl Filter {
-    pub(crate) fn of<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
+    pub(crate) fn from_values<'v>(values: impl IntoIterator<Item = &'v str>) -> Self {
         let hash = |value: &str| {
             let digest = sha256_parts(&[value.as_bytes()]);
-            let bytes = digest.iter().take(HASH_BYTES);
-            bytes.fold(0, |hash, byte| hash << 8 | u64::from(*byte))
+            digest
+                .iter()
+                .take(HASH_BYTES)
+                .fold(0, |hash, byte| hash << 8 | u64::from(*byte))
         };
+
         let mut hashes: Vec<_> = values.into_iter().map(hash).collect();
         hashes.sort_unstable();
         hashes.dedup();
@@ -57,13 +60,12 @@ impl Filter {
     pub(super) fn intersects(&self, other: &Self) -> bool {
         let mut left = 0;
         let mut right = 0;
-        while let Some((one, another)) = self.0.get(left).zip(other.0.get(right)) {
-            let order = one.cmp(another);
-            if order == Ordering::Equal {
-                return true;
+        while let Some((left_hash, right_hash)) = self.0.get(left).zip(other.0.get(right)) {
+            match left_hash.cmp(right_hash) {
+                Ordering::Equal => return true,
+                Ordering::Less => left += 1,
+                Ordering::Greater => right += 1,
             }
-            left += usize::from(order == Ordering::Less);
-            right += usize::from(order == Ordering::Greater);
         }
         false
     }

@@ -1,7 +1,7 @@
 //! A verified local replica of the ledger's sealed entries.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context as _;
@@ -11,6 +11,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::Frontier;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
+use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
 mod checks;
@@ -31,10 +32,10 @@ mod tests;
 pub(crate) use checks::{CheckResult, Rechecker};
 use derived::Key;
 use retractions::Retractions;
-use rows::{Row, schema, table};
+use rows::{EntryRow, schema, table};
 use segment::Segment;
 pub(crate) use snapshot::Snapshot;
-use store::{Altered, Store};
+use store::{ReplicaMismatch, SegmentStore};
 
 /// The minimum interval between rewrites of the file with the newest entries.
 const TAIL_INTERVAL: Duration = Duration::from_secs(10);
@@ -43,15 +44,15 @@ const TAIL_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Replica {
     pub(crate) client: Client,
     follower: Follower,
-    store: Store,
+    store: SegmentStore,
     /// The result of the last refresh.
     published: Mutex<Option<Snapshot>>,
     /// Serializes refreshes without blocking readers.
-    refreshing: tokio::sync::Mutex<Progress>,
+    refreshing: tokio::sync::Mutex<RefreshState>,
 }
 
 /// What refreshes have achieved, including one that failed.
-struct Progress {
+struct RefreshState {
     segments: Vec<Arc<Segment>>,
     /// The entries that do not fill a segment yet.
     tail: Arc<Segment>,
@@ -69,8 +70,8 @@ impl Replica {
         folder: &Path,
         entries: u64,
     ) -> anyhow::Result<Self> {
-        let store = Store::open(folder, (client.origin(), client.tenant()), key, entries)?;
-        let progress = Progress {
+        let store = SegmentStore::open(folder, (client.origin(), client.tenant()), key, entries)?;
+        let progress = RefreshState {
             segments: Vec::new(),
             tail: empty_tail(&store, 0),
             proved: Frontier::new(),
@@ -96,10 +97,10 @@ impl Replica {
             progress.tail = empty_tail(&self.store, tree.size().0);
         }
 
-        let passed = TreeSize(progress.tail.seqs.end);
+        let replicated_size = TreeSize(progress.tail.seqs.end);
         let latest = self
             .follower
-            .latest(passed, |warning| eprintln!("warning: {warning}"));
+            .latest(replicated_size, |warning| eprintln!("warning: {warning}"));
         let checkpoint = latest.await?.map_err(|_| self.mismatch())?;
         if tree != progress.proved {
             if !self.follower.is_prefix(&tree, &checkpoint).await? {
@@ -113,9 +114,11 @@ impl Replica {
         while checkpoint.size().covers(Seq(progress.tail.seqs.end)) {
             self.fetch(progress, &checkpoint).await?;
         }
+
         let tail = &progress.tail;
-        let is_stale =
-            |(at, end): (Instant, u64)| end != tail.seqs.end && at.elapsed() >= TAIL_INTERVAL;
+        let is_stale = |(written_at, end): (Instant, u64)| {
+            end != tail.seqs.end && written_at.elapsed() >= TAIL_INTERVAL
+        };
         if progress.written.is_none_or(is_stale) {
             // Queries do not need the file, so they still work in a directory that is read-only.
             if let Err(error) = self.store.write_tail(tail) {
@@ -138,38 +141,40 @@ impl Replica {
         progress.tail = Arc::clone(&snapshot.tail);
 
         // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
-        *self.published() = Some(snapshot);
+        *self.published.lock() = Some(snapshot);
         Ok(())
     }
 
     /// Extends the tail up to the checkpoint, or until it fills a segment.
     async fn fetch(
         &self,
-        progress: &mut Progress,
+        progress: &mut RefreshState,
         checkpoint: &Arc<VerifiedCheckpoint>,
     ) -> anyhow::Result<()> {
         let first = progress.tail.seqs.start;
         let next = progress.tail.seqs.end;
         let end = first + self.store.entries;
+
         let mut pages = self.follower.pages(Seq(next), end - next, checkpoint);
         let mut rows = Vec::new();
         while let Some(page) = pages.page().await? {
             for item in &page {
-                rows.push(Row::of(item)?);
+                rows.push(EntryRow::from_item(item)?);
             }
         }
 
         let batches = [progress.tail.all_rows()?, table(Seq(next), &rows)?];
-        let all = concat_batches(&schema(), &batches)?;
+        let tail_rows = concat_batches(&schema(), &batches)?;
         if next + u64::try_from(rows.len())? < end {
-            progress.tail = Arc::new(Segment::tail(first, all, &self.store.derived));
+            progress.tail = Arc::new(Segment::tail(first, tail_rows, &self.store.derived));
             return Ok(());
         }
 
-        let segment = self.store.add(&progress.proved, &all)?;
+        let segment = self.store.add(&progress.proved, &tail_rows)?;
         progress.segments.push(Arc::new(segment));
         progress.proved = self.store.tree_after(&progress.segments);
-        (progress.tail, progress.written) = (empty_tail(&self.store, end), None);
+        progress.tail = empty_tail(&self.store, end);
+        progress.written = None;
         eprintln!("replicated {end} of {} entries", checkpoint.size());
         Ok(())
     }
@@ -178,35 +183,41 @@ impl Replica {
     /// The other files are checked when they are read.
     pub(crate) fn snapshot(&self) -> anyhow::Result<Snapshot> {
         let snapshot = self.unchecked_snapshot()?;
-        for segment in snapshot.segments.iter().filter(|one| one.is_corrupt()) {
+        for segment in snapshot
+            .segments
+            .iter()
+            .filter(|segment| segment.is_corrupt())
+        {
             block_in_place(|| segment.check())?;
         }
         Ok(snapshot)
     }
 
     fn unchecked_snapshot(&self) -> anyhow::Result<Snapshot> {
-        let snapshot = self.published().clone();
-        let mut snapshot = snapshot.context("the replica has not been refreshed yet")?;
+        let mut snapshot = self
+            .published
+            .lock()
+            .clone()
+            .context("the replica has not been refreshed yet")?;
+
         // Any process may have pruned the replica since the refresh.
         let start = self.store.start();
         if start > snapshot.first {
-            let kept = snapshot.segments.iter();
-            let kept = kept.filter(|segment| segment.seqs.start >= start.0);
-            snapshot.segments = kept.cloned().collect();
+            snapshot.segments = snapshot
+                .segments
+                .iter()
+                .filter(|segment| segment.seqs.start >= start.0)
+                .cloned()
+                .collect();
             let first = snapshot.segments.first().unwrap_or(&snapshot.tail);
             snapshot.first = Seq(first.seqs.start);
         }
         Ok(snapshot)
     }
 
-    fn published(&self) -> MutexGuard<'_, Option<Snapshot>> {
-        let published = self.published.lock();
-        published.unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn mismatch(&self) -> Altered {
+    fn mismatch(&self) -> ReplicaMismatch {
         let folder = self.store.folder().display();
-        Altered(format!(
+        ReplicaMismatch(format!(
             "the files in `{folder}` do not match the ledger: delete them to fetch them again"
         ))
     }
@@ -225,21 +236,23 @@ impl Replica {
 
     /// Returns whether the tenant has any entry. Until it does, read access cannot be tested.
     pub(crate) fn has_own_entries(&self) -> bool {
-        let snapshot = self.unchecked_snapshot();
-        snapshot.is_ok_and(|snapshot| own_entry(&snapshot).is_some())
+        self.unchecked_snapshot()
+            .is_ok_and(|snapshot| own_entry(&snapshot).is_some())
     }
 
     /// Returns the end of the last segment that has only entries before `seq`.
     pub(crate) fn segment_end_before(&self, seq: Seq) -> Option<Seq> {
         let segments = self.unchecked_snapshot().ok()?.segments;
-        let mut ends = segments.iter().map(|segment| Seq(segment.seqs.end));
-        ends.rfind(|end| *end <= seq)
+        segments
+            .iter()
+            .map(|segment| Seq(segment.seqs.end))
+            .rfind(|end| *end <= seq)
     }
 
     /// Removes the segments with the entries before `until`, and what was derived from them.
     pub(crate) fn remove(&self, until: Seq) -> anyhow::Result<()> {
         let segments = self.unchecked_snapshot()?.segments;
-        let last = segments.iter().find(|one| one.seqs.end == until.0);
+        let last = segments.iter().find(|segment| segment.seqs.end == until.0);
         match last.and_then(|last| last.tree()) {
             Some(tree) => block_in_place(|| self.store.remove(tree)),
             // Another process has removed them.
@@ -250,9 +263,14 @@ impl Replica {
     /// Returns whether the client may read this replica's data, by fetching one entry of its
     /// tenant. The replica has all periods, so a token that is limited to one may not.
     pub(crate) async fn is_readable_by(&self, client: &Client) -> anyhow::Result<bool> {
-        if client.caller().await?.is_some_and(|it| it.period.is_some()) {
+        if client
+            .caller()
+            .await?
+            .is_some_and(|caller| caller.period.is_some())
+        {
             return Ok(false);
         }
+
         let snapshot = self.unchecked_snapshot()?;
         let seq = own_entry(&snapshot).unwrap_or_default();
         let mut range = client.range(seq, seq, snapshot.checkpoint)?;
@@ -261,15 +279,17 @@ impl Replica {
     }
 }
 
-fn empty_tail(store: &Store, first: u64) -> Arc<Segment> {
+fn empty_tail(store: &SegmentStore, first: u64) -> Arc<Segment> {
     let rows = RecordBatch::new_empty(schema());
     Arc::new(Segment::tail(first, rows, &store.derived))
 }
 
 /// Returns a recent entry of the replica's tenant.
 fn own_entry(snapshot: &Snapshot) -> Option<Seq> {
-    let mut parts = snapshot.parts().rev();
-    parts.find_map(|part| part.outline.own_first.map(Seq))
+    snapshot
+        .parts()
+        .rev()
+        .find_map(|part| part.outline.own_first.map(Seq))
 }
 
 /// Returns the local time.
@@ -283,7 +303,10 @@ pub(crate) fn now() -> Micros {
 /// Formats a time for display, to the second.
 pub(crate) fn format_time(time: Micros) -> String {
     let text = time.to_string().replace('T', " ");
-    format!("{} UTC", text.get(..19).unwrap_or(&text))
+    format!(
+        "{} UTC",
+        text.get(.."YYYY-MM-DD hh:mm:ss".len()).unwrap_or(&text)
+    )
 }
 
 /// Describes a checkpoint, noting if the entries before `first` were pruned.

@@ -74,12 +74,12 @@ impl Span {
 }
 
 impl Outline {
-    pub(super) fn of(rows: &RecordBatch, tenant: &str) -> Self {
+    pub(super) fn from_rows(rows: &RecordBatch, tenant: &str) -> Self {
         let mut outline = Self::default();
         for (field, column) in rows.schema_ref().fields().iter().zip(rows.columns()) {
             if column.null_count() < column.len() {
                 let is_listed = LISTED.contains(&field.name().as_str());
-                let values = is_listed.then(|| distinct(column)).flatten();
+                let values = if is_listed { distinct(column) } else { None };
                 outline.columns.insert(field.name().clone(), values);
             }
         }
@@ -90,6 +90,7 @@ impl Outline {
         let tenants = rows.texts("tenant");
         let kinds = rows.texts("kind");
         let numbers = rows.column("source_seq");
+
         for (row, seq) in rows.seqs().iter().enumerate() {
             let Some((recorded, occurred)) = recorded(row).zip(occurred(row)) else {
                 continue;
@@ -104,7 +105,9 @@ impl Outline {
             outline.own_first.get_or_insert(*seq);
             if let Some(kind @ ("decision" | "inference" | "review")) = kinds.get(row) {
                 Span::include(&mut outline.activity, occurred.0);
-                outline.unnumbered += u64::from(kind != "review" && numbers.is_null(row));
+                if kind != "review" && numbers.is_null(row) {
+                    outline.unnumbered += 1;
+                }
             }
         }
         outline
@@ -113,8 +116,9 @@ impl Outline {
     /// Returns whether the column may have a value that passes the test.
     pub(crate) fn may_have(&self, column: &str, test: impl Fn(&str) -> bool) -> bool {
         let passes = |values: &Vec<String>| values.iter().any(|value| test(value));
-        let values = self.columns.get(column);
-        values.is_some_and(|values| values.as_ref().is_none_or(passes))
+        self.columns
+            .get(column)
+            .is_some_and(|values| values.as_ref().is_none_or(passes))
     }
 
     pub(crate) fn may_have_kind(&self, kinds: &[&str]) -> bool {
@@ -131,6 +135,7 @@ fn distinct(column: &ArrayRef) -> Option<Vec<String>> {
     } else {
         values.extend(column.as_string_opt::<i32>()?.iter().flatten());
     }
+
     let bytes: usize = values.iter().map(|value| value.len()).sum();
     (bytes <= LISTED_BYTES_MAX).then(|| values.into_iter().map(str::to_owned).collect())
 }

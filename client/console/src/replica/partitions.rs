@@ -30,11 +30,17 @@ pub(super) struct Partitions {
 
 /// Returns the relative path of the partition for entries that were recorded in this span.
 pub(crate) fn partition(recorded: Option<Span>) -> String {
-    let day = |time| -> String { Micros(time).to_string().chars().take(10).collect() };
-    recorded.map_or_else(
-        || ANY_TIME.to_owned(),
-        |span| format!("first_day={}/last_day={}", day(span.first), day(span.last)),
-    )
+    let day = |time| -> String {
+        Micros(time)
+            .to_string()
+            .chars()
+            .take("YYYY-MM-DD".len())
+            .collect()
+    };
+    match recorded {
+        Some(span) => format!("first_day={}/last_day={}", day(span.first), day(span.last)),
+        None => ANY_TIME.to_owned(),
+    }
 }
 
 impl Partitions {
@@ -52,7 +58,7 @@ impl Partitions {
     /// Makes a file appear in its partition. The console does not read it there, so a file system
     /// without hard links only causes a warning.
     pub(super) fn link(&self, file: &Path, recorded: Option<Span>) {
-        if let Err(error) = link(file, &self.path_of(file, recorded))
+        if let Err(error) = link(file, &self.link_path(file, recorded))
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             let folder = self.folder.display();
@@ -61,7 +67,7 @@ impl Partitions {
     }
 
     pub(super) fn unlink(&self, file: &Path, recorded: Option<Span>) -> io::Result<()> {
-        remove_if_present(&self.path_of(file, recorded))
+        remove_if_present(&self.link_path(file, recorded))
     }
 
     /// Removes the selected segments, and the partitions that are empty then.
@@ -69,6 +75,7 @@ impl Partitions {
         for first_day in directories(&self.folder) {
             for last_day in directories(&first_day) {
                 remove_numbered(&last_day, &is_selected)?;
+                // This fails, as intended, unless the directory is empty.
                 let _ = fs::remove_dir(last_day);
             }
             let _ = fs::remove_dir(first_day);
@@ -76,7 +83,7 @@ impl Partitions {
         Ok(())
     }
 
-    fn path_of(&self, file: &Path, recorded: Option<Span>) -> PathBuf {
+    fn link_path(&self, file: &Path, recorded: Option<Span>) -> PathBuf {
         let name = file.file_name().unwrap_or_default();
         self.folder.join(partition(recorded)).join(name)
     }

@@ -9,7 +9,7 @@ use super::segment::Segment;
 use super::snapshot::Snapshot;
 
 /// The number of listed entries that are in memory at once.
-const ROUND_ENTRIES: usize = 50_000;
+const BATCH_ENTRIES: usize = 50_000;
 
 /// The retracted records that the entries up to some point name.
 #[derive(Default)]
@@ -23,21 +23,21 @@ pub(super) struct Retractions {
 impl Retractions {
     /// Examines the snapshot's new entries, and replaces each part that lacks a mark.
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) -> anyhow::Result<()> {
-        let mut found = Vec::new();
+        let mut retracted = Vec::new();
         for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
             if part.outline.may_have_kind(&[KIND]) {
                 // A file's value is stored, so it must not depend on what this process has seen.
-                let from = part.path().map_or(self.next, |_| 0);
+                let from = if part.path().is_some() { 0 } else { self.next };
                 let compute = || retracted_by(part, from, snapshot);
-                found.extend(part.derive("retractions", &snapshot.first.0, compute)?);
+                retracted.extend(part.derive("retractions", &snapshot.first.0, compute)?);
             }
         }
 
-        if !found.is_empty() {
-            found.extend(&*self.seqs);
-            found.sort_unstable();
-            found.dedup();
-            self.seqs = found.into();
+        if !retracted.is_empty() {
+            retracted.extend(&*self.seqs);
+            retracted.sort_unstable();
+            retracted.dedup();
+            self.seqs = retracted.into();
         }
 
         self.next = snapshot.tail.seqs.end;
@@ -52,13 +52,16 @@ impl Retractions {
 
     fn marked(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
         let position = |seq| self.seqs.partition_point(|other| *other < seq);
-        let own = position(part.seqs.start)..position(part.seqs.end);
-        let own = self.seqs.get(own).unwrap_or_default();
+        let retracted = self
+            .seqs
+            .get(position(part.seqs.start)..position(part.seqs.end))
+            .unwrap_or_default();
+
         // Nothing undoes a retraction, so the lists only grow.
-        if own.len() == part.retracted.len() {
+        if retracted.len() == part.retracted.len() {
             return Ok(Arc::clone(part));
         }
-        Ok(Arc::new(part.with_retracted(own)?))
+        Ok(Arc::new(part.with_retracted(retracted)?))
     }
 }
 
@@ -66,22 +69,27 @@ impl Retractions {
 fn retracted_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
     let rows = part.read(&["kind"])?;
     let kinds = rows.texts("kind");
-    let seqs = rows.seqs().iter().copied().enumerate();
-    let seqs = seqs.filter(|(row, seq)| *seq >= from && kinds.get(*row) == Some(KIND));
+    let seqs = rows
+        .seqs()
+        .iter()
+        .copied()
+        .enumerate()
+        .filter(|(row, seq)| *seq >= from && kinds.get(*row) == Some(KIND));
     let lines = part.lines_at(&seqs.map(|(_, seq)| seq).collect::<Vec<_>>())?;
+
     let mut retracted = Vec::new();
-    let mut round = Vec::new();
-    let mut listed = 0;
+    let mut batch = Vec::new();
+    let mut listed_count = 0;
     for line in lines.texts("line").values() {
         let entry = Entry::parse(line.as_bytes())?;
-        listed += Retraction::of(&entry).map_or(0, |it| it.listed().count());
-        round.push(entry);
-        if listed >= ROUND_ENTRIES {
-            retracted.extend(covered(&std::mem::take(&mut round), snapshot)?);
-            listed = 0;
+        listed_count += Retraction::of(&entry).map_or(0, |retraction| retraction.listed().count());
+        batch.push(entry);
+        if listed_count >= BATCH_ENTRIES {
+            retracted.extend(covered(&std::mem::take(&mut batch), snapshot)?);
+            listed_count = 0;
         }
     }
-    retracted.extend(covered(&round, snapshot)?);
+    retracted.extend(covered(&batch, snapshot)?);
     Ok(retracted)
 }
 
@@ -89,8 +97,9 @@ fn retracted_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Resul
 fn covered(entries: &[Entry], snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
     let listed = || {
         let retractions = entries.iter().filter_map(Retraction::of);
-        let pairs = retractions.flat_map(|one| one.listed().map(move |seq| (one, seq.0)));
-        pairs.filter(|(_, seq)| *seq >= snapshot.first.0)
+        retractions
+            .flat_map(|retraction| retraction.listed().map(move |seq| (retraction, seq.0)))
+            .filter(|(_, seq)| *seq >= snapshot.first.0)
     };
     let mut seqs: Vec<_> = listed().map(|(_, seq)| seq).collect();
     seqs.sort_unstable();

@@ -17,7 +17,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit}
 
 /// A column's type, and the dotted path of its field in a record.
 #[derive(Clone, Copy)]
-enum Column {
+enum FieldColumn {
     Float(&'static str),
     Text(&'static str),
     Time(&'static str),
@@ -26,190 +26,202 @@ enum Column {
 }
 
 /// The columns taken from a record's fields: name, source and description.
-const FIELD_COLUMNS: [(&str, Column, &str); 41] = [
+const FIELD_COLUMNS: [(&str, FieldColumn, &str); 41] = [
     (
         "action",
-        Column::Text("action"),
+        FieldColumn::Text("action"),
         "The action of a review (`confirm`, `use`, `not_use`, `override`, `reverse`, `stop`), a hold (`set`, `lift`) or an outcome.",
     ),
-    ("agent", Column::Text("agent"), "The agent's name or ID."),
+    (
+        "agent",
+        FieldColumn::Text("agent"),
+        "The agent's name or ID.",
+    ),
     (
         "approver",
-        Column::Text("approver"),
+        FieldColumn::Text("approver"),
         "The approver of a hold, a removal or an erasure.",
     ),
     (
         "category",
-        Column::Text("category"),
+        FieldColumn::Text("category"),
         "The decision's category.",
     ),
     (
         "confidence",
-        Column::Float("confidence"),
+        FieldColumn::Float("confidence"),
         "The model's confidence, from 0 to 1.",
     ),
     (
         "consequence",
-        Column::Text("consequence"),
+        FieldColumn::Text("consequence"),
         "The decision's impact: `informational`, `material` or `significant`.",
     ),
-    ("cost", Column::Float("cost"), "The cost of the call."),
+    ("cost", FieldColumn::Float("cost"), "The cost of the call."),
     (
         "cost_saved",
-        Column::Float("cost_saved"),
+        FieldColumn::Float("cost_saved"),
         "The cost that a cache hit avoided.",
     ),
     (
         "environment",
-        Column::Text("environment"),
+        FieldColumn::Text("environment"),
         "The deployment environment.",
     ),
     (
         "error_type",
-        Column::Text("error_type"),
+        FieldColumn::Text("error_type"),
         "The class of error, if the call failed.",
     ),
     (
         "event",
-        Column::Text("event"),
+        FieldColumn::Text("event"),
         "The model lifecycle event, such as `deployment_approved`.",
     ),
     (
         "first_chunk_ms",
-        Column::Float("first_chunk_ms"),
+        FieldColumn::Float("first_chunk_ms"),
         "The time to the first streamed chunk, in milliseconds.",
     ),
     (
         "latency_ms",
-        Column::Float("latency_ms"),
+        FieldColumn::Float("latency_ms"),
         "The duration, in milliseconds.",
     ),
     (
         "model",
-        Column::Text("model"),
+        FieldColumn::Text("model"),
         "The model's name, from the record or from a model subject.",
     ),
     (
         "model_version",
-        Column::Text("model_version"),
+        FieldColumn::Text("model_version"),
         "The model's version, from the record or from a model subject.",
     ),
     (
         "occurred",
-        Column::Time("occurred"),
+        FieldColumn::Time("occurred"),
         "The time of the event according to the caller. Pages and reports go by `LEAST(occurred, time)`.",
     ),
     (
         "operation",
-        Column::Text("operation"),
+        FieldColumn::Text("operation"),
         "The type of call, such as `chat`.",
     ),
     (
         "overridden",
-        Column::Boolean("override"),
+        FieldColumn::Boolean("override"),
         "Whether the decision was overridden.",
     ),
     (
         "parent_span_id",
-        Column::Text("parent_span_id"),
+        FieldColumn::Text("parent_span_id"),
         "The ID of the parent span in the trace.",
     ),
     (
         "person",
-        Column::Text("person"),
+        FieldColumn::Text("person"),
         "The pseudonym of the first person concerned. `concerns(line, pseudonyms)` also finds the others.",
     ),
     (
         "policy",
-        Column::Text("policy"),
+        FieldColumn::Text("policy"),
         "The ID of the policy that applied.",
     ),
     (
         "prediction",
-        Column::Text("prediction"),
+        FieldColumn::Text("prediction"),
         "The result of a decision, or its replacement in a review.",
     ),
     (
         "provider",
-        Column::Text("provider"),
+        FieldColumn::Text("provider"),
         "The provider that served the call.",
     ),
     (
         "purpose",
-        Column::Text("purpose"),
+        FieldColumn::Text("purpose"),
         "The purpose stated by the caller.",
     ),
     (
         "reason_code",
-        Column::Text("reason_code"),
+        FieldColumn::Text("reason_code"),
         "The reason for a hold, a review or an erasure.",
     ),
     (
         "review_required",
-        Column::Boolean("review_required"),
+        FieldColumn::Boolean("review_required"),
         "Whether the decision requires human review.",
     ),
     (
         "reviewed",
-        Column::Boolean("reviewed"),
+        FieldColumn::Boolean("reviewed"),
         "Whether the decision had been reviewed when it was recorded.",
     ),
-    ("reviewer", Column::Text("reviewer"), "The reviewer's name."),
+    (
+        "reviewer",
+        FieldColumn::Text("reviewer"),
+        "The reviewer's name.",
+    ),
     (
         "risk",
-        Column::Text("risk"),
+        FieldColumn::Text("risk"),
         "The risk level: `low`, `medium`, `high` or `critical`.",
     ),
     (
         "served_from",
-        Column::Text("served_from"),
+        FieldColumn::Text("served_from"),
         "The origin of the response: `fresh`, `exact` or `semantic`. The gateway sets it only for cache hits.",
     ),
     (
         "source",
-        Column::Text("source"),
+        FieldColumn::Text("source"),
         "The gateway or other system that sent the record.",
     ),
     (
         "source_seq",
-        Column::Integer("source_seq"),
+        FieldColumn::Integer("source_seq"),
         "The record's sequence number at its `source`, a gateway or a buffered SDK, from 1.",
     ),
     (
         "span_id",
-        Column::Text("span_id"),
+        FieldColumn::Text("span_id"),
         "The ID of the span in the trace.",
     ),
     (
         "status",
-        Column::Text("status"),
+        FieldColumn::Text("status"),
         "The result: `ok`, `error`, `timeout`, `incomplete` or `refused`.",
     ),
     (
         "tokens_input",
-        Column::Integer("tokens.input"),
+        FieldColumn::Integer("tokens.input"),
         "The number of input tokens.",
     ),
     (
         "tokens_output",
-        Column::Integer("tokens.output"),
+        FieldColumn::Integer("tokens.output"),
         "The number of output tokens.",
     ),
     (
         "tokens_saved",
-        Column::Integer("tokens_saved.output"),
+        FieldColumn::Integer("tokens_saved.output"),
         "The output tokens that a cache hit avoided.",
     ),
     (
         "tokens_saved_input",
-        Column::Integer("tokens_saved.input"),
+        FieldColumn::Integer("tokens_saved.input"),
         "The input tokens that a cache hit avoided.",
     ),
-    ("tool", Column::Text("tool"), "The tool's name."),
-    ("trace_id", Column::Text("trace_id"), "The ID of the trace."),
+    ("tool", FieldColumn::Text("tool"), "The tool's name."),
+    (
+        "trace_id",
+        FieldColumn::Text("trace_id"),
+        "The ID of the trace.",
+    ),
     (
         "workflow",
-        Column::Text("workflow"),
+        FieldColumn::Text("workflow"),
         "The workflow. The gateway records the name of the route.",
     ),
 ];
@@ -259,15 +271,16 @@ pub(crate) fn columns() -> impl Iterator<Item = (&'static str, DataType, &'stati
             "The digest that identifies a record's contents, or the digest that an erasure removed.",
         ),
     ];
+
     let field_columns = FIELD_COLUMNS
         .into_iter()
         .map(move |(name, column, description)| {
             let data_type = match column {
-                Column::Float(_) => DataType::Float64,
-                Column::Text(_) => DataType::Utf8,
-                Column::Time(_) => time(),
-                Column::Boolean(_) => DataType::Boolean,
-                Column::Integer(_) => DataType::UInt64,
+                FieldColumn::Float(_) => DataType::Float64,
+                FieldColumn::Text(_) => DataType::Utf8,
+                FieldColumn::Time(_) => time(),
+                FieldColumn::Boolean(_) => DataType::Boolean,
+                FieldColumn::Integer(_) => DataType::UInt64,
             };
             (name, data_type, description)
         });
@@ -280,13 +293,13 @@ pub(crate) fn schema() -> SchemaRef {
 }
 
 /// An entry with its canonical line, or only the leaf hash if the token may not read the entry.
-pub(crate) enum Row {
+pub(crate) enum EntryRow {
     Disclosed(Box<Entry>, String),
     Hidden(NodeHash),
 }
 
-impl Row {
-    pub(crate) fn of(item: &RangeItem) -> anyhow::Result<Self> {
+impl EntryRow {
+    pub(crate) fn from_item(item: &RangeItem) -> anyhow::Result<Self> {
         Ok(match item {
             RangeItem::Hidden(hash) => Self::Hidden(*hash),
             RangeItem::Entry(line) => {
@@ -326,6 +339,7 @@ impl Row {
         let Body::RecordAdd(record) = &self.entry()?.body else {
             return None;
         };
+
         let mut parts = path.split('.');
         let first = record.record.get(parts.next()?)?;
         parts.try_fold(first, |value, part| {
@@ -336,16 +350,16 @@ impl Row {
 
 /// An entry as a segment has it, not parsed.
 #[derive(Clone, Copy)]
-pub(super) enum Stored<'b> {
+pub(super) enum RawEntry<'b> {
     Line(&'b str),
     Hidden(NodeHash),
 }
 
-impl Stored<'_> {
-    pub(super) fn parse(&self) -> anyhow::Result<Row> {
+impl RawEntry<'_> {
+    pub(super) fn parse(&self) -> anyhow::Result<EntryRow> {
         match *self {
-            Self::Line(line) => Row::disclosed(line.to_owned()),
-            Self::Hidden(hash) => Ok(Row::Hidden(hash)),
+            Self::Line(line) => EntryRow::disclosed(line.to_owned()),
+            Self::Hidden(hash) => Ok(EntryRow::Hidden(hash)),
         }
     }
 
@@ -357,27 +371,32 @@ impl Stored<'_> {
     }
 }
 
-pub(super) fn stored_in(batch: &RecordBatch) -> anyhow::Result<Vec<Stored<'_>>> {
+pub(super) fn raw_entries(batch: &RecordBatch) -> anyhow::Result<Vec<RawEntry<'_>>> {
     let column = |name: &str| batch.column_by_name(name)?.as_string_opt::<i32>();
     let (lines, hidden) = column("line")
         .zip(column("hidden"))
         .context("the `line` or `hidden` column is missing")?;
-    let rows = lines.iter().zip(hidden.iter());
-    let rows = rows.map(|(line, hidden)| match (line, hidden) {
-        (Some(line), _) => Ok(Stored::Line(line)),
-        (None, Some(hidden)) => Ok(Stored::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
-        (None, None) => bail!("a row has neither an entry nor a hash"),
-    });
+
+    let rows = lines
+        .iter()
+        .zip(hidden.iter())
+        .map(|(line, hidden)| match (line, hidden) {
+            (Some(line), _) => Ok(RawEntry::Line(line)),
+            (None, Some(hidden)) => Ok(RawEntry::Hidden(NodeHash(hex::decode_to_array(hidden)?))),
+            (None, None) => bail!("a row has neither an entry nor a hash"),
+        });
     rows.collect()
 }
 
 /// Builds a batch from consecutive rows that start at entry `first`.
-pub(crate) fn table(first: Seq, rows: &[Row]) -> anyhow::Result<RecordBatch> {
-    let text = |of: &dyn Fn(&Row) -> Option<String>| -> ArrayRef {
-        Arc::new(rows.iter().map(of).collect::<StringArray>())
+pub(crate) fn table(first: Seq, rows: &[EntryRow]) -> anyhow::Result<RecordBatch> {
+    let text = |value: &dyn Fn(&EntryRow) -> Option<String>| -> ArrayRef {
+        Arc::new(rows.iter().map(value).collect::<StringArray>())
     };
-    let disclosed =
-        |of: &dyn Fn(&Entry) -> Option<String>| text(&|row: &Row| row.entry().and_then(of));
+    let disclosed = |value: &dyn Fn(&Entry) -> Option<String>| {
+        text(&|row: &EntryRow| row.entry().and_then(value))
+    };
+
     let seqs = (first.0..).take(rows.len());
     let mut columns: Vec<ArrayRef> = vec![
         Arc::new(UInt64Array::from_iter_values(seqs)),
@@ -392,38 +411,39 @@ pub(crate) fn table(first: Seq, rows: &[Row]) -> anyhow::Result<RecordBatch> {
             _ => None,
         }),
         text(&|row| match row {
-            Row::Disclosed(_, line) => Some(line.clone()),
-            Row::Hidden(_) => None,
+            EntryRow::Disclosed(_, line) => Some(line.clone()),
+            EntryRow::Hidden(_) => None,
         }),
         text(&|row| match row {
-            Row::Disclosed(..) => None,
-            Row::Hidden(hash) => Some(hex::encode(hash.0)),
+            EntryRow::Disclosed(..) => None,
+            EntryRow::Hidden(hash) => Some(hex::encode(hash.0)),
         }),
         disclosed(&content),
     ];
+
     for (_, column, _) in FIELD_COLUMNS {
         columns.push(match column {
-            Column::Text(path) => text(&|row| {
+            FieldColumn::Text(path) => text(&|row| {
                 row.field(path)
                     .and_then(as_text)
                     .or_else(|| row.implied_field(path))
             }),
-            Column::Float(path) => {
-                let read = |row: &Row| as_text(row.field(path)?)?.parse().ok();
+            FieldColumn::Float(path) => {
+                let read = |row: &EntryRow| as_text(row.field(path)?)?.parse().ok();
                 Arc::new(rows.iter().map(read).collect::<Float64Array>())
             }
-            Column::Integer(path) => {
-                let read = |row: &Row| as_text(row.field(path)?)?.parse().ok();
+            FieldColumn::Integer(path) => {
+                let read = |row: &EntryRow| as_text(row.field(path)?)?.parse().ok();
                 Arc::new(rows.iter().map(read).collect::<UInt64Array>())
             }
-            Column::Boolean(path) => {
-                let read = |row: &Row| match row.field(path)? {
+            FieldColumn::Boolean(path) => {
+                let read = |row: &EntryRow| match row.field(path)? {
                     Value::Bool(flag) => Some(*flag),
                     _ => None,
                 };
                 Arc::new(rows.iter().map(read).collect::<BooleanArray>())
             }
-            Column::Time(path) => times(rows.iter().map(|row| {
+            FieldColumn::Time(path) => times(rows.iter().map(|row| {
                 let text = row.field(path)?.as_str()?;
                 Micros::parse_typed(text).ok()
             })),

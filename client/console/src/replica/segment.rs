@@ -23,10 +23,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::columns::Columns;
-use super::derived::{Derived, name_of};
-use super::filter::{Filter, Keyed};
+use super::derived::{Derived, segment_file_name};
+use super::filter::{Filter, KeyColumn};
 use super::outline::Outline;
-use super::rows::stored_in;
+use super::rows::raw_entries;
 
 /// The number of hashes that a process keeps in memory, at 8 bytes each. Further filters are read
 /// for each lookup.
@@ -57,12 +57,12 @@ struct SegmentFile {
     tree: Frontier,
     last_leaf: NodeHash,
     is_corrupt: AtomicBool,
-    filters: [OnceLock<Filter>; Keyed::ALL.len()],
+    filters: [OnceLock<Filter>; KeyColumn::ALL.len()],
 }
 
 /// The result of reading a whole file, and comparing its columns with its entries.
 #[derive(Deserialize, Serialize)]
-pub(super) struct Verified {
+pub(super) struct VerifiedFile {
     pub(super) digest: [u8; 32],
     /// The frontier of the tree at the end of the segment.
     pub(super) tree: Vec<[u8; 32]>,
@@ -72,7 +72,7 @@ pub(super) struct Verified {
 
 /// File metadata that changes on every write. It uses `ctime`, which programs cannot set.
 #[derive(Deserialize, PartialEq, Serialize)]
-struct Stamp {
+struct FileStamp {
     inode: u64,
     bytes: u64,
     changed: (i64, i64),
@@ -82,7 +82,7 @@ impl Segment {
     pub(super) fn file(
         path: PathBuf,
         seqs: Range<u64>,
-        verified: Verified,
+        verified: VerifiedFile,
         derived: &Arc<Derived>,
     ) -> anyhow::Result<Self> {
         let nodes = verified.tree.into_iter().map(NodeHash).collect();
@@ -107,7 +107,7 @@ impl Segment {
         let len = u64::try_from(rows.num_rows()).unwrap_or(u64::MAX);
         Self {
             seqs: first..first + len,
-            outline: Outline::of(&rows, &derived.tenant),
+            outline: Outline::from_rows(&rows, &derived.tenant),
             rows: Rows::Tail(rows),
             retracted: Vec::new(),
             derived: Arc::clone(derived),
@@ -123,12 +123,14 @@ impl Segment {
             retracted: retracted.to_vec(),
             derived: Arc::clone(&self.derived),
         };
+
         let (activity, unnumbered) = segment.derive("standing", &(), || {
             let rows = segment.read(&["kind", "occurred", "source_seq", "time"])?;
-            let outline = Outline::of(&rows.0, &self.derived.tenant);
+            let outline = Outline::from_rows(&rows.0, &self.derived.tenant);
             Ok((outline.activity, outline.unnumbered))
         })?;
-        (segment.outline.activity, segment.outline.unnumbered) = (activity, unnumbered);
+        segment.outline.activity = activity;
+        segment.outline.unnumbered = unnumbered;
         Ok(segment)
     }
 
@@ -153,8 +155,8 @@ impl Segment {
 
     /// Returns whether the last check of the file has failed.
     pub(super) fn is_corrupt(&self) -> bool {
-        let file = self.as_file();
-        file.is_some_and(|file| file.is_corrupt.load(Ordering::Relaxed))
+        self.as_file()
+            .is_some_and(|file| file.is_corrupt.load(Ordering::Relaxed))
     }
 
     /// Verifies that the file is the one that was verified. It is read only if its metadata has
@@ -173,23 +175,24 @@ impl Segment {
             return Ok(());
         };
 
-        let name = name_of(self.seqs.start, "stamp");
+        let name = segment_file_name(self.seqs.start, "stamp");
         let check = || {
             // Take the stamp before reading, so that a concurrent write invalidates it.
-            let stamp = Stamp::of(&file.path)?;
+            let stamp = FileStamp::read(&file.path)?;
             let is_known = stamp.is_some() && self.derived.read(&name, &file.digest) == stamp;
             if !(trusts_stamp && is_known) {
                 let digest = sha256_parts(&[&fs::read(&file.path)?]);
                 ensure!(digest == file.digest, "it has changed");
             }
-            if let Some(stamp) = stamp.filter(|_| !is_known) {
+            if !is_known && let Some(stamp) = stamp {
                 self.derived.write(&name, &file.digest, &stamp);
             }
             Ok(())
         };
-        let checked = check().with_context(|| corrupt(&file.path));
-        file.is_corrupt.store(checked.is_err(), Ordering::Relaxed);
-        checked
+
+        let result = check().with_context(|| corrupt(&file.path));
+        file.is_corrupt.store(result.is_err(), Ordering::Relaxed);
+        result
     }
 
     /// Returns the stored value with this name and basis, or computes and stores it. For the tail,
@@ -204,7 +207,7 @@ impl Segment {
             return compute();
         };
 
-        let name = name_of(self.seqs.start, name);
+        let name = segment_file_name(self.seqs.start, name);
         let basis = (file.digest, basis, &self.retracted);
         if let Some(value) = self.derived.read(&name, &basis) {
             return Ok(value);
@@ -221,16 +224,17 @@ impl Segment {
         if self.retracted.is_empty() {
             return Ok(rows);
         }
-        let stands = |seq| Some(self.retracted.binary_search(seq).is_err());
-        let standing: BooleanArray = rows.seqs().iter().map(stands).collect();
-        Ok(Columns(filter_record_batch(&rows.0, &standing)?))
+
+        let is_in_force = |seq| Some(self.retracted.binary_search(seq).is_err());
+        let mask: BooleanArray = rows.seqs().iter().map(is_in_force).collect();
+        Ok(Columns(filter_record_batch(&rows.0, &mask)?))
     }
 
     /// Like [`Self::read`], with the retracted records.
     pub(crate) fn read_with_retracted(&self, columns: &[&str]) -> anyhow::Result<Columns> {
         let rows = self.read_rows(&[columns, &["seq", "tenant"]].concat(), None)?;
-        let own = StringArray::new_scalar(&self.derived.tenant);
-        let is_own = eq(rows.column("tenant"), &own)?;
+        let tenant = StringArray::new_scalar(&self.derived.tenant);
+        let is_own = eq(rows.column("tenant"), &tenant)?;
         Ok(Columns(filter_record_batch(&rows.0, &is_own)?))
     }
 
@@ -250,13 +254,25 @@ impl Segment {
         if !self.outline.may_have_kind(kinds) {
             return Ok(());
         }
+
         let rows = self.read(&["kind"])?;
-        let all = rows.texts("kind");
-        let is_asked = |(row, _): &(usize, _)| all.get(*row).is_some_and(|it| kinds.contains(&it));
-        let asked = rows.seqs().iter().copied().enumerate().filter(is_asked);
-        let seqs: Vec<_> = asked.map(|(_, seq)| seq).collect();
-        let lines = self.lines_at(&seqs)?;
-        lines.texts("line").values().try_for_each(&mut visit)
+        let row_kinds = rows.texts("kind");
+        let seqs: Vec<_> = rows
+            .seqs()
+            .iter()
+            .enumerate()
+            .filter(|(row, _)| {
+                row_kinds
+                    .get(*row)
+                    .is_some_and(|kind| kinds.contains(&kind))
+            })
+            .map(|(_, seq)| *seq)
+            .collect();
+
+        self.lines_at(&seqs)?
+            .texts("line")
+            .values()
+            .try_for_each(&mut visit)
     }
 
     /// Returns `seq` and `line` of these entries, which are in order.
@@ -266,11 +282,14 @@ impl Segment {
 
     /// Returns the leaf hash of an entry. Through the hash chain, it identifies all earlier ones.
     pub(crate) fn leaf_at(&self, seq: u64) -> anyhow::Result<NodeHash> {
-        if let Some(file) = self.as_file().filter(|_| seq + 1 == self.seqs.end) {
+        if let Some(file) = self.as_file()
+            && seq + 1 == self.seqs.end
+        {
             return Ok(file.last_leaf);
         }
+
         let rows = self.read_rows(&["line", "hidden"], Some(&[seq]))?;
-        let row = stored_in(&rows.0)?.pop();
+        let row = raw_entries(&rows.0)?.pop();
         Ok(row.context("the segment lacks an entry")?.leaf())
     }
 
@@ -281,6 +300,7 @@ impl Segment {
             let ranges = seqs.iter().map(|seq| position(*seq)..position(*seq) + 1);
             RowSelection::from_consecutive_ranges(ranges, len)
         });
+
         match &self.rows {
             Rows::Tail(rows) => Ok(Columns(select(rows, columns, selection)?)),
             Rows::File(file) => {
@@ -292,32 +312,34 @@ impl Segment {
                 }
 
                 let mut reader = reader.with_projection(mask).build()?;
-                let empty = || {
-                    select(
+                // The batch size is that of the segment, so there is at most one batch.
+                let rows = match reader.next() {
+                    Some(batch) => batch?,
+                    None => select(
                         &RecordBatch::new_empty(super::rows::schema()),
                         columns,
                         None,
-                    )
+                    )?,
                 };
-                Ok(Columns(reader.next().transpose()?.map_or_else(empty, Ok)?))
+                Ok(Columns(rows))
             }
         }
     }
 
     /// Returns whether an entry may have one of these values.
-    pub(crate) fn may_have(&self, keyed: Keyed, values: &Filter) -> anyhow::Result<bool> {
+    pub(crate) fn may_have(&self, key_column: KeyColumn, values: &Filter) -> anyhow::Result<bool> {
         let Some(file) = self.as_file() else {
             return Ok(true);
         };
 
-        let mut caches = Keyed::ALL.iter().zip(&file.filters);
-        let cache = caches.find(|(one, _)| one.column() == keyed.column());
+        let mut caches = KeyColumn::ALL.iter().zip(&file.filters);
+        let cache = caches.find(|(candidate, _)| candidate.column() == key_column.column());
         let (_, cache) = cache.expect("invariant: each filter has a cache");
         if let Some(filter) = cache.get() {
             return Ok(filter.intersects(values));
         }
 
-        let filter = self.filter(keyed)?;
+        let filter = self.filter(key_column)?;
         let intersects = filter.intersects(values);
         let len = filter.len();
         if CACHED_HASHES.load(Ordering::Relaxed) < CACHED_HASHES_MAX && cache.set(filter).is_ok() {
@@ -327,32 +349,35 @@ impl Segment {
     }
 
     /// Returns a filter of all tenants' entries.
-    pub(crate) fn filter(&self, keyed: Keyed) -> anyhow::Result<Filter> {
-        let column = keyed.column();
+    pub(crate) fn filter(&self, key_column: KeyColumn) -> anyhow::Result<Filter> {
+        let column = key_column.column();
         self.derive(&format!("{column}-filter"), &(), || {
-            let mut others = Vec::new();
-            if let Keyed::Person = keyed {
+            let mut further_persons = Vec::new();
+            if let KeyColumn::Person = key_column {
                 let rows = self.read_rows(&["line"], None)?;
                 let lines = rows.texts("line").values();
                 for line in lines.filter(|line| line.contains(tenant::PERSONS_FIELD)) {
-                    others.extend(tenant::persons(&Entry::parse(line.as_bytes())?));
+                    further_persons.extend(tenant::persons(&Entry::parse(line.as_bytes())?));
                 }
             }
 
             let rows = self.read_rows(&[column], None)?;
-            let others = others.iter().map(String::as_str);
-            Ok(Filter::of(rows.texts(column).values().chain(others)))
+            let further_persons = further_persons.iter().map(String::as_str);
+            Ok(Filter::from_values(
+                rows.texts(column).values().chain(further_persons),
+            ))
         })
     }
 }
 
-impl Stamp {
+impl FileStamp {
     /// Returns `None` within a second of a change, because another change could have the same
     /// timestamp.
-    fn of(file: &Path) -> io::Result<Option<Self>> {
+    fn read(file: &Path) -> io::Result<Option<Self>> {
         let meta = fs::metadata(file)?;
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(0));
+        let now = SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(0));
         let stamp = Self {
             inode: meta.ino(),
             bytes: meta.len(),

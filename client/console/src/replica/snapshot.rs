@@ -8,7 +8,7 @@ use candor_ledger::entry::tenant;
 use candor_ledger::ids::Seq;
 
 use super::derived::Derived;
-use super::filter::{Filter, Keyed};
+use super::filter::{Filter, KeyColumn};
 use super::segment::Segment;
 
 /// The replica at one checkpoint.
@@ -41,12 +41,15 @@ impl Snapshot {
 
     /// Finds the entries of these cases, up to but not including `end`.
     pub(crate) fn cases(&self, ids: Vec<String>, end: u64) -> anyhow::Result<Cases> {
-        let filter = Filter::of(ids.iter().map(String::as_str));
+        let filter = Filter::from_values(ids.iter().map(String::as_str));
         let mut cases: Cases = ids.into_iter().map(|id| (id, Vec::new())).collect();
+
         for part in self.parts().take_while(|part| part.seqs.start < end) {
-            if !cases.is_empty() && part.may_have(Keyed::Decision, &filter)? {
+            if !cases.is_empty() && part.may_have(KeyColumn::Decision, &filter)? {
                 each_judged(part, |id, seq| {
-                    if let Some(seqs) = cases.get_mut(id).filter(|_| seq < end) {
+                    if seq < end
+                        && let Some(seqs) = cases.get_mut(id)
+                    {
                         seqs.push(seq);
                     }
                 })?;
@@ -58,13 +61,14 @@ impl Snapshot {
     /// Returns the lines of these entries, by sequence number.
     pub(crate) fn lines_at(&self, mut seqs: Vec<u64>) -> anyhow::Result<HashMap<u64, String>> {
         seqs.sort_unstable();
+
         let mut lines = HashMap::with_capacity(seqs.len());
         let mut rest = seqs.as_slice();
         for part in self.parts() {
-            let own;
-            (own, rest) = rest.split_at(rest.partition_point(|seq| *seq < part.seqs.end));
-            if !own.is_empty() {
-                let rows = part.lines_at(own)?;
+            let (in_part, later) = rest.split_at(rest.partition_point(|seq| *seq < part.seqs.end));
+            rest = later;
+            if !in_part.is_empty() {
+                let rows = part.lines_at(in_part)?;
                 let texts = rows.texts("line");
                 let line = |(row, seq): (usize, &u64)| Some((*seq, texts.get(row)?.to_owned()));
                 lines.extend(rows.seqs().iter().enumerate().filter_map(line));
@@ -78,11 +82,14 @@ impl Snapshot {
 /// The tenant's register is no case.
 pub(crate) fn each_judged(part: &Segment, mut visit: impl FnMut(&str, u64)) -> anyhow::Result<()> {
     let rows = part.read_with_retracted(&["decision", "kind", "op"])?;
-    let [ids, kinds, operations] = ["decision", "kind", "op"].map(|name| rows.texts(name));
+    let ids = rows.texts("decision");
+    let kinds = rows.texts("kind");
+    let operations = rows.texts("op");
+
     for (row, seq) in rows.seqs().iter().enumerate() {
         let is_judged = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)
             || operations.get(row) == Some("value.erase");
-        if let Some(id) = ids.get(row).filter(|_| is_judged) {
+        if is_judged && let Some(id) = ids.get(row) {
             visit(id, *seq);
         }
     }

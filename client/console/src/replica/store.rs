@@ -27,17 +27,18 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
-use super::derived::{Derived, Key, name_of};
+use super::derived::{Derived, Key, segment_file_name};
 use super::files::{remove_if_present, remove_numbered};
 use super::outline::Outline;
 use super::partitions::Partitions;
-use super::rows::{Stored, schema, stored_in, table};
-use super::segment::{Segment, Verified, corrupt, open_parquet};
+use super::rows::{RawEntry, raw_entries, schema, table};
+use super::segment::{Segment, VerifiedFile, corrupt, open_parquet};
 
 const TAIL_FILE: &str = "tail.parquet";
+const ZSTD_LEVEL: i32 = 3;
 
 /// A directory of segments.
-pub(crate) struct Store {
+pub(crate) struct SegmentStore {
     folder: PathBuf,
     /// The number of entries per segment.
     pub(crate) entries: u64,
@@ -51,22 +52,22 @@ pub(crate) struct Store {
 
 /// The files are corrupt, or not those of the ledger.
 #[derive(Debug)]
-pub(crate) struct Altered(pub(super) String);
+pub(crate) struct ReplicaMismatch(pub(super) String);
 
-impl std::fmt::Display for Altered {
+impl std::fmt::Display for ReplicaMismatch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Altered {}
+impl std::error::Error for ReplicaMismatch {}
 
 /// Returns the identity of a replicated ledger.
 pub(super) fn ledger(origin: &str, tenant: &str) -> String {
     format!("{origin} of {tenant}")
 }
 
-impl Store {
+impl SegmentStore {
     /// Opens or creates a store. An existing store keeps its segment size, and must belong to this
     /// origin and tenant.
     pub(crate) fn open(
@@ -79,6 +80,7 @@ impl Store {
         let segments = folder.join("segments");
         let partitions = Partitions::new(folder);
         fs::create_dir_all(&segments).with_context(|| format!("`{}`", segments.display()))?;
+
         let mut store = Self {
             folder: segments,
             entries,
@@ -87,6 +89,7 @@ impl Store {
             partitions,
             layout: sha256_parts(&[column_names(&schema()).join(",").as_bytes()]),
         };
+
         let start = store.start().0;
         let first = store.path(start, "parquet");
         if first.is_file() {
@@ -113,8 +116,10 @@ impl Store {
 
     /// Returns the tree at the end of these segments.
     pub(super) fn tree_after(&self, segments: &[Arc<Segment>]) -> Frontier {
-        let last = segments.last().and_then(|last| last.tree().cloned());
-        last.unwrap_or_else(|| self.removed())
+        segments
+            .last()
+            .and_then(|last| last.tree().cloned())
+            .unwrap_or_else(|| self.removed())
     }
 
     /// Makes a list of segments match the directory, which other processes and the operator change
@@ -122,9 +127,13 @@ impl Store {
     pub(super) fn sync(&self, segments: &mut Vec<Arc<Segment>>) -> anyhow::Result<()> {
         let start = self.start().0;
         segments.retain(|segment| segment.seqs.start >= start);
+
         let is_gone = |segment: &Arc<Segment>| !segment.path().is_some_and(Path::is_file);
         let is_deleted = |segment: &Arc<Segment>| segment.is_corrupt() && is_gone(segment);
-        if segments.first().is_some_and(|it| it.seqs.start != start) {
+        if segments
+            .first()
+            .is_some_and(|segment| segment.seqs.start != start)
+        {
             segments.clear();
         } else if segments.last().is_some_and(is_gone) || segments.iter().any(is_deleted) {
             segments.truncate(segments.iter().position(is_gone).unwrap_or(segments.len()));
@@ -144,19 +153,21 @@ impl Store {
             return Ok(None);
         }
 
-        let stated = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
-        let known: Option<Verified> = self
+        let stored_digest = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
+        let verified: Option<VerifiedFile> = self
             .derived
-            .read(&name_of(first, "verified"), &self.basis(before));
-        if let Some(known) = known.filter(|known| hex::encode(known.digest) == stated.trim()) {
+            .read(&segment_file_name(first, "verified"), &self.basis(before));
+        if let Some(verified) =
+            verified.filter(|verified| hex::encode(verified.digest) == stored_digest.trim())
+        {
             if self.lacks_links {
-                self.partitions.link(&path, known.outline.recorded);
+                self.partitions.link(&path, verified.outline.recorded);
             }
-            return self.segment(first, known).map(Some);
+            return self.segment(first, verified).map(Some);
         }
 
-        let is_other = |file: &Schema| column_names(file) != column_names(&schema());
-        if open_parquet(&path).is_ok_and(|file| is_other(file.schema())) {
+        let has_other_columns = |file: &Schema| column_names(file) != column_names(&schema());
+        if open_parquet(&path).is_ok_and(|file| has_other_columns(file.schema())) {
             let folder = self.folder.display();
             eprintln!(
                 "`{folder}` has segments written by another version: fetching their entries again"
@@ -168,7 +179,7 @@ impl Store {
 
         let verified = self.verify(before)?;
         eprintln!("verified {} stored entries", first + self.entries);
-        self.keep(before, verified).map(Some)
+        self.register(before, verified).map(Some)
     }
 
     /// Adds the segment that follows a tree.
@@ -185,21 +196,23 @@ impl Store {
             file::replace(&file, &bytes)?;
             anyhow::Ok(digest)
         };
+
         let digest = write().with_context(|| format!("cannot write `{}`", file.display()))?;
-        self.keep(before, self.describe(before, rows, digest)?)
+        self.register(before, self.describe(before, rows, digest)?)
     }
 
     /// Links a segment, and then records that it was verified.
-    fn keep(&self, before: &Frontier, verified: Verified) -> anyhow::Result<Segment> {
+    fn register(&self, before: &Frontier, verified: VerifiedFile) -> anyhow::Result<Segment> {
         let first = before.size().0;
         let path = self.path(first, "parquet");
         self.partitions.link(&path, verified.outline.recorded);
-        let name = name_of(first, "verified");
+
+        let name = segment_file_name(first, "verified");
         self.derived.write(&name, &self.basis(before), &verified);
         self.segment(first, verified)
     }
 
-    fn segment(&self, first: u64, verified: Verified) -> anyhow::Result<Segment> {
+    fn segment(&self, first: u64, verified: VerifiedFile) -> anyhow::Result<Segment> {
         let path = self.path(first, "parquet");
         let seqs = first..first + self.entries;
         Segment::file(path, seqs, verified, &self.derived)
@@ -207,25 +220,30 @@ impl Store {
 
     /// Chains the segments, so that the last tree vouches for all of them.
     fn basis(&self, before: &Frontier) -> ([u8; 32], u64, Vec<[u8; 32]>) {
-        (self.layout, self.entries, nodes_of(before))
+        (self.layout, self.entries, frontier_nodes(before))
     }
 
     /// Reads the segment that follows a tree, and verifies its digest and that its other columns
     /// are derived from its entries.
-    pub(super) fn verify(&self, before: &Frontier) -> Result<Verified, Altered> {
+    pub(super) fn verify(&self, before: &Frontier) -> Result<VerifiedFile, ReplicaMismatch> {
         let first = before.size().0;
         let path = self.path(first, "parquet");
         let verify = || {
             let bytes = fs::read(&path)?;
             let digest = sha256_parts(&[&bytes]);
-            let stated = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
-            ensure!(stated.trim() == hex::encode(digest), "it has changed");
+            let stored_digest = fs::read_to_string(self.path(first, "sha256")).unwrap_or_default();
+            ensure!(
+                stored_digest.trim() == hex::encode(digest),
+                "it has changed"
+            );
+
             let file = ParquetRecordBatchReaderBuilder::try_new(axum::body::Bytes::from(bytes))?;
             let entries = usize::try_from(self.entries)?;
             let mut batches = file.with_batch_size(entries).build()?;
             let batch = batches.next().context("it is empty")??;
+
             let rows: anyhow::Result<Vec<_>> =
-                stored_in(&batch)?.iter().map(Stored::parse).collect();
+                raw_entries(&batch)?.iter().map(RawEntry::parse).collect();
             let expected = table(Seq(first), &rows?)?;
             let is_derived = expected.columns() == batch.columns()
                 && column_names(expected.schema_ref()) == column_names(batch.schema_ref());
@@ -235,7 +253,7 @@ impl Store {
             ensure!(is_full, "it does not have {entries} entries");
             self.describe(before, &batch, digest)
         };
-        verify().map_err(|error| Altered(format!("{}: {error:#}", corrupt(&path))))
+        verify().map_err(|error| ReplicaMismatch(format!("{}: {error:#}", corrupt(&path))))
     }
 
     fn describe(
@@ -243,19 +261,19 @@ impl Store {
         before: &Frontier,
         rows: &RecordBatch,
         digest: [u8; 32],
-    ) -> anyhow::Result<Verified> {
+    ) -> anyhow::Result<VerifiedFile> {
         let mut tree = before.clone();
         let mut last_leaf = [0; 32];
-        for leaf in stored_in(rows)?.iter().map(Stored::leaf) {
+        for leaf in raw_entries(rows)?.iter().map(RawEntry::leaf) {
             tree.push(leaf);
             last_leaf = leaf.0;
         }
 
-        Ok(Verified {
+        Ok(VerifiedFile {
             digest,
-            tree: nodes_of(&tree),
+            tree: frontier_nodes(&tree),
             last_leaf,
-            outline: Outline::of(rows, &self.derived.tenant),
+            outline: Outline::from_rows(rows, &self.derived.tenant),
         })
     }
 
@@ -294,9 +312,10 @@ impl Store {
         let until = tree.size().0;
         let nodes = tree.nodes().iter().map(|node| hex::encode(node.0));
         let lines: Vec<_> = [until.to_string()].into_iter().chain(nodes).collect();
-        let name = self.removed_path();
-        file::replace(&name, lines.join("\n").as_bytes())
-            .with_context(|| format!("cannot write `{}`", name.display()))?;
+
+        let path = self.removed_path();
+        file::replace(&path, lines.join("\n").as_bytes())
+            .with_context(|| format!("cannot write `{}`", path.display()))?;
         self.delete_before(until)
     }
 
@@ -324,7 +343,7 @@ impl Store {
     }
 
     fn path(&self, first: u64, extension: &str) -> PathBuf {
-        self.folder.join(name_of(first, extension))
+        self.folder.join(segment_file_name(first, extension))
     }
 }
 
@@ -336,29 +355,32 @@ fn claim(folder: &Path, ledger: &str) -> anyhow::Result<()> {
     }
 
     fs::create_dir_all(folder).with_context(|| format!("`{display_path}`"))?;
-    let name = folder.join("ledger");
-    match fs::read_to_string(&name) {
+    let path = folder.join("ledger");
+    match fs::read_to_string(&path) {
         Ok(existing) if existing.trim() == ledger => Ok(()),
         Ok(existing) => bail!(
             "`{display_path}` holds a replica of `{}`, not of `{ledger}`: choose another --folder",
             existing.trim()
         ),
-        Err(_) => file::replace(&name, ledger).with_context(|| format!("`{display_path}`")),
+        Err(_) => file::replace(&path, ledger).with_context(|| format!("`{display_path}`")),
     }
 }
 
-fn nodes_of(tree: &Frontier) -> Vec<[u8; 32]> {
+fn frontier_nodes(tree: &Frontier) -> Vec<[u8; 32]> {
     tree.nodes().iter().map(|node| node.0).collect()
 }
 
 fn column_names(schema: &Schema) -> Vec<&str> {
-    let fields = schema.fields().iter();
-    fields.map(|field| field.name().as_str()).collect()
+    schema
+        .fields()
+        .iter()
+        .map(|field| field.name().as_str())
+        .collect()
 }
 
 pub(crate) fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
     let properties = WriterProperties::builder()
-        .set_compression(Compression::ZSTD(ZstdLevel::try_new(3)?))
+        .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
         .set_created_by("candor-console".to_owned())
         .build();
     let mut writer = ArrowWriter::try_new(Vec::new(), rows.schema(), Some(properties))?;

@@ -12,11 +12,11 @@ use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
 use super::derived::Key;
-use super::rows::{Row, table};
-use super::store::{Store, encode};
+use super::rows::{EntryRow, table};
+use super::store::{SegmentStore, encode};
 use super::{CheckResult, Rechecker, Replica};
 use crate::sql::Engine;
-use crate::testing::{Ledger, assert_contains, error_of, rows, tables, with_ledger};
+use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 const SECOND_SEGMENT: &str = "segments/000000000064.parquet";
 
@@ -28,8 +28,7 @@ fn fill(ledger: &Ledger) {
 }
 
 fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {
-    let files = fs::read_dir(folder.join("segments")).unwrap();
-    let files = files.map(|file| {
+    let files = fs::read_dir(folder.join("segments")).unwrap().map(|file| {
         let file = file.unwrap();
         let name = file.file_name().into_string().unwrap();
         (name, fs::read(file.path()).unwrap())
@@ -57,7 +56,11 @@ async fn count(replica: &Replica, condition: &str) -> anyhow::Result<String> {
 /// Lists the partitions' files, after checking that each is a segment and no copy.
 fn partitioned(ledger: &Ledger) -> Vec<String> {
     let folder = ledger.folder().join("by-time");
-    let list = |folder| fs::read_dir(folder).unwrap().map(|it| it.unwrap().path());
+    let list = |folder| {
+        fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+    };
     let files = list(folder.clone()).flat_map(list).flat_map(list);
     let names = files.map(|file| {
         let segment = ledger
@@ -135,9 +138,9 @@ fn an_interrupted_replica_resumes_to_the_same_bytes_and_has_each_entry_once() {
         assert!(matches!(replica.audit().await, Ok(CheckResult::Valid(_))));
 
         let key = Key::new(b"secret");
-        let open = |tenant| Store::open(folder, (ledger.client.origin(), tenant), &key, 500);
+        let open = |tenant| SegmentStore::open(folder, (ledger.client.origin(), tenant), &key, 500);
         assert_eq!(open(ledger.client.tenant()).unwrap().entries, 64);
-        assert_contains(&error_of(open("other")), "holds a replica of");
+        assert_contains(&error_text(open("other")), "holds a replica of");
     });
 }
 
@@ -149,10 +152,10 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
         let segment = ledger.folder().join(SECOND_SEGMENT);
         ledger.damage_segment(64);
         assert_contains(
-            &error_of(count(&replica, "TRUE").await),
+            &error_text(count(&replica, "TRUE").await),
             "64.parquet` is corrupt",
         );
-        assert_contains(&error_of(replica.snapshot()), "64.parquet` is corrupt");
+        assert_contains(&error_text(replica.snapshot()), "64.parquet` is corrupt");
         assert_contains(&checked(&replica).await, "64.parquet` is corrupt");
 
         let lines = lock(&ledger.cluster).entries.clone();
@@ -164,7 +167,7 @@ fn a_changed_segment_is_detected_even_with_a_fitting_digest() {
             };
             let rows = lines[seqs]
                 .iter()
-                .map(|it| Row::disclosed(line(it)).unwrap());
+                .map(|value| EntryRow::disclosed(line(value)).unwrap());
             table(Seq(64), &rows.collect::<Vec<_>>()).unwrap()
         };
         let genuine = batch(64..128, "declined");
@@ -252,7 +255,7 @@ fn a_replica_without_derived_files_is_verified_once_and_partitioned() {
         ledger.damage_segment(64);
         let replica = ledger.replica().await;
         let other = ledger.replica_with(ledger.folder(), "other").await;
-        assert_contains(&error_of(other), "64.parquet` is corrupt");
+        assert_contains(&error_text(other), "64.parquet` is corrupt");
 
         // Each step reads one file, and a new process goes on with the next.
         let step = async || Rechecker::new(&replica).step(&replica).await.unwrap();
@@ -317,7 +320,7 @@ fn a_query_opens_only_the_segments_that_can_match() {
         }
 
         assert_contains(
-            &error_of(count(&replica, "decision = 'filler'").await),
+            &error_text(count(&replica, "decision = 'filler'").await),
             "is corrupt",
         );
     });

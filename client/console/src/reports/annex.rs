@@ -9,7 +9,7 @@ use candor_records::mandate::{Answer, Finding, Judgement, Question};
 use candor_report::{Bundle, Remark, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 
-use super::interventions::Machines;
+use super::interventions::ProgramNames;
 use super::law::Law;
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
@@ -34,15 +34,21 @@ impl Annexes<'_> {
     ) -> anyhow::Result<()> {
         let title =
             "Cases that were recorded in the period, but state an earlier time and are not listed";
-        let mut all = vec![Table::of(title, &[backdated.to_table()?])?];
+        let mut tables = vec![Table::from_batches(title, &[backdated.to_table()?])?];
 
         // The page's own judgements then leave something out.
         let is_partial = !bundle.withheld.models.is_empty() || bundle.withheld.older_cases > 0;
         if is_partial || !self.laws.is_empty() {
             let (tally, findings) = self.judge_all().await?;
             if is_partial {
-                all.push(Table::of("Answers for all cases", &[tally.to_table()?])?);
-                all.push(Table::of("Findings", &[findings_table(&findings)?])?);
+                tables.push(Table::from_batches(
+                    "Answers for all cases",
+                    &[tally.to_table()?],
+                )?);
+                tables.push(Table::from_batches(
+                    "Findings",
+                    &[findings_table(&findings)?],
+                )?);
                 if bundle.scope.person.is_some() {
                     bundle.unverified.remarks.extend(violations(&findings));
                 }
@@ -50,10 +56,11 @@ impl Annexes<'_> {
         }
 
         for name in ["counts", "overrides", "waiting-for-review"] {
-            all.push(Table::from_saved_query(self.tables, &saved::find(name)?).await?);
+            tables.push(Table::from_saved_query(self.tables, &saved::find(name)?).await?);
         }
-        let filled = all.into_iter().filter(|table| !table.rows.is_empty());
-        bundle.unverified.tables = filled.map(plain).collect();
+        let non_empty = tables.into_iter().filter(|table| !table.rows.is_empty());
+        bundle.unverified.tables = non_empty.map(to_report_table).collect();
+
         for law in &self.laws {
             let (duties, summary) = law.evaluate(self.tables).await?;
             bundle.unverified.laws.push(duties);
@@ -69,22 +76,24 @@ impl Annexes<'_> {
         let explained = &mut self.explained;
         let mut tally = Tally::default();
         let mut listed = Vec::new();
-        let machines = Machines::load(self.tables).await?;
+        let programs = ProgramNames::load(self.tables).await?;
         let mut interventions = Vec::new();
+
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
-            interventions.extend(machines.interventions(case, &judgement));
+            interventions.extend(programs.interventions(case, &judgement));
             restrict(&mut judgement, &filter.withheld(case));
             if judgement.findings.is_empty() {
                 return;
             }
 
-            tally.add(Summary::of(&judgement));
+            tally.add(Summary::from_judgement(&judgement));
             explained.extend(explanations::visible(case));
-            let findings = judgement.findings.into_iter().filter(|one| {
-                filter.person.is_some() || (one.answer == Answer::No && one.question.is_binding())
+            let findings = judgement.findings.into_iter().filter(|finding| {
+                filter.person.is_some()
+                    || (finding.answer == Answer::No && finding.question.is_binding())
             });
             let room = COUNTED_MAX - listed.len();
-            listed.extend(findings.take(room).map(|one| (id.to_owned(), one)));
+            listed.extend(findings.take(room).map(|finding| (id.to_owned(), finding)));
         };
         let cases = filter.query()?;
         self.judge.each_case(self.tables, cases, add).await?;
@@ -100,10 +109,17 @@ impl Annexes<'_> {
 
 /// Repeats the violations for the opening of a report on a person.
 fn violations(findings: &[(String, Finding)]) -> impl Iterator<Item = Remark> {
-    let all = findings.iter();
-    let violations = all.filter(|(_, it)| it.answer == Answer::No && it.question.is_binding());
-    violations
-        .map(|(id, it)| Remark::new(Topic::Violation, id.clone(), it.reason.clone(), Some(false)))
+    findings
+        .iter()
+        .filter(|(_, finding)| finding.answer == Answer::No && finding.question.is_binding())
+        .map(|(id, finding)| {
+            Remark::new(
+                Topic::Violation,
+                id.clone(),
+                finding.reason.clone(),
+                Some(false),
+            )
+        })
 }
 
 fn seq_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch> {
@@ -115,19 +131,25 @@ fn seq_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch>
 /// Removes the findings that could rest on withheld records. Their questions become "not evidenced".
 fn restrict(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
     if !withheld.is_empty() {
-        let is_own =
-            |one: &Finding| one.question == Question::Approved && !withheld.contains(&one.entry);
-        judgement.findings.retain(is_own);
+        let is_unaffected = |finding: &Finding| {
+            finding.question == Question::Approved && !withheld.contains(&finding.entry)
+        };
+        judgement.findings.retain(is_unaffected);
     }
 }
 
-fn plain(table: Table) -> candor_report::Table {
-    let mut plain = candor_report::Table::default();
+fn to_report_table(table: Table) -> candor_report::Table {
+    let mut annex = candor_report::Table::default();
     if table.rows.len() < table.count {
-        plain.remark = format!("Only the first {} rows are shown.", table.rows.len());
+        annex.remark = format!("Only the first {} rows are shown.", table.rows.len());
     }
-    let rows = table.rows.into_iter();
-    let rows = rows.map(|row| row.into_iter().map(|cell| cell.text).collect());
-    (plain.title, plain.columns, plain.rows) = (table.title, table.heading, rows.collect());
-    plain
+
+    annex.title = table.title;
+    annex.columns = table.heading;
+    annex.rows = table
+        .rows
+        .into_iter()
+        .map(|row| row.into_iter().map(|cell| cell.text).collect())
+        .collect();
+    annex
 }

@@ -13,7 +13,7 @@ use candor_ledger::index::Name;
 use candor_ledger::tree::leaf_hash;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
 
-use super::proof::Basis;
+use super::proof::ProofBasis;
 use super::{Disclosure, ReportArgs, concurrently, person};
 use crate::sql::Tables;
 
@@ -35,47 +35,59 @@ pub(super) struct Assembler<'a> {
 
 impl Assembler<'_> {
     /// Returns `None` if the report would have more than [`ENTRIES_MAX`] entries.
-    pub(super) async fn bundle(&self, basis: Basis) -> anyhow::Result<Option<(Bundle, Outline)>> {
+    pub(super) async fn bundle(
+        &self,
+        basis: ProofBasis,
+    ) -> anyhow::Result<Option<(Bundle, Outline)>> {
         let note = basis.checkpoint.note().encode();
         let mut bundle = Bundle::new(self.client.tenant(), self.scope.clone(), basis.last, note);
         bundle.completeness = basis.completeness.clone();
         bundle.events_after = basis.events_after.map(|seq| seq.0);
         bundle.set_register(&basis.register);
+
         let mut wanted = self.replicated(basis.last).await?;
         wanted.extend(&basis.entries);
-        let mut shown = BTreeSet::new();
-        let mut read = BTreeSet::new();
+        let mut included = BTreeSet::new();
+        let mut read_cases = BTreeSet::new();
         let mut cases = self.ids.to_vec();
         let mut has_models = false;
 
         // New entries can bring further cases into scope, and those bring models.
         let outline = loop {
-            cases.retain(|id| !self.scope.is_period() && read.insert(id.clone()));
+            cases.retain(|id| !self.scope.is_period() && read_cases.insert(id.clone()));
             wanted.append(&mut self.case_entries(&cases, &mut bundle).await?);
-            wanted.retain(|seq| shown.insert(*seq));
-            if shown.len() > ENTRIES_MAX {
+            wanted.retain(|seq| included.insert(*seq));
+            if included.len() > ENTRIES_MAX {
                 return Ok(None);
             }
 
-            let spans = ranges(&wanted).into_iter();
-            let spans = spans.map(|it| self.span(it, &wanted, &basis)).collect();
+            let spans = ranges(&wanted)
+                .into_iter()
+                .map(|range| self.span(range, &wanted, &basis))
+                .collect();
             bundle.spans.append(&mut concurrently(spans).await?);
-            let outline = bundle.outline();
-            let outline = outline.map_err(|finding| anyhow!("a proof is invalid: {finding}"))?;
-            let is_read = |id| self.scope.is_period() || read.contains(id);
-            let is_settled = outline.lacking.is_subset(&shown) && outline.cases.iter().all(is_read);
+            let outline = bundle
+                .outline()
+                .map_err(|finding| anyhow!("a proof is invalid: {finding}"))?;
+
+            let is_read = |id| self.scope.is_period() || read_cases.contains(id);
+            let is_settled =
+                outline.lacking.is_subset(&included) && outline.cases.iter().all(is_read);
             if is_settled && has_models {
                 break outline;
             }
 
-            (wanted, cases) = (outline.lacking, outline.cases);
+            wanted = outline.lacking;
+            cases = outline.cases;
             if is_settled {
                 wanted = self.model_entries(&outline.models, &mut bundle).await?;
                 has_models = true;
             }
         };
-        let shown = *shown.first().unwrap_or(&basis.last)..=*shown.last().unwrap_or(&basis.last);
-        self.anchor(&mut bundle, &basis, shown).await?;
+
+        let first = *included.first().unwrap_or(&basis.last);
+        let last = *included.last().unwrap_or(&basis.last);
+        self.anchor(&mut bundle, &basis, first..=last).await?;
         Ok(Some((bundle, outline)))
     }
 
@@ -87,7 +99,9 @@ impl Assembler<'_> {
         if self.scope.person.is_some() {
             let sql = "SELECT line FROM entries WHERE op = 'cache.write'";
             let add = |entry: Entry| {
-                seqs.extend((self.scope.is_own(&entry) != Some(false)).then_some(entry.seq));
+                if self.scope.is_own(&entry) != Some(false) {
+                    seqs.insert(entry.seq);
+                }
             };
             self.tables.each_entry(sql, Vec::new(), add).await?;
         } else {
@@ -100,6 +114,7 @@ impl Assembler<'_> {
             let sql = "SELECT seq, decision FROM entries";
             self.tables.each_row(sql, Vec::new(), add).await?;
         }
+
         seqs.retain(|seq| *seq <= last);
         Ok(seqs)
     }
@@ -114,9 +129,12 @@ impl Assembler<'_> {
         for trail in self.trails(subjects).await? {
             let entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
             let withheld = self.args.filter.withheld(&entries);
-            if let (Subject::Decision(id), false) = (&trail.subject, withheld.is_empty()) {
+            if let Subject::Decision(id) = &trail.subject
+                && !withheld.is_empty()
+            {
                 bundle.withheld.cases.insert(id.clone());
             }
+
             let disclosed = entries.iter().map(|entry| entry.seq);
             seqs.extend(disclosed.filter(|seq| seq.0 <= bundle.last && !withheld.contains(seq)));
         }
@@ -132,12 +150,15 @@ impl Assembler<'_> {
         let named = used.iter().filter_map(|model| {
             let name = model.name.clone();
             let version = model.version.clone()?;
-            let is_possible = Name::model(&name, Some(&version)).is_possible();
-            is_possible.then_some(Subject::Model(Model { name, version }))
+            Name::model(&name, Some(&version))
+                .is_possible()
+                .then_some(Subject::Model(Model { name, version }))
         });
         let mut subjects: BTreeSet<_> = named.collect();
+
         let add = |entry: Entry| {
-            if matches!(&entry.subject, Subject::Model(it) if used.iter().any(|name| name.covers(it)))
+            if let Subject::Model(model) = &entry.subject
+                && used.iter().any(|name| name.covers(model))
             {
                 subjects.insert(entry.subject);
             }
@@ -149,19 +170,30 @@ impl Assembler<'_> {
         let is_private = |entry: &Entry| {
             self.scope.is_own(entry) == Some(false) || (!with_staff && person::names_staff(entry))
         };
+
         let mut seqs = BTreeSet::new();
         let mut approvers = BTreeSet::new();
         for trail in self.trails(subjects.into_iter().collect()).await? {
-            let entries = trail.entries.iter().map(|event| &event.entry);
-            let entries: Vec<_> = entries.filter(|it| it.seq.0 <= bundle.last).collect();
+            let entries: Vec<_> = trail
+                .entries
+                .iter()
+                .map(|event| &event.entry)
+                .filter(|entry| entry.seq.0 <= bundle.last)
+                .collect();
             if self.scope.person.is_some() && entries.iter().any(|entry| is_private(entry)) {
                 bundle.withheld.models.insert(trail.subject.to_string());
                 continue;
             }
+
             seqs.extend(entries.iter().map(|entry| entry.seq));
             let actors = entries.iter().map(|entry| &entry.actor);
-            approvers.extend(actors.filter(|it| self.approvers.contains(it)).cloned());
+            approvers.extend(
+                actors
+                    .filter(|actor| self.approvers.contains(actor))
+                    .cloned(),
+            );
         }
+
         bundle.approvers = (!self.approvers.is_empty()).then_some(approvers);
         Ok(seqs)
     }
@@ -169,7 +201,8 @@ impl Assembler<'_> {
     /// Reads the lifecycles of the subjects that have entries. A model that was never registered
     /// has none.
     async fn trails(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<AuditTrail>> {
-        let trails = concurrently(subjects.iter().map(|it| self.trail(it)).collect()).await?;
+        let trails =
+            concurrently(subjects.iter().map(|subject| self.trail(subject)).collect()).await?;
         Ok(trails.into_iter().flatten().collect())
     }
 
@@ -187,12 +220,13 @@ impl Assembler<'_> {
         &self,
         range: RangeInclusive<Seq>,
         wanted: &BTreeSet<Seq>,
-        basis: &Basis,
+        basis: &ProofBasis,
     ) -> anyhow::Result<Span> {
         let (first, last) = range.into_inner();
         let mut reader = self
             .client
             .range(first, last, Arc::clone(&basis.checkpoint))?;
+
         let mut lines = Vec::new();
         let mut seq = first;
         while let Some(page) = reader.page().await? {
@@ -216,8 +250,8 @@ impl Assembler<'_> {
     async fn anchor(
         &self,
         bundle: &mut Bundle,
-        Basis { checkpoint, .. }: &Basis,
-        shown: RangeInclusive<Seq>,
+        ProofBasis { checkpoint, .. }: &ProofBasis,
+        included: RangeInclusive<Seq>,
     ) -> anyhow::Result<()> {
         let client = self.client;
         let mut options = AnchorOptions::default();
@@ -228,19 +262,22 @@ impl Assembler<'_> {
             options.wait = Some(self.args.wait());
         }
 
-        let waited = client.outside_proofs(checkpoint, &changes, shown.clone(), &options);
-        let proofs = match waited.await {
+        let request = client.outside_proofs(checkpoint, &changes, included.clone(), &options);
+        let proofs = match request.await {
             Err(error @ Error::NotWitnessed { .. }) => {
                 eprintln!("warning: the report will not be proved complete: {error}");
                 options.wait = None;
-                let existing = client.outside_proofs(checkpoint, &changes, shown, &options);
-                existing.await?
+                client
+                    .outside_proofs(checkpoint, &changes, included, &options)
+                    .await?
             }
             proofs => proofs?,
         };
         bundle.outside = proofs.render();
 
-        let changes = changes.iter().map(|it| String::from_utf8(it.encode()));
+        let changes = changes
+            .iter()
+            .map(|change| String::from_utf8(change.encode()));
         bundle.changes = changes.collect::<Result<_, _>>()?;
         Ok(())
     }
@@ -248,7 +285,7 @@ impl Assembler<'_> {
 
 fn ranges(seqs: &BTreeSet<Seq>) -> Vec<RangeInclusive<Seq>> {
     let seqs: Vec<_> = seqs.iter().copied().collect();
-    let close = seqs.chunk_by(|one, next| next.0 - one.0 <= SPAN_GAP_MAX);
-    let ranges = close.filter_map(|close| Some(*close.first()?..=*close.last()?));
-    ranges.collect()
+    seqs.chunk_by(|previous, next| next.0 - previous.0 <= SPAN_GAP_MAX)
+        .filter_map(|chunk| Some(*chunk.first()?..=*chunk.last()?))
+        .collect()
 }

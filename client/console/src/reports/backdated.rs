@@ -11,7 +11,8 @@ impl CaseFilter {
     /// Judges the cases that were recorded in a period, but state that they occurred before it.
     pub(crate) async fn backdated(&self, tables: &Tables, judge: &Judge) -> anyhow::Result<Tally> {
         let mut tally = Tally::default();
-        let is_set = |it: &Option<String>| it.as_ref().is_some_and(|it| !it.trim().is_empty());
+        let is_set =
+            |value: &Option<String>| value.as_ref().is_some_and(|text| !text.trim().is_empty());
         if !is_set(&self.since) || is_set(&self.case) || is_set(&self.person) {
             return Ok(tally);
         }
@@ -26,7 +27,10 @@ impl CaseFilter {
              HAVING MIN(time) <= CAST($until AS TIMESTAMPTZ) AND MIN(occurred) < CAST($since AS TIMESTAMPTZ)
              EXCEPT (\n{selected}\n)"
         );
-        let add = |_: &str, _: &[&Entry], judgement: Judgement| tally.add(Summary::of(&judgement));
+
+        let add = |_: &str, _: &[&Entry], judgement: Judgement| {
+            tally.add(Summary::from_judgement(&judgement));
+        };
         judge.each_case(tables, (&sql, params), add).await?;
         Ok(tally)
     }
@@ -34,7 +38,10 @@ impl CaseFilter {
 
 /// Describes the result of [`CaseFilter::backdated`], if it has any case.
 pub(crate) fn warning(tally: &Tally) -> Option<String> {
-    let cases: u64 = Rating::ALL.map(|it| tally.count(None, it)).iter().sum();
+    let cases: u64 = Rating::ALL
+        .map(|rating| tally.count(None, rating))
+        .iter()
+        .sum();
     let violations = tally.count(None, Rating::No);
     (cases > 0).then(|| {
         format!(

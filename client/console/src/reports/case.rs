@@ -12,7 +12,7 @@ use candor_report::{Content, evidence_file_name};
 use super::{ReportArgs, explanations, person};
 
 /// The additions to a case that is shown in detail.
-pub(super) struct Details {
+pub(super) struct CaseDetails {
     pub(super) id: String,
     pub(super) evidence: String,
     pub(super) contents: Vec<Content>,
@@ -27,21 +27,28 @@ pub(super) async fn fetch(
     args: &ReportArgs,
     id: &str,
     is_detailed: bool,
-) -> anyhow::Result<Option<Details>> {
-    let read = read(client, args, id, args.contents && is_detailed).await;
-    let (story, evidence) = read.with_context(|| format!("case `{id}`"))?;
+) -> anyhow::Result<Option<CaseDetails>> {
+    let (story, evidence) = read(client, args, id, args.contents && is_detailed)
+        .await
+        .with_context(|| format!("case `{id}`"))?;
     if let Some(folder) = &args.evidence {
         let first = story.trail.entries.first().map(|event| event.entry.seq);
         write(folder, &evidence_file_name(id, first), &evidence)?;
     }
 
-    let contents = story.contents.iter();
-    let contents =
-        contents.map(|((seq, role), it)| Content::new(*seq, role, &it.media_type, &it.value));
-    Ok(is_detailed.then(|| Details {
+    if !is_detailed {
+        return Ok(None);
+    }
+
+    let contents = story
+        .contents
+        .iter()
+        .map(|((seq, role), content)| Content::new(*seq, role, &content.media_type, &content.value))
+        .collect();
+    Ok(Some(CaseDetails {
         id: id.to_owned(),
         evidence,
-        contents: contents.collect(),
+        contents,
         explained: explanations::read(&story).collect(),
     }))
 }
@@ -65,7 +72,13 @@ async fn read(
             contents: BTreeMap::new(),
         }
     };
-    let entries: Vec<_> = story.trail.entries.iter().map(|one| &one.entry).collect();
+
+    let entries: Vec<_> = story
+        .trail
+        .entries
+        .iter()
+        .map(|event| &event.entry)
+        .collect();
     let withheld = args.filter.withheld(&entries);
     let evidence = if withheld.is_empty() {
         story.trail.evidence(&[])?

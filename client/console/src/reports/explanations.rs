@@ -12,9 +12,11 @@ const EXPLANATION: &str = "explanation";
 /// Returns the records that refer to an explanation, or have one as a content that is not erased.
 pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c {
     let is_erased = |digest: [u8; 32]| {
-        let mut bodies = case.iter().map(|entry| &entry.body);
-        bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest))
+        case.iter()
+            .map(|entry| &entry.body)
+            .any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest))
     };
+
     let records = case.iter().filter_map(|entry| Record::of(entry));
     let explained = records.filter(move |record| {
         let exists = |role| {
@@ -22,7 +24,7 @@ pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c 
                 .body
                 .content
                 .get(role)
-                .is_some_and(|one| !is_erased(one.digest))
+                .is_some_and(|content| !is_erased(content.digest))
         };
         record.field(EXPLANATION).is_some()
             || record.field("explanation_ref").is_some()
@@ -34,7 +36,9 @@ pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c 
 /// Returns the records whose erasable fields were read and include an explanation.
 pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
     story.contents.iter().filter_map(|((seq, role), content)| {
-        (role == ERASABLE_FIELDS_ROLE).then_some(())?;
+        if role != ERASABLE_FIELDS_ROLE {
+            return None;
+        }
         let fields = canonical::parse(&content.value).ok()?;
         value_at(fields.as_object()?, EXPLANATION).map(|_| *seq)
     })

@@ -84,10 +84,13 @@ impl Law {
         if let Some((_, text)) = LAWS.iter().find(|(other, _)| name == Path::new(other)) {
             return Ok(toml::from_str(text)?);
         }
+
         let bytes = std::fs::read(name).with_context(|| {
-            let (name, names) = (name.display(), LAWS.map(|(name, _)| name).join(", "));
+            let name = name.display();
+            let names = LAWS.map(|(name, _)| name).join(", ");
             format!("cannot read the law `{name}`: expected a TOML file, or one of {names}")
         })?;
+
         let parse = || anyhow::Ok(toml::from_str(&text::read(&bytes)?)?);
         parse().with_context(|| format!("`{}`", name.display()))
     }
@@ -127,16 +130,24 @@ impl Law {
             ),
             (Coverage::Full, "Evidenced"),
         ];
+
         let lines = labels.into_iter().filter_map(|(coverage, label)| {
-            let own = answers.iter().filter(|(_, it)| *it == coverage);
-            let topics: Vec<_> = own.map(|(topic, _)| *topic).collect();
+            let topics: Vec<_> = answers
+                .iter()
+                .filter(|(_, actual)| *actual == coverage)
+                .map(|(topic, _)| *topic)
+                .collect();
             let named = topics.chunks(NAMED_MAX).next()?.join("; ");
-            let more = topics.len().checked_sub(NAMED_MAX).filter(|more| *more > 0);
-            let more = more.map(|it| format!("; and {it} more"));
-            Some(format!("{label}: {named}{}.", more.unwrap_or_default()))
+            Some(match topics.len().saturating_sub(NAMED_MAX) {
+                0 => format!("{label}: {named}."),
+                more => format!("{label}: {named}; and {more} more."),
+            })
         });
+
         let text = lines.collect::<Vec<_>>().join("\n");
-        let is_met = answers.iter().all(|(_, it)| *it == Coverage::Full);
+        let is_met = answers
+            .iter()
+            .all(|(_, coverage)| *coverage == Coverage::Full);
         Remark::new(Topic::Law, self.name.clone(), text, is_met.then_some(true))
     }
 }
@@ -146,10 +157,14 @@ impl Duty {
     async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Vec<String>, Coverage)> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
-        let stated = self.stated.as_ref().map(|_| number("stated"));
         let found = number("found")?;
-        let stated = stated.transpose()?.unwrap_or(0);
+        let stated = if self.stated.is_some() {
+            number("stated")?
+        } else {
+            0
+        };
         let lacking = number("lacking")?;
+
         let answer = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
             _ if lacking > 0 || tables.is_pruned() => Some("Not evidenced for all."),
@@ -157,14 +172,20 @@ impl Duty {
             (true, true) => Some("In part as stated afterwards."),
             (true, false) => None,
         };
+
         let counts = [
             (found, Some(&self.found)),
             (stated, self.stated.as_ref()),
             (lacking, self.lacking.as_ref()),
         ];
-        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
         let mut evidence = Vec::from_iter(answer.map(str::to_owned));
-        evidence.extend(counts.filter_map(|(n, text)| Some(text?.replace("{}", &n.to_string()))));
+        for (count, text) in counts {
+            if count > 0
+                && let Some(text) = text
+            {
+                evidence.push(text.replace("{}", &count.to_string()));
+            }
+        }
         evidence.extend(self.limit.clone());
 
         let section = match &self.since {

@@ -42,7 +42,7 @@ use annex::Annexes;
 use assemble::Assembler;
 use law::Law;
 use person::Person;
-use proof::Basis;
+use proof::ProofBasis;
 
 /// Selects the cases that a report covers.
 const CASES: SavedQuery = SavedQuery {
@@ -172,10 +172,12 @@ impl CaseFilter {
             ("version", &scope.version),
             ("category", &scope.category),
         ];
-        let params = params.into_iter();
-        let params = params.filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+        let params = params
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)));
+
         let mut params = CASES.bind_as_given(&params.collect::<Vec<_>>())?;
-        for (_, value) in params.iter_mut().filter(|it| it.0 == "person") {
+        for (_, value) in params.iter_mut().filter(|(name, _)| name == "person") {
             *value = self.person().map(Person::parameter).unwrap_or_default();
         }
         Ok((CASES.sql, params))
@@ -203,30 +205,38 @@ impl CaseFilter {
 
     /// Returns the entries of a case that are not about the selected person.
     fn withheld(&self, case: &[&Entry]) -> BTreeSet<Seq> {
-        let withheld = self.person().map(|person| person.withheld(case));
-        withheld.unwrap_or_default()
+        self.person()
+            .map(|person| person.withheld(case))
+            .unwrap_or_default()
     }
 
     fn scope(&self) -> anyhow::Result<Scope> {
         let (cases, params) = self.query()?;
-        let disclosed = self
-            .person
-            .as_ref()
-            .map_or("TRUE", |_| person::DISCLOSED_SQL);
+        let disclosed = if self.person.is_some() {
+            person::DISCLOSED_SQL
+        } else {
+            "TRUE"
+        };
         let condition = format!("decision IN ({cases}) AND {disclosed}");
         Ok(Scope { condition, params })
     }
 
     fn report_scope(&self) -> candor_report::Scope {
         let text = |value: &Option<String>| {
-            let text = value.as_deref().map(str::trim);
-            text.filter(|text| !text.is_empty()).map(str::to_owned)
+            value
+                .as_deref()
+                .map(str::trim)
+                .filter(|text| !text.is_empty())
+                .map(str::to_owned)
         };
+
         let mut scope = candor_report::Scope::default();
         scope.case = text(&self.case);
-        (scope.since, scope.until) = (text(&self.since), text(&self.until));
+        scope.since = text(&self.since);
+        scope.until = text(&self.until);
         let name = |value| text(value).map(|text| names::name(&text));
-        (scope.model, scope.version) = (name(&self.model), name(&self.model_version));
+        scope.model = name(&self.model);
+        scope.version = name(&self.model_version);
         scope.category = text(&self.category);
         if let Some(person) = self.person() {
             person.select(&mut scope);
@@ -249,14 +259,18 @@ impl ReportArgs {
             ("model-version", &filter.model_version),
             ("category", &filter.category),
         ] {
-            let is_empty = value.as_ref().is_some_and(|it| it.trim().is_empty());
+            let is_empty = value.as_ref().is_some_and(|text| text.trim().is_empty());
             ensure!(!is_empty, "`--{flag}` is empty");
         }
 
         self.filter.check_period()?;
         self.filter.resolve(client).await?;
-        let laws = self.law.iter().map(|name| Law::load(name));
-        let laws = laws.collect::<anyhow::Result<Vec<_>>>()?;
+        let laws = self
+            .law
+            .iter()
+            .map(|name| Law::load(name))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+
         let tenant = Some(client.tenant());
         let condition = Some(self.filter.scope()?);
         let tables = sources.engine.tables(snapshot, tenant, condition).await?;
@@ -278,13 +292,14 @@ impl ReportArgs {
             approvers: &judge.approvers,
         };
         let (mut bundle, outline) = self.bundle(sources, assembler).await?;
+
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,
             filter: &self.filter,
             laws,
             explained: self
-                .add_details(client, &mut bundle, (&outline, &ids))
+                .add_details(client, &mut bundle, &outline, &ids)
                 .await?,
         };
         let backdated = self.filter.backdated(&tables, &judge).await?;
@@ -293,6 +308,7 @@ impl ReportArgs {
         let remarks = &mut bundle.unverified.remarks;
         remarks.extend(remarks::tests(sources, &scope, &outline.models)?);
         remarks.extend(remarks::backdated(&backdated));
+
         let mut warnings = warnings(&bundle, &outline);
         if scope.person.is_some() && !self.contents {
             warnings
@@ -318,8 +334,7 @@ impl ReportArgs {
     ) -> anyhow::Result<(Bundle, Outline)> {
         let snapshot = sources.snapshot;
         let ids = assembler.ids;
-        let request = (assembler.scope, self);
-        let basis = Basis::request(sources, request).await?;
+        let basis = ProofBasis::request(sources, assembler.scope, self).await?;
         let may_disclose = self.disclose.contains(&Disclosure::OtherCases);
         let gap = match basis.completeness {
             Completeness::Missing(gap) => gap,
@@ -329,9 +344,10 @@ impl ReportArgs {
                 None => Gap::TooLarge,
             },
         };
+
         for count in [ids.len(), NEWEST_CASES] {
             assembler.ids = ids.get(..count).unwrap_or(ids);
-            let basis = Basis::without_proof(snapshot, gap);
+            let basis = ProofBasis::without_proof(snapshot, gap);
             if let Some((mut bundle, outline)) = assembler.bundle(basis).await? {
                 bundle.withheld.older_cases = ids.len() - assembler.ids.len();
                 return Ok((bundle, outline));
@@ -346,17 +362,20 @@ impl ReportArgs {
         &self,
         client: &Client,
         bundle: &mut Bundle,
-        (outline, all): (&Outline, &[String]),
+        outline: &Outline,
+        all_ids: &[String],
     ) -> anyhow::Result<BTreeSet<Seq>> {
         let detailed: BTreeSet<_> = outline.cases.iter().take(DETAILED_MAX).collect();
         let mut ids = detailed.clone();
         if self.evidence.is_some() {
-            ids.extend(all);
+            ids.extend(all_ids);
         }
 
-        let fetches = ids.into_iter();
-        let fetches = fetches.map(|id| case::fetch(client, self, id, detailed.contains(id)));
-        let fetches = fetches.collect();
+        let fetches = ids
+            .into_iter()
+            .map(|id| case::fetch(client, self, id, detailed.contains(id)))
+            .collect();
+
         let mut explained = BTreeSet::new();
         let unverified = &mut bundle.unverified;
         for details in concurrently(fetches).await?.into_iter().flatten() {
@@ -372,8 +391,10 @@ impl ReportArgs {
 async fn concurrently<T>(
     requests: Vec<impl Future<Output = anyhow::Result<T>>>,
 ) -> anyhow::Result<Vec<T>> {
-    let results = futures::stream::iter(requests).buffered(CONCURRENT_FETCHES);
-    results.try_collect().await
+    futures::stream::iter(requests)
+        .buffered(CONCURRENT_FETCHES)
+        .try_collect()
+        .await
 }
 
 async fn case_ids(tables: &Tables) -> anyhow::Result<Vec<String>> {
@@ -394,6 +415,7 @@ fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
          or leave out the contents or the proof",
         html.len()
     );
+
     let expected = Expected::default();
     let options = AuditOptions::default();
     let verified = candor_report::verify(&html, bundle, client.policy(), &expected, &options);
@@ -403,7 +425,10 @@ fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
         .findings;
 
     // The recipient's policy may differ from this client's, so only contradictions count.
-    match findings.iter().find(|it| it.fault >= Fault::NotUnderstood) {
+    match findings
+        .iter()
+        .find(|finding| finding.fault >= Fault::NotUnderstood)
+    {
         Some(finding) => Err(anyhow!("{finding}")).context("the report does not verify"),
         None => Ok(html),
     }
@@ -424,12 +449,15 @@ fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
         ));
     }
 
-    if let older @ 1.. = bundle.withheld.older_cases {
+    let older = bundle.withheld.older_cases;
+    if older > 0 {
         warnings.push(format!(
             "older cases that did not fit into the report: {older}"
         ));
     }
-    if let others @ 1.. = outline.other_cases {
+
+    let others = outline.other_cases;
+    if others > 0 {
         warnings.push(format!(
             "cases outside the scope whose entries are in the file for its proof: {others}"
         ));

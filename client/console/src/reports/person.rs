@@ -40,21 +40,29 @@ impl Person {
     /// Fails if the client lacks a key that the tenant has registered.
     pub(super) async fn new(client: &Client, typed: &str) -> anyhow::Result<Self> {
         let mut names = client.pseudonyms(typed).await?;
-        let ever_folded = client.register().await?.is_some_and(|it| it.ever_folded());
+        let ever_folded = client
+            .register()
+            .await?
+            .is_some_and(|register| register.ever_folded());
         for text in person_spellings(typed, ever_folded) {
             let name = Name::person(&text);
             if name.by() == By::Person && name.is_possible() && !names.contains(&text) {
                 names.push(text);
             }
         }
+
         let typed = typed.to_owned();
         Ok(Self { typed, names })
     }
 
     /// Returns the value of `$person`. The proof supplies the entries of a name with a comma.
     pub(super) fn parameter(&self) -> String {
-        let names = self.names.iter().map(String::as_str);
-        let names: Vec<_> = names.filter(|name| !name.contains(',')).collect();
+        let names: Vec<_> = self
+            .names
+            .iter()
+            .map(String::as_str)
+            .filter(|name| !name.contains(','))
+            .collect();
         names.join(",")
     }
 
@@ -63,6 +71,7 @@ impl Person {
         let is_keyed = |text: &&String| Name::person(text).by() == By::KeyedPerson;
         scope.person = Some(self.typed.clone());
         scope.pseudonym = self.names.iter().find(is_keyed).cloned();
+
         let named = scope.names();
         scope.aliases.clone_from(&self.names);
         let is_further = |alias: &String| !named.contains(&Name::person(alias));
@@ -72,26 +81,34 @@ impl Person {
     /// Returns the entries of a case that must not be disclosed.
     pub(super) fn withheld(&self, case: &[&Entry]) -> BTreeSet<Seq> {
         let persons = tenant::persons;
-        let is_own = |entry: &Entry| persons(entry).iter().any(|it| self.names.contains(it));
+        let is_own = |entry: &Entry| persons(entry).iter().any(|name| self.names.contains(name));
+
         // A `person` that is no name, such as a number, is somebody else too.
         let names_other = |entry: &&Entry| {
-            let has_person = Record::of(entry).is_some_and(|it| it.field("person").is_some());
-            let has_other = persons(entry).iter().any(|it| !self.names.contains(it));
+            let has_person =
+                Record::of(entry).is_some_and(|record| record.field("person").is_some());
+            let has_other = persons(entry).iter().any(|name| !self.names.contains(name));
             has_other || (has_person && !is_own(entry))
         };
         if !case.iter().any(names_other) {
             return BTreeSet::new();
         }
 
-        let own = case.iter().filter(|entry| is_own(entry));
-        let contents = own.filter_map(|entry| Record::of(entry));
-        let contents = contents.flat_map(|record| record.body.content.values());
-        let digests: BTreeSet<_> = contents.map(|content| content.digest).collect();
+        let digests: BTreeSet<_> = case
+            .iter()
+            .filter(|entry| is_own(entry))
+            .filter_map(|entry| Record::of(entry))
+            .flat_map(|record| record.body.content.values())
+            .map(|content| content.digest)
+            .collect();
         let is_withheld = |entry: &&&Entry| match &entry.body {
             Body::Erase(erase) => !digests.contains(&erase.digest),
             _ => !is_own(entry),
         };
-        case.iter().filter(is_withheld).map(|one| one.seq).collect()
+        case.iter()
+            .filter(is_withheld)
+            .map(|entry| entry.seq)
+            .collect()
     }
 }
 
@@ -110,8 +127,9 @@ pub(super) async fn read_contents(client: &Client, story: &mut Story) -> anyhow:
         let exists = |role: &str| {
             contents
                 .get(role)
-                .is_some_and(|one| remaining.contains(&one.digest))
+                .is_some_and(|content| remaining.contains(&content.digest))
         };
+
         for role in contents.keys() {
             if role != "key" && exists(role) && exists("key") {
                 let content = client.read_content(seq, role).await?;
@@ -125,7 +143,11 @@ pub(super) async fn read_contents(client: &Client, story: &mut Story) -> anyhow:
 /// Proves each remaining entry by itself, because the case's lifecycle now has gaps.
 pub(super) fn evidence(story: &Story) -> anyhow::Result<Evidence> {
     let mut evidence = story.trail.evidence(&[])?;
-    let sealed = story.trail.entries.iter().filter(|one| one.path.is_some());
+    let sealed = story
+        .trail
+        .entries
+        .iter()
+        .filter(|event| event.path.is_some());
     let claims = sealed.map(|event| Claim::Entry {
         seq: event.entry.seq,
     });

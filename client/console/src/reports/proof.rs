@@ -18,7 +18,7 @@ use crate::sql::saved::time_bound;
 const INDEX_VARIABLE: &str = "CANDOR_INDEX";
 
 /// The part of the ledger that a report accounts for.
-pub(super) struct Basis {
+pub(super) struct ProofBasis {
     pub(super) checkpoint: Arc<VerifiedCheckpoint>,
     pub(super) last: Seq,
     pub(super) completeness: Completeness,
@@ -30,7 +30,7 @@ pub(super) struct Basis {
     pub(super) entries: Vec<Seq>,
 }
 
-impl Basis {
+impl ProofBasis {
     pub(super) fn without_proof(snapshot: &Snapshot, gap: Gap) -> Self {
         let last = snapshot.checkpoint.size().last().unwrap_or_default();
         Self {
@@ -47,54 +47,61 @@ impl Basis {
     /// is no answer, and says what it lacks.
     pub(super) async fn request(
         sources: &Sources<'_>,
-        (scope, args): (&Scope, &ReportArgs),
+        scope: &Scope,
+        args: &ReportArgs,
     ) -> anyhow::Result<Self> {
         let client = sources.client;
-        let snapshot = sources.snapshot;
-        let config = sources.config;
-        let without = |gap| Ok(Self::without_proof(snapshot, gap));
+        let without_proof = |gap| Ok(Self::without_proof(sources.snapshot, gap));
         if args.no_proof {
-            return without(Gap::NotRequested);
+            return without_proof(Gap::NotRequested);
         }
 
-        let variable = std::env::var(INDEX_VARIABLE).ok();
-        let variable = variable.filter(|address| !address.is_empty());
-        let Some(address) = variable.or(Connection::read(config)?.index) else {
-            return without(Gap::NoIndex);
+        let variable = std::env::var(INDEX_VARIABLE)
+            .ok()
+            .filter(|address| !address.is_empty());
+        let Some(address) = variable.or(Connection::read(sources.config)?.index) else {
+            return without_proof(Gap::NoIndex);
         };
 
         let options = IndexOptions::new(address);
-        let (events_after, before) = landmarks(sources, scope).await?;
+        let PeriodMarkers {
+            events_after,
+            seal_before,
+        } = period_markers(sources, scope).await?;
         let IndexProofs {
             to: last,
             runs,
             register,
             ..
-        } = match request_proofs(client, (scope, events_after), &options).await {
+        } = match request_proofs(client, scope, events_after, &options).await {
             Ok(proofs) => proofs,
             Err(error) => {
                 eprintln!("warning: cannot get a proof from the index: {error}");
-                return without(Gap::Unavailable);
+                return without_proof(Gap::Unavailable);
             }
         };
+
         if !args.disclose.contains(&Disclosure::Neighbours)
             && shows_guessable_person(client.tenant(), scope, &runs)
         {
-            return without(Gap::Neighbours);
+            return without_proof(Gap::Neighbours);
         }
 
-        let of_register = ProvedRegister::entries(client.tenant(), &register);
-        let records = runs.iter().map(|run| run.record).chain(of_register);
+        let register_entries = ProvedRegister::entries(client.tenant(), &register);
+        let records = runs.iter().map(|run| run.record).chain(register_entries);
         let newest = records.clone().max().context("the index has no run")?;
         let sealed = client.receipt(newest).await?.sealed;
         let checkpoint = sealed.context("the index is not sealed")?.checkpoint;
-        let landmarks = [before, events_after, Some(last)].into_iter().flatten();
+
+        let markers = [seal_before, events_after, Some(last)]
+            .into_iter()
+            .flatten();
         Ok(Self {
             checkpoint,
             last,
-            completeness: Completeness::index(before, &runs),
+            completeness: Completeness::index(seal_before, &runs),
             events_after,
-            entries: records.chain(landmarks).collect(),
+            entries: records.chain(markers).collect(),
             register,
         })
     }
@@ -102,7 +109,8 @@ impl Basis {
 
 async fn request_proofs(
     client: &Client,
-    (scope, events_after): (&Scope, Option<Seq>),
+    scope: &Scope,
+    events_after: Option<Seq>,
     options: &IndexOptions,
 ) -> Result<IndexProofs, Error> {
     if let (Some(_), Some(period)) = (events_after, scope.period()) {
@@ -129,6 +137,7 @@ async fn request_proofs(
     let names = scope.names();
     let entries = Seq(0)..=Seq(u64::MAX);
     let concealed: Vec<_> = names.iter().map(conceal).collect();
+
     match client
         .request_proofs((&concealed, groups), &entries, options)
         .await
@@ -143,32 +152,42 @@ async fn request_proofs(
     }
 }
 
-/// For a period, finds the entry that started rules 4. Unless that is the first one, also finds the
-/// last seal before the period: unlike any other entry, it discloses nothing.
-async fn landmarks(
-    sources: &Sources<'_>,
-    scope: &Scope,
-) -> anyhow::Result<(Option<Seq>, Option<Seq>)> {
+/// The entries that the proof for a period refers to.
+#[derive(Default)]
+struct PeriodMarkers {
+    /// The entry that started rules 4.
+    events_after: Option<Seq>,
+    /// The last seal before the period: unlike any other entry, it discloses nothing. It is not
+    /// needed if the ledger has had rules 4 from its first entry.
+    seal_before: Option<Seq>,
+}
+
+async fn period_markers(sources: &Sources<'_>, scope: &Scope) -> anyhow::Result<PeriodMarkers> {
+    let mut markers = PeriodMarkers::default();
     if !scope.is_period() {
-        return Ok((None, None));
+        return Ok(markers);
     }
     if starts_rules_4(&sources.client.receipt(Seq(0)).await?.entry) {
-        return Ok((Some(Seq(0)), None));
+        markers.events_after = Some(Seq(0));
+        return Ok(markers);
     }
 
     let tables = sources.engine.tables(sources.snapshot, None, None).await?;
-    let mut start = None;
-    let mut before = None;
     let sql = "SELECT line FROM ledger WHERE op = 'ledger.rules' ORDER BY seq";
-    let add = |entry: Entry| start = start.or(starts_rules_4(&entry).then_some(entry.seq));
+    let add = |entry: Entry| {
+        if starts_rules_4(&entry) {
+            markers.events_after.get_or_insert(entry.seq);
+        }
+    };
     tables.each_entry(sql, Vec::new(), add).await?;
+
     let sql = "SELECT line FROM ledger
         WHERE op = 'ledger.seal' AND time < CAST($since AS TIMESTAMPTZ) ORDER BY seq DESC LIMIT 1";
     let since = time_bound("since", scope.since.as_deref().unwrap_or_default())?;
-    let add = |entry: Entry| before = Some(entry.seq);
+    let add = |entry: Entry| markers.seal_before = Some(entry.seq);
     let params = vec![("since".to_owned(), since)];
     tables.each_entry(sql, params, add).await?;
-    Ok((start, before))
+    Ok(markers)
 }
 
 /// Returns whether a slice has another person's unkeyed pseudonym as a neighbour. It is hashed, but
@@ -182,6 +201,9 @@ fn shows_guessable_person(tenant: &str, scope: &Scope, runs: &[RunProof]) -> boo
             && ![group.first_guard(), group.last_guard()].contains(leaf)
             && !names.iter().any(is_own)
     };
-    let slices = runs.iter().flat_map(|run| &run.slices);
-    slices.flat_map(|slice| &slice.leaves).any(is_foreign)
+
+    runs.iter()
+        .flat_map(|run| &run.slices)
+        .flat_map(|slice| &slice.leaves)
+        .any(is_foreign)
 }

@@ -28,17 +28,28 @@ pub(super) fn tests(
         until: scope.until.clone().unwrap_or_default(),
     };
     let results = measured(sources.snapshot, sources.folder, &selection)?;
+
     let remarks = results.into_iter().filter_map(|result| {
-        let name = result.model;
-        let version = result.version;
-        let model = Model { name, version };
-        let is_selected = scope.version.iter().all(|it| *it == model.version);
-        (is_selected && used.iter().any(|it| it.covers(&model))).then_some(())?;
+        let model = Model {
+            name: result.model,
+            version: result.version,
+        };
+        let is_selected = scope
+            .version
+            .as_ref()
+            .is_none_or(|version| *version == model.version);
+        if !is_selected || !used.iter().any(|name| name.covers(&model)) {
+            return None;
+        }
+
         let topic = match result.kind {
             Kind::Fairness => Topic::Fairness,
             _ => Topic::Drift,
         };
-        let month = result.month.map(|it| format!(", {it}")).unwrap_or_default();
+        let month = result
+            .month
+            .map(|month| format!(", {month}"))
+            .unwrap_or_default();
         let title = format!("{}, version {}{month}", model.name, model.version);
         let mut remark = Remark::new(topic, title, result.text, result.passed);
         remark.finding = result.finding;
@@ -49,7 +60,10 @@ pub(super) fn tests(
 
 /// Counts the cases that only a stated time keeps out of a period, if there are any.
 pub(super) fn backdated(tally: &Tally) -> Option<Remark> {
-    let cases: u64 = Rating::ALL.map(|it| tally.count(None, it)).iter().sum();
+    let cases: u64 = Rating::ALL
+        .map(|rating| tally.count(None, rating))
+        .iter()
+        .sum();
     let text = format!(
         "Cases that were logged in this period, but state an earlier date and are therefore not in \
          this report: {cases}, of which {} with a violation.",

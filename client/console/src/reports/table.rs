@@ -53,7 +53,7 @@ pub(crate) struct Controls {
     pub(crate) id: String,
     pub(crate) path: String,
     /// The URL parameters that the filter's form passes on.
-    pub(crate) kept: Vec<(String, String)>,
+    pub(crate) preserved_params: Vec<(String, String)>,
     pub(crate) filter: String,
     /// One for each column that the table can be sorted by.
     pub(crate) sort_links: Vec<Option<SortLink>>,
@@ -104,7 +104,7 @@ impl Cell {
         }
     }
 
-    fn of(column: &str, text: String, data_type: &DataType) -> Self {
+    fn from_value(column: &str, text: String, data_type: &DataType) -> Self {
         let is_number = data_type.is_numeric();
         let is_answer = matches!(text.as_str(), "yes" | "no" | "as_stated" | "not_evidenced");
         match (column, text.as_str()) {
@@ -154,33 +154,35 @@ fn heading(name: &str, names: &[String]) -> String {
 
 impl Table {
     pub(crate) fn is_numeric(&self, column: usize) -> bool {
-        let cell = self.rows.first().and_then(|row| row.get(column));
-        cell.is_some_and(|cell| cell.is_number)
+        self.rows
+            .first()
+            .and_then(|row| row.get(column))
+            .is_some_and(|cell| cell.is_number)
     }
 
     /// Adds a column that the query does not have, and that therefore cannot be sorted.
     pub(crate) fn insert_column(
         &mut self,
-        at: usize,
+        index: usize,
         name: &str,
         cells: impl Iterator<Item = Cell>,
     ) {
-        self.heading.insert(at, name.to_owned());
+        self.heading.insert(index, name.to_owned());
         for (row, cell) in self.rows.iter_mut().zip(cells) {
-            row.insert(at, cell);
+            row.insert(index, cell);
         }
         if let Some(controls) = &mut self.controls {
-            controls.sort_links.insert(at, None);
+            controls.sort_links.insert(index, None);
         }
     }
 
     fn columns(&self) -> Vec<Column<'_>> {
         let links = self.controls.as_ref().map(|controls| &controls.sort_links);
         let names = self.heading.iter().enumerate();
-        let columns = names.map(|(at, name)| Column {
+        let columns = names.map(|(index, name)| Column {
             name,
-            is_numeric: self.is_numeric(at),
-            sort: links.and_then(|links| links.get(at)?.as_ref()),
+            is_numeric: self.is_numeric(index),
+            sort: links.and_then(|links| links.get(index)?.as_ref()),
         });
         columns.collect()
     }
@@ -201,27 +203,34 @@ impl Table {
         let batches = tables
             .query(saved_query.sql, saved_query.all_time()?, Some(COUNTED_MAX))
             .await?;
-        Self::of(saved_query.title(), &batches)
+        Self::from_batches(saved_query.title(), &batches)
     }
 
-    pub(crate) fn of(title: &str, batches: &[RecordBatch]) -> anyhow::Result<Self> {
+    pub(crate) fn from_batches(title: &str, batches: &[RecordBatch]) -> anyhow::Result<Self> {
         let format = FormatOptions::new()
             .with_timestamp_format(Some(TIME))
             .with_timestamp_tz_format(Some(TIME));
         let schema = batches.first().map(RecordBatch::schema);
-        let names = schema.iter().flat_map(|schema| schema.fields().iter());
-        let names: Vec<String> = names.map(|field| field.name().clone()).collect();
+        let names: Vec<String> = schema
+            .iter()
+            .flat_map(|schema| schema.fields().iter())
+            .map(|field| field.name().clone())
+            .collect();
+
         let mut rows = Vec::new();
         for batch in batches {
-            let columns = batch.columns().iter();
-            let columns = columns.map(|column| ArrayFormatter::try_new(column, &format));
-            let columns = columns.collect::<Result<Vec<_>, _>>()?;
+            let columns = batch
+                .columns()
+                .iter()
+                .map(|column| ArrayFormatter::try_new(column, &format))
+                .collect::<Result<Vec<_>, _>>()?;
             for row in 0..batch.num_rows().min(DISPLAYED_MAX - rows.len()) {
-                let cells = columns.iter().zip(batch.columns()).zip(&names);
-                let cells = cells.map(|((column, values), name)| {
-                    let text = column.value(row).to_string();
-                    Cell::of(name, text, values.data_type())
-                });
+                let cells = columns.iter().zip(batch.columns()).zip(&names).map(
+                    |((column, values), name)| {
+                        let text = column.value(row).to_string();
+                        Cell::from_value(name, text, values.data_type())
+                    },
+                );
                 rows.push(cells.collect());
             }
         }

@@ -88,7 +88,8 @@ fn only_a_timely_review_by_someone_else_evidences_a_human_intervention() {
         ] {
             let rows = evidence(&ledger, case, &["eu-ai-act", "gdpr"]).await;
             let sections = ["Article 14(4)(d)", "Article 14(4)(e)", "Article 22(3)"];
-            let found = sections.map(|it| !rows.get(it).unwrap().starts_with("Not evidenced"));
+            let found =
+                sections.map(|section| !rows.get(section).unwrap().starts_with("Not evidenced"));
             assert_eq!(found, expected, "{case}: {rows:#?}");
         }
     });
@@ -161,7 +162,7 @@ fn the_added_laws_find_their_evidence_and_a_late_report_of_an_incident_is_a_gap(
         let is_added = |section: &&String| {
             ["12(3)", "73", "6-1-1704", "6-1-1705", "7222", "A.6.2.8"]
                 .iter()
-                .any(|it| section.contains(it))
+                .any(|text| section.contains(text))
         };
         assert_eq!(rows.keys().filter(is_added).count(), 8);
         for (section, text) in rows.iter().filter(|(section, _)| is_added(section)) {

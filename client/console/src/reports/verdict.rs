@@ -28,8 +28,13 @@ pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
         return verdict;
     };
 
-    let passed = matches!(answer, Rating::Yes | Rating::No).then_some(answer == Rating::Yes);
+    let passed = match answer {
+        Rating::Yes => Some(true),
+        Rating::No => Some(false),
+        _ => None,
+    };
     let mut verdict = Verdict::new("Governed?", passed, &format!("{answer}."));
+
     let cases: u64 = counts.iter().map(|(_, count)| count).sum();
     let mut parts = vec![format!("Cases with a decision or model call: {cases}.")];
     let present = counts.iter().rev().filter(|(_, count)| *count > 0);
@@ -37,6 +42,7 @@ pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
     if is_pruned {
         parts.push("Cases that were pruned from the replica are not judged.".to_owned());
     }
+
     if is_pruned && answer == Rating::Yes {
         verdict = Verdict::new("Governed?", None, "Only for the cases in the replica.");
     }

@@ -10,6 +10,9 @@ use crate::sql::{Tables, number};
 /// The number of days that a forecast looks ahead.
 const LOOKAHEAD_DAYS: u64 = 90;
 
+/// Contents that have been due for this many days are overdue.
+const OVERDUE_DAYS: u64 = 7;
+
 /// The number of records that a forecast lists.
 const LISTED_MAX: usize = 1_000;
 
@@ -17,8 +20,8 @@ const LISTED_MAX: usize = 1_000;
 pub(crate) struct Forecast {
     pub(crate) warnings: Vec<String>,
     /// The counts of each rule that decides about at least one record.
-    by_rule: Vec<(String, Counts)>,
-    pub(crate) total: Counts,
+    by_rule: Vec<(String, DueCounts)>,
+    pub(crate) total: DueCounts,
     /// The number of records with contents that no rule matches.
     pub(crate) unmatched: i64,
     /// The records that are due first.
@@ -27,7 +30,7 @@ pub(crate) struct Forecast {
 
 /// Numbers of records with contents.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Counts {
+pub(crate) struct DueCounts {
     /// Due, and not under a hold.
     pub(crate) due: u64,
     /// Due for more than a week, and not under a hold.
@@ -49,7 +52,7 @@ async fn unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
 }
 
 impl Forecast {
-    pub(crate) async fn of(rules: &Rules, tables: &Tables) -> anyhow::Result<Self> {
+    pub(crate) async fn compute(rules: &Rules, tables: &Tables) -> anyhow::Result<Self> {
         let mut forecast = Self {
             warnings: rules.check(tables).await?,
             ..Self::default()
@@ -59,8 +62,7 @@ impl Forecast {
         }
 
         let now = now();
-        let day = DAY_MICROS;
-        let by = Micros(now.0 + LOOKAHEAD_DAYS * day);
+        let by = Micros(now.0 + LOOKAHEAD_DAYS * DAY_MICROS);
         let sql = format!(
             "SELECT rule, COUNT(CASE WHEN is_due AND NOT is_held THEN 1 END) AS due,
                COUNT(CASE WHEN is_overdue AND NOT is_held THEN 1 END) AS overdue,
@@ -70,12 +72,13 @@ impl Forecast {
             rules.due_sql(&format!(
                 "r.rule, r.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
                  r.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
-                Micros(now.0.saturating_sub(7 * day))
+                Micros(now.0.saturating_sub(OVERDUE_DAYS * DAY_MICROS))
             ))?
         );
+
         let add = |[rule, due, overdue, held, soon]: [Option<&str>; 5]| {
             let number = |text: Option<&str>| text.unwrap_or("0").parse();
-            let counts = Counts {
+            let counts = DueCounts {
                 due: number(due)?,
                 overdue: number(overdue)?,
                 held: number(held)?,
@@ -86,6 +89,7 @@ impl Forecast {
         };
         let params = vec![("by".to_owned(), by.to_string())];
         tables.each_row(&sql, params, add).await?;
+
         forecast.unmatched = unmatched(rules, tables).await?;
         if !forecast.by_rule.is_empty() {
             forecast.records = rules.due(tables, by, Some(LISTED_MAX)).await?;
@@ -93,12 +97,15 @@ impl Forecast {
         Ok(forecast)
     }
 
-    pub(crate) fn of_rule(&self, name: &str) -> Counts {
-        let found = self.by_rule.iter().find(|(rule, _)| rule == name);
-        found.map(|(_, counts)| *counts).unwrap_or_default()
+    pub(crate) fn rule_counts(&self, name: &str) -> DueCounts {
+        self.by_rule
+            .iter()
+            .find(|(rule, _)| rule == name)
+            .map(|(_, counts)| *counts)
+            .unwrap_or_default()
     }
 
-    fn add(&mut self, rule: &str, counts: Counts) {
+    fn add(&mut self, rule: &str, counts: DueCounts) {
         self.by_rule.push((rule.to_owned(), counts));
         self.total.due += counts.due;
         self.total.overdue += counts.overdue;

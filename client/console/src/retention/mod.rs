@@ -131,10 +131,11 @@ impl Preset {
 
 /// Lists the presets, one per line.
 pub(crate) fn presets() -> String {
-    let lines = PRESETS
+    PRESETS
         .iter()
-        .map(|Preset { name, days, source }| format!("{name:20} {days:5} days  {source}"));
-    lines.collect::<Vec<_>>().join("\n")
+        .map(|Preset { name, days, source }| format!("{name:20} {days:5} days  {source}"))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 impl Rules {
@@ -148,11 +149,11 @@ impl Rules {
                 }
                 bytes => bytes?,
             };
+
             let rules: Self = toml::from_str(&text::read(&bytes)?)?;
-            rules
-                .rule
-                .iter()
-                .try_for_each(|rule| rule.days().map(drop))?;
+            for rule in &rules.rule {
+                rule.days()?;
+            }
             anyhow::Ok(rules)
         };
         read().with_context(|| format!("`{}`", path.display()))
@@ -176,14 +177,16 @@ impl Rules {
     pub(crate) async fn check(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
         let mut warnings = Vec::new();
         for rule in &self.rule {
-            let (Some(condition), (name, _)) = (&rule.condition, rule.days()?) else {
+            let (name, _) = rule.days()?;
+            let Some(condition) = &rule.condition else {
                 continue;
             };
 
             let sql = format!("SELECT subject FROM entries WHERE {condition}\n");
-            let matches = tables.query(&sql, Vec::new(), Some(1)).await;
-            let matches =
-                matches.with_context(|| format!("invalid `where` in the rule `{name}`"))?;
+            let matches = tables
+                .query(&sql, Vec::new(), Some(1))
+                .await
+                .with_context(|| format!("invalid `where` in the rule `{name}`"))?;
             if matches.iter().all(|batch| batch.num_rows() == 0) {
                 warnings.push(format!(
                     "the rule `{name}` matches no entry: check its `where`"
@@ -216,9 +219,10 @@ impl Rules {
         if self.rule.is_empty() {
             return Ok(Vec::new());
         }
+
         let sql = format!("{} ORDER BY r.until, r.seq", self.due_sql(columns)?);
-        let by = vec![("by".to_owned(), by.to_string())];
-        tables.query_composed(&sql, by, max_rows).await
+        let params = vec![("by".to_owned(), by.to_string())];
+        tables.query_composed(&sql, params, max_rows).await
     }
 
     /// Returns a query for the records that are due by the time `$by`. It needs at least one rule.
@@ -253,13 +257,14 @@ impl Rules {
             record_removal(client, approver, "texts", total.try_into()?).await?;
         }
 
-        let erased = futures::stream::iter(due).map(|due: DueRecord| async move {
-            let is_erased = due.erase(client, approver).await;
-            is_erased.with_context(|| format!("contents of entry {}", due.seq))
+        let erasures = futures::stream::iter(due).map(|due: DueRecord| async move {
+            due.erase(client, approver)
+                .await
+                .with_context(|| format!("contents of entry {}", due.seq))
         });
         let mut outcome = EraseOutcome::default();
-        let mut erased = erased.buffer_unordered(CONCURRENT_ERASURES);
-        while let Some(is_erased) = erased.next().await {
+        let mut erasures = erasures.buffer_unordered(CONCURRENT_ERASURES);
+        while let Some(is_erased) = erasures.next().await {
             match is_erased {
                 Ok(true) => outcome.records += 1,
                 Ok(false) => outcome.held += 1,
@@ -288,21 +293,20 @@ impl Rules {
         };
 
         let before = Micros(now().0.saturating_sub(u64::from(days) * DAY_MICROS));
-        let before = vec![("before".to_owned(), before.to_string())];
+        let params = vec![("before".to_owned(), before.to_string())];
         let mut end =
-            number(&tables.query(&needed_from(), before, None).await?, "seq")?.unwrap_or(0);
+            number(&tables.query(&needed_from(), params, None).await?, "seq")?.unwrap_or(0);
 
         // Keep the lifecycle records of every model that a remaining decision uses, and all later
         // entries.
         loop {
-            let first_event = format!(
+            let sql = format!(
                 "SELECT MIN(l.seq) AS seq FROM lifecycle AS l
                  JOIN (SELECT DISTINCT model FROM decisions WHERE seq >= {end}) AS d ON d.model = l.model"
             );
-            let first_event = number(&tables.query(&first_event, Vec::new(), None).await?, "seq")?;
-            match first_event.filter(|first_event| *first_event < end) {
-                Some(first_event) => end = first_event,
-                None => break,
+            match number(&tables.query(&sql, Vec::new(), None).await?, "seq")? {
+                Some(first_event) if first_event < end => end = first_event,
+                _ => break,
             }
         }
 

@@ -11,9 +11,12 @@ use super::Rule;
 /// match its case, the longest minimum and the shortest maximum count, and the one that ends later
 /// applies. Without a match, both columns are null.
 pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
-    let periods = rules.iter().map(|rule| Ok((rule.days()?, rule)));
-    let mut periods = periods.collect::<anyhow::Result<Vec<_>>>()?;
+    let mut periods = rules
+        .iter()
+        .map(|rule| Ok((rule.days()?, rule)))
+        .collect::<anyhow::Result<Vec<_>>>()?;
     periods.sort_by_key(|((_, days), _)| *days);
+
     let mut joins = String::new();
     let mut minimums = Vec::new();
     let mut maximums = Vec::new();
@@ -29,6 +32,7 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
             )?;
         }
 
+        // The first match counts: the shortest maximum, and the longest minimum.
         if rule.at_most {
             maximums.push((matches, name, days));
         } else {

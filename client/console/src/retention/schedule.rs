@@ -20,7 +20,7 @@ const RUNS_MAX: usize = 10;
 const HOUR_MICROS: u64 = DAY_MICROS / 24;
 
 #[derive(Clone, Default, Deserialize, Serialize)]
-pub(crate) struct State {
+pub(crate) struct ScheduleState {
     /// `None` while the schedule is off.
     pub(crate) schedule: Option<Schedule>,
     /// The latest runs, newest first.
@@ -58,7 +58,7 @@ pub(crate) struct Run {
     pub(crate) error: Option<String>,
 }
 
-impl State {
+impl ScheduleState {
     pub(crate) fn read(folder: &Path) -> anyhow::Result<Self> {
         let path = folder.join(FILE);
         let read = || match std::fs::read(&path) {
@@ -76,7 +76,9 @@ impl State {
 
     /// Adds a run that starts. Until it succeeds, the schedule repeats it in an hour.
     pub(crate) fn start(&mut self, run: &Run) {
-        if let Some(schedule) = self.schedule.as_mut().filter(|_| run.is_scheduled) {
+        if run.is_scheduled
+            && let Some(schedule) = &mut self.schedule
+        {
             schedule.next = Micros(run.started.0 + HOUR_MICROS);
         }
         self.runs.insert(0, run.clone());
@@ -85,8 +87,10 @@ impl State {
 
     /// Stores the result of the run that started last.
     pub(crate) fn finish(&mut self, run: &Run) {
-        let is_done = run.is_scheduled && run.error.is_none();
-        if let Some(schedule) = self.schedule.as_mut().filter(|_| is_done) {
+        if run.is_scheduled
+            && run.error.is_none()
+            && let Some(schedule) = &mut self.schedule
+        {
             let later_days = u64::from(schedule.every_days.saturating_sub(1)) * DAY_MICROS;
             schedule.next = next_hour(Micros(run.started.0 + later_days), schedule.hour);
         }
@@ -112,11 +116,16 @@ mod rfc3339 {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-    pub(super) fn serialize<S: Serializer>(time: &Micros, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(time)
+    pub(super) fn serialize<S: Serializer>(
+        time: &Micros,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(time)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Micros, D::Error> {
-        Micros::parse_typed(&String::deserialize(from)?).map_err(D::Error::custom)
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Micros, D::Error> {
+        Micros::parse_typed(&String::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }

@@ -6,9 +6,9 @@ use candor_ledger::time::Micros;
 use serde_json::json;
 
 use super::forecast::Forecast;
-use super::schedule::{Run, Schedule, State};
+use super::schedule::{Run, Schedule, ScheduleState};
 use super::{EXAMPLE, FILE, Rules};
-use crate::testing::{assert_contains, error_of, rows, tables, with_ledger};
+use crate::testing::{assert_contains, error_text, rows, tables, with_ledger};
 
 fn time(text: &str) -> Micros {
     Micros::parse_typed(text).unwrap()
@@ -42,8 +42,11 @@ fn the_later_of_the_longest_minimum_and_the_shortest_maximum_applies() {
             ledger.add(json!({"id": id, "kind": "tool", "purpose": names}));
             ledger.add(json!({"id": id, "content": id}));
             let matching = |rules: [(char, u32); 3]| {
-                let rules = rules.into_iter().filter(|(name, _)| names.contains(*name));
-                rules.map(|(name, days)| (days, name)).collect::<Vec<_>>()
+                rules
+                    .into_iter()
+                    .filter(|(name, _)| names.contains(*name))
+                    .map(|(name, days)| (days, name))
+                    .collect::<Vec<_>>()
             };
             let longest = matching(minimums).into_iter().max();
             let applying = longest.max(matching(maximums).into_iter().min());
@@ -118,7 +121,7 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
         let tables = tables(&ledger.replica().await).await;
         let forecast = async |text: &str| {
             ledger.write(FILE, text);
-            Forecast::of(&Rules::read(ledger.folder())?, &tables).await
+            Forecast::compute(&Rules::read(ledger.folder())?, &tables).await
         };
         let mistyped = "[[rule]]\npreset = 'nhs'\nwhere = \"category = 'laon'\"";
         let found = forecast(&format!("\u{feff}{EXAMPLE}\r\n{mistyped}"))
@@ -155,7 +158,7 @@ fn held_contents_are_marked_erased_ones_are_not_due_and_bad_rules_are_refused() 
             ),
         ] {
             assert_contains(
-                &error_of(forecast(&format!("[[rule]]\n{rule}")).await),
+                &error_text(forecast(&format!("[[rule]]\n{rule}")).await),
                 expected,
             );
         }
@@ -174,7 +177,7 @@ fn a_scheduled_run_is_repeated_hourly_until_it_succeeds() {
         entry: 0,
         next: Micros(0),
     };
-    let mut state = State {
+    let mut state = ScheduleState {
         schedule: Some(schedule),
         runs: Vec::new(),
     };

@@ -26,6 +26,7 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let [lines, paths] = arrays.as_slice() else {
         return exec_err!("expected `field(line, path)`");
     };
+
     let rows = lines.as_string_view().iter().zip(paths.as_string_view());
     let values: StringArray = rows.map(|(line, path)| field(line?, path?)).collect();
     Ok(ColumnarValue::Array(Arc::new(values)))
@@ -40,6 +41,7 @@ pub(crate) fn field(line: &str, path: &str) -> Option<String> {
     if is_plain && !line.contains(name) {
         return None;
     }
+
     let entry = Entry::parse(line.as_bytes()).ok()?;
     Some(value_text(Record::of(&entry)?.field(path)?).into_owned())
 }

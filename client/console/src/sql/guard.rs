@@ -21,16 +21,17 @@ const TOKENS_MAX: usize = 1_500;
 const SELECTS_MAX: usize = 1_000;
 
 pub(super) fn check_complexity(sql: &str) -> anyhow::Result<()> {
-    let mut count = 0_usize;
-    let mut follows_literal = false;
     let mut tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize()?;
     tokens.retain(|token| !matches!(token, Token::Whitespace(_)));
+
+    let mut count = 0_usize;
+    let mut follows_literal = false;
     for token in &tokens {
         // A list of literals is flat, however long it is.
         let is_literal = matches!(token, Token::Number(..) | Token::SingleQuotedString(_));
-        match token {
-            Token::Comma if follows_literal => {}
-            _ => count += usize::from(!is_literal),
+        let is_list_separator = follows_literal && *token == Token::Comma;
+        if !is_literal && !is_list_separator {
+            count += 1;
         }
         follows_literal = is_literal;
     }
@@ -48,16 +49,24 @@ pub(super) fn check_complexity(sql: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// The state of [`expanded_selects`] at a parenthesis that is still open.
+#[derive(Default)]
+struct OpenParenthesis {
+    count_before: usize,
+    name_before: String,
+    /// Whether it follows `AS`, and so defines that name.
+    is_definition: bool,
+}
+
 /// Returns an upper bound of the number of `SELECT` and `VALUES` clauses in a statement's plan.
 fn expanded_selects(tokens: &[Token]) -> usize {
     let mut definitions: HashMap<String, usize> = HashMap::new();
-    // For each open parenthesis: the count before it, the name before it, and whether it defines
-    // that name.
     let mut open = Vec::new();
     let mut count = 0_usize;
     let mut name = String::new();
     let mut follows_as = false;
-    for (at, token) in tokens.iter().enumerate() {
+
+    for (index, token) in tokens.iter().enumerate() {
         let word = match token {
             Token::Word(word) => match word.keyword {
                 Keyword::AS => {
@@ -73,30 +82,32 @@ fn expanded_selects(tokens: &[Token]) -> usize {
             },
             Token::SingleQuotedString(text) => text,
             Token::LParen => {
-                open.push((
-                    std::mem::take(&mut count),
-                    name.clone(),
-                    std::mem::take(&mut follows_as),
-                ));
+                open.push(OpenParenthesis {
+                    count_before: std::mem::take(&mut count),
+                    name_before: name.clone(),
+                    is_definition: std::mem::take(&mut follows_as),
+                });
                 continue;
             }
             Token::RParen => {
                 let inner = count;
-                let is_definition = open.last().is_some_and(|last| last.2);
-                (count, name, _) = open.pop().unwrap_or_default();
-                count = count.saturating_add(inner);
-                if is_definition {
-                    let known = definitions.entry(name.clone()).or_default();
-                    *known = inner.max(1).max(*known);
+                let parenthesis = open.pop().unwrap_or_default();
+                count = parenthesis.count_before.saturating_add(inner);
+                name = parenthesis.name_before;
+                if parenthesis.is_definition {
+                    let selects = definitions.entry(name.clone()).or_default();
+                    *selects = inner.max(1).max(*selects);
                 }
                 continue;
             }
             _ => continue,
         };
-        (name, follows_as) = (word.to_lowercase(), false);
+
+        name = word.to_lowercase();
+        follows_as = false;
 
         // In `name.column`, the name is not a table that is read.
-        if tokens.get(at + 1) != Some(&Token::Period) {
+        if tokens.get(index + 1) != Some(&Token::Period) {
             count = count.saturating_add(definitions.get(&name).copied().unwrap_or(0));
         }
     }

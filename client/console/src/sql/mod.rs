@@ -112,13 +112,14 @@ impl Engine {
         let retracted = retracted::function(Arc::clone(&snapshot.retracted));
         let is_retracted = retracted.call(vec![col("seq")]);
         context.register_udf(retracted);
+
         let mut entries = all_entries(&context, snapshot)?;
         if let Some(tenant) = tenant {
             entries = entries.filter(col("tenant").eq(lit(tenant)))?;
         }
 
-        let all = entries.clone();
-        context.register_table("ledger", all.clone().into_view())?;
+        let unscoped = entries.clone();
+        context.register_table("ledger", unscoped.clone().into_view())?;
         if let Some(scope) = scope {
             // Evaluate the condition once, and not in each of a report's queries.
             let sql = format!("SELECT seq FROM ledger WHERE {}", scope.condition);
@@ -132,7 +133,11 @@ impl Engine {
         }
 
         for (name, kind, _) in VIEWS {
-            let from = if name == "lifecycle" { &all } else { &entries };
+            let from = if name == "lifecycle" {
+                &unscoped
+            } else {
+                &entries
+            };
             let mut records = from.clone().filter(col("kind").eq(lit(kind)))?;
             if !snapshot.retracted.is_empty() {
                 records = records.filter(!is_retracted.clone())?;
@@ -142,18 +147,19 @@ impl Engine {
 
         // Queries need the first entry to tell pruned data from missing data, and the time of the
         // checkpoint.
-        let first = format!(
+        let sql = format!(
             "SELECT {} AS first_entry, CAST('{}' AS TIMESTAMPTZ) AS sealed",
             snapshot.first,
             snapshot.checkpoint.sealed()
         );
-        context.register_table("copy", context.sql(&first).await?.into_view())?;
+        context.register_table("copy", context.sql(&sql).await?.into_view())?;
         context.register_table("entries", entries.into_view())?;
 
         // The output of these functions is not subject to the memory limit.
         for function in ["lpad", "repeat", "rpad"] {
             context.deregister_udf(function);
         }
+
         Ok(Tables {
             snapshot: snapshot.clone(),
             context,
@@ -200,13 +206,14 @@ impl Tables {
             let mut result = planner::start(statement).await?;
             // An empty result still needs its schema, for the header.
             let empty = RecordBatch::new_empty(result.schema());
+
             let mut batches = Vec::new();
             let mut bytes = 0;
             while let Some(batch) = result.try_next().await? {
                 bytes += batch.get_array_memory_size();
                 if bytes > self.limits.memory_bytes {
-                    let max_rows = self.limits.memory_bytes >> 20;
-                    bail!("the result exceeds {max_rows} MiB: select fewer rows or columns");
+                    let limit_mib = self.limits.memory_bytes >> 20;
+                    bail!("the result exceeds {limit_mib} MiB: select fewer rows or columns");
                 }
                 batches.push(batch);
             }
@@ -216,8 +223,10 @@ impl Tables {
             }
             Ok(batches)
         };
-        let result = tokio::time::timeout(self.limits.time, execution).await;
-        result.with_context(|| format!("the query timed out after {:?}", self.limits.time))?
+
+        tokio::time::timeout(self.limits.time, execution)
+            .await
+            .with_context(|| format!("the query timed out after {:?}", self.limits.time))?
     }
 
     /// Streams the rows of one of the console's own queries as text, without a time limit.
@@ -230,12 +239,14 @@ impl Tables {
         let _permit = self.permits.acquire().await?;
         let mut result = planner::start(self.statement(sql, params, None)).await?;
         while let Some(batch) = result.try_next().await? {
-            let columns = batch.columns().iter();
-            let columns = columns.map(|column| cast(column, &DataType::Utf8View));
-            let columns = columns.collect::<Result<Vec<_>, _>>()?;
+            let columns = batch
+                .columns()
+                .iter()
+                .map(|column| cast(column, &DataType::Utf8View))
+                .collect::<Result<Vec<_>, _>>()?;
             for row in 0..batch.num_rows() {
-                visit(std::array::from_fn(|at| {
-                    let column = columns.get(at)?.as_string_view();
+                visit(std::array::from_fn(|index| {
+                    let column = columns.get(index)?.as_string_view();
                     column.is_valid(row).then(|| column.value(row))
                 }))?;
             }
@@ -298,8 +309,11 @@ impl Tables {
 fn all_entries(context: &SessionContext, snapshot: &Snapshot) -> anyhow::Result<DataFrame> {
     let schema = view_schema();
     let tail = snapshot.tail.all_rows()?;
-    let columns = tail.columns().iter().zip(schema.fields());
-    let columns = columns.map(|(column, field)| cast(column, field.data_type()));
+    let columns = tail
+        .columns()
+        .iter()
+        .zip(schema.fields())
+        .map(|(column, field)| cast(column, field.data_type()));
     let tail = RecordBatch::try_new(Arc::clone(&schema), columns.collect::<Result<_, _>>()?)?;
     let tail = MemTable::try_new(Arc::clone(&schema), vec![vec![tail]])?;
     let tail = context.read_table(Arc::new(tail))?;
@@ -313,8 +327,9 @@ fn all_entries(context: &SessionContext, snapshot: &Snapshot) -> anyhow::Result<
 }
 
 fn param_values(params: Vec<(String, String)>) -> ParamValues {
-    let params = params.into_iter();
-    let params = params.map(|(name, value)| (name, ScalarValue::from(value)));
+    let params = params
+        .into_iter()
+        .map(|(name, value)| (name, ScalarValue::from(value)));
     ParamValues::from(params.collect::<Vec<_>>())
 }
 

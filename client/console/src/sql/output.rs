@@ -15,6 +15,9 @@ use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::arrow::util::pretty::pretty_format_batches;
 use parquet::arrow::ArrowWriter;
 
+/// A spreadsheet shows longer numbers with an exponent.
+const SPREADSHEET_DIGITS_MAX: usize = 11;
+
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Format {
     Table,
@@ -75,6 +78,7 @@ pub(crate) fn spreadsheet(batches: &[RecordBatch]) -> anyhow::Result<Vec<u8>> {
         .with_timestamp_tz_format(TIME.to_owned())
         .with_line_terminator(Terminator::CRLF)
         .build(&mut bytes);
+
     for batch in batches {
         csv.write(&map_strings(batch, keep_text)?)?;
     }
@@ -88,11 +92,13 @@ fn keep_text(text: &str) -> String {
     let is_numeric = text.starts_with(|char: char| char.is_ascii_digit())
         && text
             .bytes()
-            .all(|it| it.is_ascii_digit() || b".-/:eE".contains(&it));
+            .all(|byte| byte.is_ascii_digit() || b".-/:eE".contains(&byte));
 
-    // Longer numbers are shown with an exponent.
-    let survives = text.len() <= 11 && text.parse().is_ok_and(|it: f64| it.to_string() == text);
-    if is_numeric && !survives {
+    let is_unchanged = text.len() <= SPREADSHEET_DIGITS_MAX
+        && text
+            .parse()
+            .is_ok_and(|number: f64| number.to_string() == text);
+    if is_numeric && !is_unchanged {
         format!("=\"{text}\"")
     } else {
         escape_formula(text)
@@ -118,11 +124,15 @@ fn map_strings(
         }
 
         let plain = cast(column, &DataType::Utf8)?;
-        let strings = plain.as_string::<i32>().iter();
-        let strings: StringArray = strings.map(|text| text.map(&change)).collect();
+        let strings: StringArray = plain
+            .as_string::<i32>()
+            .iter()
+            .map(|text| text.map(&change))
+            .collect();
         fields.push(Arc::new(Field::new(field.name(), DataType::Utf8, true)));
         columns.push(Arc::new(strings));
     }
+
     let schema = Arc::new(Schema::new(fields));
     Ok(RecordBatch::try_new(schema, columns)?)
 }

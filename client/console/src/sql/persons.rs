@@ -27,17 +27,20 @@ impl Tables {
     /// Returns those of the [`pseudonyms`] that a record names, and the number of such records.
     /// Only these belong in a URL: an unkeyed one would let readers of a log test names.
     pub(crate) async fn recorded(&self, pseudonyms: &str) -> anyhow::Result<(String, u64)> {
-        let mut found = BTreeSet::new();
+        let mut recorded = BTreeSet::new();
         let mut records = 0;
         let add = |entry: Entry| {
             let persons = tenant::persons(&entry).into_iter();
-            found.extend(persons.filter(|one| pseudonyms.split(',').any(|it| it == one)));
+            recorded.extend(
+                persons.filter(|person| pseudonyms.split(',').any(|pseudonym| pseudonym == person)),
+            );
             records += 1;
         };
+
         let sql = "SELECT line FROM entries WHERE concerns(line, $person)";
         let params = vec![("person".to_owned(), pseudonyms.to_owned())];
         self.each_entry(sql, params, add).await?;
-        Ok((Vec::from_iter(found).join(","), records))
+        Ok((Vec::from_iter(recorded).join(","), records))
     }
 }
 
@@ -54,20 +57,28 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let [lines, lists] = arrays.as_slice() else {
         return exec_err!("expected `concerns(line, pseudonyms)`");
     };
+
     let rows = lines.as_string_view().iter().zip(lists.as_string_view());
-    let found: BooleanArray = rows
+    let matches: BooleanArray = rows
         .map(|(line, list)| Some(concerns(line?, list?)))
         .collect();
-    Ok(ColumnarValue::Array(Arc::new(found)))
+    Ok(ColumnarValue::Array(Arc::new(matches)))
 }
 
 fn concerns(line: &str, pseudonyms: &str) -> bool {
-    let wanted = || pseudonyms.split(',').filter(|it| !it.is_empty());
-    let names_one = |entry: Entry| {
+    let wanted = || {
+        pseudonyms
+            .split(',')
+            .filter(|pseudonym| !pseudonym.is_empty())
+    };
+    let names_person = |entry: Entry| {
         Record::of(&entry).is_some_and(|record| {
-            tenant::persons_of(&record.body.record).any(|one| wanted().any(|it| it == one))
+            tenant::persons_of(&record.body.record)
+                .any(|person| wanted().any(|pseudonym| pseudonym == person))
         })
     };
+
     // Searching is much faster than parsing.
-    wanted().any(|it| line.contains(it)) && Entry::parse(line.as_bytes()).is_ok_and(names_one)
+    wanted().any(|pseudonym| line.contains(pseudonym))
+        && Entry::parse(line.as_bytes()).is_ok_and(names_person)
 }

@@ -52,8 +52,11 @@ impl OptimizerRule for StopIfAbandoned {
 /// Returns the standard optimizer rules, with a chance to stop before each.
 pub(super) fn rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
     let stop: Arc<dyn OptimizerRule + Send + Sync> = Arc::new(StopIfAbandoned);
-    let rules = Optimizer::new().rules.into_iter();
-    rules.flat_map(|rule| [Arc::clone(&stop), rule]).collect()
+    Optimizer::new()
+        .rules
+        .into_iter()
+        .flat_map(|rule| [Arc::clone(&stop), rule])
+        .collect()
 }
 
 /// Plans the query that `statement` builds, and starts it.
@@ -61,10 +64,13 @@ pub(super) async fn start(
     statement: impl Future<Output = Result<DataFrame>> + Send + 'static,
 ) -> anyhow::Result<SendableRecordBatchStream> {
     let permit = THREADS.acquire().await?;
+
+    // This is dropped with the future, which tells the thread that nobody waits.
     let waiting = Arc::new(());
     let runtime = Handle::current();
     let caller = Arc::downgrade(&waiting);
     let (sender, planned) = oneshot::channel();
+
     let plan = async move {
         let (mut state, plan) = statement.await?.into_parts();
         let plan = state.optimize(&plan)?;
@@ -75,6 +81,7 @@ pub(super) async fn start(
             .await?;
         Result::<_>::Ok((plan, state.task_ctx()))
     };
+
     let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
     thread.spawn(move || {
         let _permit = permit;
@@ -83,12 +90,12 @@ pub(super) async fn start(
     })?;
 
     let planned = planned.await.context("the query could not be planned")?;
-    let (plan, context) = planned.map_err(|error| message_of(&error))?;
+    let (plan, context) = planned.map_err(|error| without_source(&error))?;
     Ok(execute_stream(plan, context)?)
 }
 
 /// Drops the error's source, which its own text repeats.
-fn message_of(error: &DataFusionError) -> anyhow::Error {
+fn without_source(error: &DataFusionError) -> anyhow::Error {
     match error.find_root() {
         DataFusionError::SQL(syntax, _) => anyhow!("{syntax}"),
         _ => anyhow!("{error}"),
@@ -109,6 +116,7 @@ fn filter_while_reading(state: &mut SessionState, plan: &LogicalPlan) -> Result<
     })?;
 
     let parquet = &mut state.config_mut().options_mut().execution.parquet;
-    (parquet.pushdown_filters, parquet.reorder_filters) = (needs_lines, needs_lines);
+    parquet.pushdown_filters = needs_lines;
+    parquet.reorder_filters = needs_lines;
     Ok(())
 }

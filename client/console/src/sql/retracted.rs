@@ -20,9 +20,10 @@ fn evaluate(retracted: &[u64], arguments: &[ColumnarValue]) -> Result<ColumnarVa
     let [seqs] = arrays.as_slice() else {
         return exec_err!("expected `retracted(seq)`");
     };
+
     let seqs = seqs.as_primitive::<UInt64Type>().iter();
-    let found: BooleanArray = seqs
+    let matches: BooleanArray = seqs
         .map(|seq| Some(retracted.binary_search(&seq?).is_ok()))
         .collect();
-    Ok(ColumnarValue::Array(Arc::new(found)))
+    Ok(ColumnarValue::Array(Arc::new(matches)))
 }

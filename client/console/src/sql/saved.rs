@@ -39,13 +39,14 @@ pub(crate) struct Parameter {
 
 /// Looks up a saved query by name.
 pub(crate) fn find(name: &str) -> anyhow::Result<SavedQuery> {
-    let matching = ALL.into_iter().find(|saved_query| saved_query.name == name);
-    matching.with_context(|| {
-        format!(
-            "unknown saved query `{name}`; the saved queries are:\n{}",
-            list()
-        )
-    })
+    ALL.into_iter()
+        .find(|saved_query| saved_query.name == name)
+        .with_context(|| {
+            format!(
+                "unknown saved query `{name}`; the saved queries are:\n{}",
+                list()
+            )
+        })
 }
 
 /// Lists the names, titles and parameters of the saved queries.
@@ -69,6 +70,7 @@ pub(crate) fn time_bound(name: &str, time: &str) -> anyhow::Result<String> {
         (_, "") => Micros::parse_typed("2200-01-01"),
         (_, time) => Micros::parse_typed_end(time),
     };
+
     let expected = "expected a date or time, such as 2026-05-14 or 2026-05-14T10:00:00Z";
     let invalid = |_| anyhow!("invalid `{name}` `{time}`: {expected}");
     Ok(parsed.map_err(invalid)?.to_string())
@@ -80,8 +82,7 @@ impl SavedQuery {
     }
 
     pub(crate) fn parameters(&self) -> impl Iterator<Item = Parameter> {
-        let lines = self.header_lines().skip(1);
-        lines.filter_map(|line| {
+        self.header_lines().skip(1).filter_map(|line| {
             let (name, description) = line.split_once(": ")?;
             Some(Parameter { name, description })
         })
@@ -94,8 +95,12 @@ impl SavedQuery {
 
     /// Returns the parameters that do not restrict the query's time range.
     pub(crate) fn all_time(&self) -> anyhow::Result<Vec<(String, String)>> {
-        let names = ["since", "until"].into_iter().filter(|_| self.has_range());
-        names
+        if !self.has_range() {
+            return Ok(Vec::new());
+        }
+
+        ["since", "until"]
+            .into_iter()
             .map(|name| Ok((name.to_owned(), time_bound(name, "")?)))
             .collect()
     }
@@ -128,7 +133,7 @@ impl SavedQuery {
         }
 
         let bind = |Parameter { name, description }| {
-            let value = params.iter().find(|(params, _)| params == name);
+            let value = params.iter().find(|(key, _)| key == name);
             let value = value.map_or("", |(_, value)| value.trim());
             let value = match (name, value) {
                 ("since" | "until", time) => time_bound(name, time)?,
@@ -149,13 +154,13 @@ impl SavedQuery {
     /// Moves the columns that this query did not have at first to the end, because programs read
     /// CSV by position.
     pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
-        let is_later = |column: &str| {
+        let was_added_later = |column: &str| {
             ["as_stated", "late", "occurred", "stated_by"].contains(&column)
                 || (self.name, column) == ("without-approval", "calls")
         };
         let reorder = |batch: &RecordBatch| {
             let mut columns: Vec<_> = (0..batch.num_columns()).collect();
-            columns.sort_by_key(|column| is_later(batch.schema_ref().field(*column).name()));
+            columns.sort_by_key(|column| was_added_later(batch.schema_ref().field(*column).name()));
             batch.project(&columns)
         };
         Ok(batches.iter().map(reorder).collect::<Result<_, _>>()?)

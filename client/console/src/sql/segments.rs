@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 
-use crate::replica::filter::{Filter, Keyed};
+use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 
@@ -27,19 +27,19 @@ pub(super) struct Segments {
 }
 
 /// A condition that a segment must meet if any of its rows passes a filter.
-enum Test<'e> {
+enum SegmentPredicate<'e> {
     All(Vec<Self>),
     Any(Vec<Self>),
     NotNull(&'e str),
     OneOf(&'e str, Vec<&'e str>),
     OtherThan(&'e str, &'e str),
-    Key(Keyed, Filter),
-    Within(Ordered, Span),
+    Key(KeyColumn, Filter),
+    Within(RangeColumn, Span),
 }
 
 /// A value whose bounds each segment knows.
 #[derive(Clone, Copy)]
-enum Ordered {
+enum RangeColumn {
     Seq,
     Recorded,
     Occurred,
@@ -54,7 +54,8 @@ impl fmt::Debug for Segments {
 impl Segments {
     /// Returns the files that may have a match, after checking each.
     fn files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
-        let test = Test::All(filters.iter().map(Test::of).collect());
+        let test =
+            SegmentPredicate::All(filters.iter().map(SegmentPredicate::from_filter).collect());
         let mut files = Vec::new();
         for segment in self.all.iter() {
             if let Some(path) = segment.path()
@@ -92,8 +93,8 @@ impl TableProvider for Segments {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let files = tokio::task::block_in_place(|| self.files(filters));
-        let files = files.map_err(|error| DataFusionError::Execution(format!("{error:#}")))?;
+        let files = tokio::task::block_in_place(|| self.files(filters))
+            .map_err(|error| DataFusionError::Execution(format!("{error:#}")))?;
         if files.is_empty() {
             let schema = project_schema(&self.schema, projection.map(<[_]>::to_vec).as_ref())?;
             return Ok(Arc::new(EmptyExec::new(schema)));
@@ -104,18 +105,20 @@ impl TableProvider for Segments {
             .with_listing_options(ListingOptions::new(Arc::new(format)))
             .with_schema(self.schema());
         let statistics = state.runtime_env().cache_manager.get_file_statistic_cache();
-        let table = ListingTable::try_new(config)?.with_cache(statistics);
-        table.scan(state, projection, filters, limit).await
+        ListingTable::try_new(config)?
+            .with_cache(statistics)
+            .scan(state, projection, filters, limit)
+            .await
     }
 }
 
-impl<'e> Test<'e> {
+impl<'e> SegmentPredicate<'e> {
     /// Returns the test of a filter. Every segment passes that of an unknown one.
-    fn of(filter: &'e Expr) -> Self {
-        Self::known(filter).unwrap_or(Self::All(Vec::new()))
+    fn from_filter(filter: &'e Expr) -> Self {
+        Self::recognize(filter).unwrap_or(Self::All(Vec::new()))
     }
 
-    fn known(filter: &'e Expr) -> Option<Self> {
+    fn recognize(filter: &'e Expr) -> Option<Self> {
         match filter {
             Expr::Column(flag) => Some(Self::OneOf(&flag.name, vec!["true"])),
             Expr::IsNotNull(inner) => Some(Self::NotNull(column(inner)?)),
@@ -128,11 +131,18 @@ impl<'e> Test<'e> {
                     return None;
                 };
                 let persons = persons.as_literal()?.try_as_str()??.split(',');
-                (column(line)? == "line").then(|| Self::Key(Keyed::Person, Filter::of(persons)))
+                (column(line)? == "line")
+                    .then(|| Self::Key(KeyColumn::Person, Filter::from_values(persons)))
             }
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
-                Operator::And => Some(Self::All(vec![Self::of(left), Self::of(right)])),
-                Operator::Or => Some(Self::Any(vec![Self::of(left), Self::of(right)])),
+                Operator::And => Some(Self::All(vec![
+                    Self::from_filter(left),
+                    Self::from_filter(right),
+                ])),
+                Operator::Or => Some(Self::Any(vec![
+                    Self::from_filter(left),
+                    Self::from_filter(right),
+                ])),
                 _ => Self::comparison(left, *op, right.as_literal()?),
             },
             _ => None,
@@ -147,6 +157,7 @@ impl<'e> Test<'e> {
             }
             None => Some(Self::NotNull(column(left)?)),
         };
+
         match op {
             Operator::Eq => Self::one_of(left, &[value]),
             Operator::NotEq => Some(Self::OtherThan(column(left)?, value.try_as_str()??)),
@@ -159,17 +170,17 @@ impl<'e> Test<'e> {
     fn one_of(left: &'e Expr, values: &[&'e ScalarValue]) -> Option<Self> {
         let texts = values.iter().map(|value| value.try_as_str().flatten());
         let Some(texts) = texts.collect::<Option<Vec<_>>>() else {
-            let at = |value: &&ScalarValue| {
+            let equals = |value: &&ScalarValue| {
                 let (ordered, value) = ordered(left, value)?;
                 Some(Self::Within(ordered, Span::at(value)))
             };
-            return Some(Self::Any(values.iter().map(at).collect::<Option<_>>()?));
+            return Some(Self::Any(values.iter().map(equals).collect::<Option<_>>()?));
         };
 
         let name = column(left)?;
-        let keyed = Keyed::ALL.into_iter().find(|one| one.column() == name);
-        Some(match keyed {
-            Some(keyed) => Self::Key(keyed, Filter::of(texts)),
+        let key_column = KeyColumn::ALL.into_iter().find(|key| key.column() == name);
+        Some(match key_column {
+            Some(key_column) => Self::Key(key_column, Filter::from_values(texts)),
             None => Self::OneOf(name, texts),
         })
     }
@@ -177,28 +188,35 @@ impl<'e> Test<'e> {
     fn passes(&self, segment: &Segment) -> anyhow::Result<bool> {
         let outline = &segment.outline;
         Ok(match self {
-            Self::All(tests) | Self::Any(tests) => {
-                let decisive = matches!(self, Self::Any(_));
-                for test in tests {
-                    if test.passes(segment)? == decisive {
-                        return Ok(decisive);
+            Self::All(predicates) => {
+                for predicate in predicates {
+                    if !predicate.passes(segment)? {
+                        return Ok(false);
                     }
                 }
-                !decisive
+                true
+            }
+            Self::Any(predicates) => {
+                for predicate in predicates {
+                    if predicate.passes(segment)? {
+                        return Ok(true);
+                    }
+                }
+                false
             }
             Self::NotNull(name) => outline.may_have(name, |_| true),
-            Self::OneOf(name, values) => outline.may_have(name, |it| values.contains(&it)),
-            Self::OtherThan(name, value) => outline.may_have(name, |it| it != *value),
-            Self::Key(keyed, values) => segment.may_have(*keyed, values)?,
+            Self::OneOf(name, values) => outline.may_have(name, |actual| values.contains(&actual)),
+            Self::OtherThan(name, value) => outline.may_have(name, |actual| actual != *value),
+            Self::Key(key_column, values) => segment.may_have(*key_column, values)?,
             Self::Within(ordered, span) => {
                 let first = segment.seqs.start;
                 let last = segment.seqs.end - 1;
-                let own = match ordered {
-                    Ordered::Seq => Some(Span { first, last }),
-                    Ordered::Recorded => outline.recorded,
-                    Ordered::Occurred => outline.occurred,
+                let bounds = match ordered {
+                    RangeColumn::Seq => Some(Span { first, last }),
+                    RangeColumn::Recorded => outline.recorded,
+                    RangeColumn::Occurred => outline.occurred,
                 };
-                own.is_some_and(|own| own.overlaps(*span))
+                bounds.is_some_and(|bounds| bounds.overlaps(*span))
             }
         })
     }
@@ -210,21 +228,26 @@ fn column(expression: &Expr) -> Option<&str> {
 
 /// Recognises `seq`, `time` and `LEAST(occurred, time)`, and converts a value to their unit.
 /// Rounding down is safe, because no comparison is taken as strict.
-fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(Ordered, u64)> {
+fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(RangeColumn, u64)> {
     let micros = match value {
         ScalarValue::UInt64(seq) if column(expression)? == "seq" => {
-            return Some((Ordered::Seq, (*seq)?));
+            return Some((RangeColumn::Seq, (*seq)?));
         }
         ScalarValue::TimestampMicrosecond(micros, _) => (*micros)?,
         ScalarValue::TimestampNanosecond(nanos, _) => (*nanos)? / 1_000,
         _ => return None,
     };
+
     let ordered = match without_cast(expression) {
         Expr::ScalarFunction(call) if call.name() == "least" => {
             let names: Vec<_> = call.args.iter().map(column).collect();
-            (names == [Some("occurred"), Some("time")]).then_some(Ordered::Occurred)?
+            if names != [Some("occurred"), Some("time")] {
+                return None;
+            }
+            RangeColumn::Occurred
         }
-        other => (column(other)? == "time").then_some(Ordered::Recorded)?,
+        other if column(other)? == "time" => RangeColumn::Recorded,
+        _ => return None,
     };
     Some((ordered, micros.try_into().ok()?))
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::window::{Source, Window};
 use super::{Engine, Limits, output, saved};
-use crate::testing::{Ledger, assert_contains, error_of, rows, tables, with_ledger};
+use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 fn add_cases(ledger: &Ledger) {
     let events = json!([
@@ -121,9 +121,11 @@ const RESULTS: [(&str, &str, &str); saved::ALL.len()] = [
 ];
 
 fn params<'p>(pairs: impl IntoIterator<Item = &'p str>) -> Vec<(String, String)> {
-    let pairs = pairs.into_iter().map(|pair| pair.split_once('=').unwrap());
-    let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    pairs.collect()
+    pairs
+        .into_iter()
+        .map(|pair| pair.split_once('=').unwrap())
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
 }
 
 #[test]
@@ -155,7 +157,7 @@ fn every_saved_query_gives_the_known_result() {
             ("savings", "input=2,5", "invalid `input`"),
         ] {
             let bound = saved::find(name).unwrap().bind_as_given(&params([param]));
-            assert_contains(&error_of(bound), expected);
+            assert_contains(&error_text(bound), expected);
         }
     });
 }
@@ -201,7 +203,7 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
             ),
             ("SELEC 1", "Expected: an SQL statement"),
         ] {
-            let error = error_of(tables.query(sql, Vec::new(), None).await);
+            let error = error_text(tables.query(sql, Vec::new(), None).await);
             assert_eq!(error.matches(expected).count(), 1, "{error}");
         }
 
@@ -225,7 +227,7 @@ fn a_statement_can_only_read_the_tables_and_within_limits() {
         let snapshot = replica.snapshot().unwrap();
         let small = engine.tables(&snapshot, None, None).await.unwrap();
         let large = small.query("SELECT * FROM range(1000000)", Vec::new(), None);
-        assert_contains(&error_of(large.await), "exceeds 1 MiB");
+        assert_contains(&error_text(large.await), "exceeds 1 MiB");
     });
 }
 

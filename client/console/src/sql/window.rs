@@ -47,7 +47,7 @@ impl Tables {
         let Window {
             sort, offset, rows, ..
         } = *window;
-        let plan = self.plan_of(&source);
+        let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let batches = self.collect(async move {
             let plan = plan.await?;
@@ -59,12 +59,14 @@ impl Tables {
             }
         });
         let batches = batches.await?;
-        let shown: usize = batches.iter().map(RecordBatch::num_rows).sum();
-        if shown < rows && (shown > 0 || offset == 0) {
-            return Ok((batches, Some(offset + shown)));
+
+        // A window that is not full is the last one, so the total needs no second query.
+        let fetched: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        if fetched < rows && (fetched > 0 || offset == 0) {
+            return Ok((batches, Some(offset + fetched)));
         }
 
-        let plan = self.plan_of(&source);
+        let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let total = self.collect(async move {
             filtered(plan.await?, &filter)?.aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
@@ -72,8 +74,8 @@ impl Tables {
         let total = timeout(COUNT_TIMEOUT, total)
             .await
             .ok()
-            .and_then(Result::ok);
-        let total = total.and_then(|total| number(&total, "rows").ok()?);
+            .and_then(Result::ok)
+            .and_then(|total| number(&total, "rows").ok()?);
         Ok((batches, total.and_then(|total| total.try_into().ok())))
     }
 
@@ -83,14 +85,14 @@ impl Tables {
         source: Source<'_>,
         window: &Window<'_>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let plan = self.plan_of(&source);
+        let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let sort = window.sort;
         self.collect(async move { sorted(filtered(plan.await?, &filter)?, sort) })
             .await
     }
 
-    fn plan_of(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
+    fn plan(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
         match source {
             Source::Sql(sql, params) => self.statement(sql, params.clone(), None).boxed(),
             Source::Rows(rows) => ready(self.context.read_batch(rows.clone())).boxed(),
@@ -108,6 +110,7 @@ fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
         .replace('%', "\\%")
         .replace('_', "\\_");
     let is_integer = text.bytes().all(|byte| byte.is_ascii_digit());
+
     let columns = plan.schema().columns().into_iter();
     let tests = columns
         .zip(plan.schema().fields())
@@ -120,6 +123,7 @@ fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
             };
             Some(text.ilike(lit(format!("%{literal}%"))))
         });
+
     let any = tests.reduce(Expr::or).unwrap_or_else(|| lit(false));
     plan.filter(any)
 }

@@ -1,13 +1,14 @@
 //! Runs the search for findings and their delivery in the background, and serves their metrics.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use candor_ledger::digest::sha256_parts;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::health::is_token_refused;
@@ -19,13 +20,15 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const PAGE_WAIT: Duration = Duration::from_secs(3);
 
 /// Drift and gaps are summed over all segments. The pause after that is this many times as long as
-/// the work, and at least this long.
-const MEASURE_PAUSE: (u32, Duration) = (50, Duration::from_secs(10));
+/// the work.
+const MEASURE_PAUSE_FACTOR: u32 = 50;
+
+const MEASURE_PAUSE_MIN: Duration = Duration::from_secs(10);
 
 /// Without new entries, only time can reveal a gap.
 const IDLE_PAUSE: Duration = Duration::from_mins(2);
 
-/// How long the nodes' word on a scraper's token holds. While none responds, it holds longer.
+/// How long the check of a scraper's token is cached. While no node responds, it is kept longer.
 const TOKEN_LIFETIME: Duration = Duration::from_mins(1);
 
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,30 +40,11 @@ const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 pub(super) struct Scrapers(Mutex<BTreeMap<[u8; 32], Instant>>);
 
 pub(super) fn start(console: &Arc<Console>, background: &mut JoinSet<()>) {
-    let [cases, failures, measures, analyses] = std::array::from_fn(|_| Arc::clone(console));
     background.spawn(Arc::clone(&console.monitor).deliver());
-    background.spawn(async move {
-        loop {
-            cases.update_findings().await;
-            tokio::time::sleep(INTERVAL).await;
-        }
-    });
-    background.spawn(async move {
-        loop {
-            failures.monitor.reload();
-            failures
-                .monitor
-                .note_failures(failures.failed_check().as_deref());
-            tokio::time::sleep(INTERVAL).await;
-        }
-    });
-    background.spawn(async move { measures.measure().await });
-    background.spawn(async move {
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            analyses.monitor.analyse(&analyses.replica).await;
-        }
-    });
+    background.spawn(Arc::clone(console).watch_cases());
+    background.spawn(Arc::clone(console).watch_failures());
+    background.spawn(Arc::clone(console).watch_drift_and_gaps());
+    background.spawn(Arc::clone(console).watch_fairness());
 }
 
 impl Console {
@@ -76,17 +60,46 @@ impl Console {
         let _ = tokio::time::timeout(PAGE_WAIT, self.update_findings()).await;
     }
 
-    async fn measure(&self) {
+    async fn watch_cases(self: Arc<Self>) {
+        loop {
+            self.update_findings().await;
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn watch_failures(self: Arc<Self>) {
+        loop {
+            self.monitor.reload();
+            self.monitor.raise_failures(self.failed_check().as_deref());
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn watch_fairness(self: Arc<Self>) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.monitor.analyse(&self.replica).await;
+        }
+    }
+
+    async fn watch_drift_and_gaps(self: Arc<Self>) {
         self.update_findings().await;
+
         let mut last: Option<(Option<u64>, Instant)> = None;
         loop {
-            let end = self.replica.snapshot().ok().map(|it| it.tail.seqs.end);
+            let end = self
+                .replica
+                .snapshot()
+                .ok()
+                .map(|snapshot| snapshot.tail.seqs.end);
             let started = Instant::now();
-            if last.is_none_or(|(seen, time)| seen != end || time.elapsed() > IDLE_PAUSE) {
+            if last.is_none_or(|(last_end, time)| last_end != end || time.elapsed() > IDLE_PAUSE) {
                 self.monitor.measure(&self.replica);
                 last = Some((end, started));
             }
-            tokio::time::sleep((started.elapsed() * MEASURE_PAUSE.0).max(MEASURE_PAUSE.1)).await;
+
+            tokio::time::sleep((started.elapsed() * MEASURE_PAUSE_FACTOR).max(MEASURE_PAUSE_MIN))
+                .await;
         }
     }
 
@@ -97,51 +110,57 @@ impl Console {
             return Some(error);
         }
 
-        let penalty = self.replica.client.endpoint_penalties().into_iter().next();
-        let penalty =
-            penalty.map(|it| format!("a node's response failed verification: {}", it.last));
-        health
-            .refresh_error
-            .filter(|_| health.is_altered)
-            .or(penalty)
+        if health.is_altered
+            && let Some(error) = health.refresh_error
+        {
+            return Some(error);
+        }
+
+        let penalty = self
+            .replica
+            .client
+            .endpoint_penalties()
+            .into_iter()
+            .next()?;
+        Some(format!(
+            "a node's response failed verification: {}",
+            penalty.last
+        ))
     }
 
     /// Asks the nodes whether a token has the right `metrics`, or `audit` for this tenant.
     async fn may_scrape(&self, token: &str) -> bool {
         let digest = sha256_parts(&[token.as_bytes()]);
-        let known = || {
-            self.scrapers
-                .0
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-        };
-        let checked = known().get(&digest).copied();
-        if checked.is_some_and(|time| time.elapsed() < TOKEN_LIFETIME) {
+        let checked_at = self.scrapers.0.lock().get(&digest).copied();
+        if checked_at.is_some_and(|time| time.elapsed() < TOKEN_LIFETIME) {
             return true;
         }
 
         let client = &self.replica.client;
-        let is_allowed =
-            match tokio::time::timeout(TOKEN_TIMEOUT, client.caller_as(Some(token))).await {
-                Ok(Ok(caller)) => caller.is_some_and(|it| {
-                    it.may("metrics") || (it.may("audit") && it.tenant == client.tenant())
-                }),
-                Ok(Err(error)) => checked.is_some() && !is_token_refused(&error.into()),
-                Err(_) => checked.is_some(),
-            };
+        let is_allowed = match tokio::time::timeout(TOKEN_TIMEOUT, client.caller_as(Some(token)))
+            .await
+        {
+            Ok(Ok(caller)) => caller.is_some_and(|caller| {
+                caller.may("metrics") || (caller.may("audit") && caller.tenant == client.tenant())
+            }),
+            Ok(Err(error)) => checked_at.is_some() && !is_token_refused(&error.into()),
+            Err(_) => checked_at.is_some(),
+        };
+
         if is_allowed {
-            known().insert(digest, Instant::now());
+            self.scrapers.0.lock().insert(digest, Instant::now());
         } else {
-            known().remove(&digest);
+            self.scrapers.0.lock().remove(&digest);
         }
         is_allowed
     }
 }
 
 pub(super) async fn metrics(State(console): Shared, headers: HeaderMap) -> Response {
-    let sent = headers.get(header::AUTHORIZATION);
-    let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    if let Some(token) = sent
+    let bearer = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    if let Some(token) = bearer
         && console.may_scrape(token.trim()).await
     {
         return (

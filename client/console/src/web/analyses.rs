@@ -15,7 +15,7 @@ use super::status::Status;
 use super::submission::{Outcome, Submission, require_erase_right};
 use super::tasks::record_task;
 use super::{Console, Shared};
-use crate::monitoring::saved::Saved;
+use crate::monitoring::saved::SavedAnalysis;
 
 /// It needs the right `write`, because a saved analysis reads contents with the console's token,
 /// and removing one ends its alerts.
@@ -27,6 +27,7 @@ pub(super) async fn change(
     let client = submission.user.client.clone();
     let saved = definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
+
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
@@ -39,19 +40,20 @@ pub(super) async fn change(
     submission.once(&console, &page, change).await
 }
 
-fn definition(form: &Fields) -> anyhow::Result<Saved> {
+fn definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {
     let list = |name| {
-        let values = form
-            .get(name)
+        form.get(name)
             .split(',')
             .map(str::trim)
-            .filter(|it| !it.is_empty());
-        values.map(str::to_owned).collect::<Vec<_>>()
+            .filter(|value| !value.is_empty())
+            .map(str::to_owned)
+            .collect::<Vec<_>>()
     };
-    Ok(Saved {
+
+    Ok(SavedAnalysis {
         name: form.get("name").to_owned(),
         positive: list("positive"),
-        positive_truth: Some(list("positive_truth")).filter(|all| !all.is_empty()),
+        positive_truth: Some(list("positive_truth")).filter(|values| !values.is_empty()),
         attribute: form.get("attribute").to_owned(),
         groups: form.optional("groups"),
         id_column: form.optional("id_column"),
@@ -61,12 +63,12 @@ fn definition(form: &Fields) -> anyhow::Result<Saved> {
     })
 }
 
-async fn add(console: &Console, client: &Client, saved: Saved) -> anyhow::Result<Outcome> {
-    let mut all = Saved::read_all(&console.folder)?;
+async fn add(console: &Console, client: &Client, saved: SavedAnalysis) -> anyhow::Result<Outcome> {
+    let mut analyses = SavedAnalysis::read_all(&console.folder)?;
     let name = saved.name.clone();
     let checked = saved.check().and_then(|()| {
         ensure!(
-            all.iter().all(|other| other.name != name),
+            analyses.iter().all(|other| other.name != name),
             "An analysis has this name already."
         );
         Ok(())
@@ -77,18 +79,20 @@ async fn add(console: &Console, client: &Client, saved: Saved) -> anyhow::Result
     let seq = record_task(client, "fairness_analysis_saved", fields)
         .await?
         .seq();
-    all.push(saved);
-    Saved::write_all(&console.folder, all)?;
+    analyses.push(saved);
+    SavedAnalysis::write_all(&console.folder, analyses)?;
+
     let text = format!("Saved, and recorded in entry {seq}. The analysis now runs by itself.");
     Ok(Outcome::new(Status::Ok, text))
 }
 
 async fn remove(console: &Console, client: &Client, name: &str) -> anyhow::Result<Outcome> {
-    let mut all = Saved::read_all(&console.folder)?;
+    let mut analyses = SavedAnalysis::read_all(&console.folder)?;
     ensure!(
-        all.iter().any(|saved| saved.name == name),
+        analyses.iter().any(|saved| saved.name == name),
         "There is no such analysis."
     );
+
     let seq = record_task(
         client,
         "fairness_analysis_removed",
@@ -96,8 +100,9 @@ async fn remove(console: &Console, client: &Client, name: &str) -> anyhow::Resul
     )
     .await?
     .seq();
-    all.retain(|saved| saved.name != name);
-    Saved::write_all(&console.folder, all)?;
+    analyses.retain(|saved| saved.name != name);
+    SavedAnalysis::write_all(&console.folder, analyses)?;
+
     let text = format!("Removed, and recorded in entry {seq}. Its findings stay.");
     Ok(Outcome::new(Status::Ok, text))
 }

@@ -8,19 +8,19 @@ use candor_records::findings::Kind;
 use super::Console;
 use super::frame::url;
 use super::unit::grouped;
-use crate::findings::{Standing, State};
-use crate::monitoring::saved::Saved;
+use crate::findings::{FindingState, FindingStatus};
+use crate::monitoring::saved::SavedAnalysis;
 use crate::replica::format_time;
 
 /// The number of findings that the overview lists.
 const OVERVIEW_MAX: usize = 5;
 
 /// One finding. All its texts are safe to display.
-pub(super) struct Item {
+pub(super) struct FindingItem {
     pub(super) id: String,
     pub(super) url: String,
     pub(super) kind: Kind,
-    pub(super) state: State,
+    pub(super) state: FindingState,
     /// The class of its badge.
     pub(super) class: &'static str,
     pub(super) summary: String,
@@ -39,7 +39,7 @@ pub(super) struct Item {
 #[derive(Default, Template)]
 #[template(path = "findings/case.html")]
 pub(super) struct CaseFindings {
-    items: Vec<Item>,
+    items: Vec<FindingItem>,
 }
 
 /// What keeps findings from being raised or delivered.
@@ -56,18 +56,18 @@ pub(super) struct Attention {
     open: usize,
     /// Each kind with open findings, their number, the class of its badge, and its URL.
     kinds: Vec<(Kind, String, &'static str, String)>,
-    items: Vec<Item>,
+    items: Vec<FindingItem>,
     problems: Problems,
     has_webhook: bool,
     has_analysis: bool,
 }
 
-pub(super) fn shown(text: &str) -> String {
+pub(super) fn escape_text(text: &str) -> String {
     escaped(text).to_string()
 }
 
 /// Returns the class of the badge of an open finding.
-pub(super) fn class_of(kind: Kind) -> &'static str {
+pub(super) fn badge_class(kind: Kind) -> &'static str {
     match kind {
         Kind::ReviewDue | Kind::Drift => "warn",
         _ => "bad",
@@ -75,52 +75,53 @@ pub(super) fn class_of(kind: Kind) -> &'static str {
 }
 
 /// Sorts the most urgent kinds first, and the newest first within each.
-pub(super) fn sort(findings: &mut [Standing<'_>]) {
-    findings.sort_by_key(|one| {
-        let facts = &one.finding.facts;
+pub(super) fn sort(findings: &mut [FindingStatus<'_>]) {
+    findings.sort_by_key(|status| {
+        let facts = &status.finding.facts;
         let age = (
             facts.month.as_deref(),
             facts.entry.as_ref().map(|(seq, _)| *seq),
         );
         (
-            !one.is_open(),
+            !status.is_open(),
             facts.kind,
-            std::cmp::Reverse((age, one.finding.announced())),
+            std::cmp::Reverse((age, status.finding.announced())),
         )
     });
 }
 
-impl Item {
-    pub(super) fn of(one: Standing<'_>) -> Self {
-        let facts = &one.finding.facts;
-        let state = one.state();
-        let closing = one
+impl FindingItem {
+    pub(super) fn from_status(status: FindingStatus<'_>) -> Self {
+        let facts = &status.finding.facts;
+        let state = status.state();
+        let closing = status
             .life
             .closed_by
             .map(|step| format!("{step}, at {}.", format_time(step.time)));
+
         Self {
             id: facts.id.clone(),
             url: url("/finding", &[("id", &facts.id)]),
             kind: facts.kind,
             state,
-            class: if state == State::Open {
-                class_of(facts.kind)
+            class: if state == FindingState::Open {
+                badge_class(facts.kind)
             } else {
                 "neutral"
             },
-            summary: shown(&facts.summary).replace('`', ""),
+            summary: escape_text(&facts.summary).replace('`', ""),
             details: facts
                 .details
                 .iter()
-                .map(|text| shown(text).replace('`', "\""))
+                .map(|text| escape_text(text).replace('`', "\""))
                 .collect(),
             case: facts
                 .case
                 .as_ref()
-                .map(|id| (shown(id), url("/case", &[("id", id)]))),
-            model: facts.model_version().as_deref().map(shown),
-            owner: one.life.owner.map(shown),
-            found: format_time(Micros(one.finding.found)),
+                .map(|id| (escape_text(id), url("/case", &[("id", id)]))),
+            model: facts.model_version().as_deref().map(escape_text),
+            owner: status.life.owner.map(escape_text),
+            found: format_time(Micros(status.finding.found)),
             closing,
             basis: facts.basis.clone(),
         }
@@ -128,19 +129,25 @@ impl Item {
 }
 
 impl Console {
-    pub(super) async fn findings_of_case(&self, case: &str) -> CaseFindings {
+    pub(super) async fn case_findings(&self, case: &str) -> CaseFindings {
         self.update_findings_briefly().await;
-        let board = self.monitor.board();
-        let own = [Kind::Violation, Kind::ReviewDue].map(|kind| board.of_case(kind, case));
+        let store = self.monitor.store();
+        let findings =
+            [Kind::Violation, Kind::ReviewDue].map(|kind| store.find_by_case(kind, case));
         CaseFindings {
-            items: own.into_iter().flatten().map(Item::of).collect(),
+            items: findings
+                .into_iter()
+                .flatten()
+                .map(FindingItem::from_status)
+                .collect(),
         }
     }
 
     pub(super) fn problems(&self) -> Problems {
-        let tasks = self.monitor.problems().into_iter();
-        let tasks = tasks
-            .map(|(task, error)| format!("Findings or alerts may be missing ({task}): {error}."));
+        let tasks =
+            self.monitor.problems().into_iter().map(|(task, error)| {
+                format!("Findings or alerts may be missing ({task}): {error}.")
+            });
         let webhooks = self
             .monitor
             .webhooks()
@@ -152,8 +159,12 @@ impl Console {
                     "The webhook {name} is failing: {error}. Findings that wait for it: {pending}."
                 ))
             });
+
         Problems {
-            texts: tasks.chain(webhooks).map(|text| shown(&text)).collect(),
+            texts: tasks
+                .chain(webhooks)
+                .map(|text| escape_text(&text))
+                .collect(),
         }
     }
 
@@ -161,34 +172,40 @@ impl Console {
         self.update_findings().await;
         let problems = self.problems();
         let has_webhook = !self.monitor.webhooks().is_empty();
-        let has_analysis = Saved::read_all(&self.folder).is_ok_and(|all| !all.is_empty());
-        let board = self.monitor.board();
-        let mut open: Vec<_> = board.all().filter(Standing::is_open).collect();
+        let has_analysis =
+            SavedAnalysis::read_all(&self.folder).is_ok_and(|analyses| !analyses.is_empty());
+
+        let store = self.monitor.store();
+        let mut open: Vec<_> = store.all().filter(FindingStatus::is_open).collect();
         sort(&mut open);
         let by_kind =
-            || open.chunk_by(|one, other| one.finding.facts.kind == other.finding.facts.kind);
-        let kinds = by_kind().filter_map(|own| {
-            let kind = own.first()?.finding.facts.kind;
-            let count = grouped(&own.len().to_string());
+            || open.chunk_by(|left, right| left.finding.facts.kind == right.finding.facts.kind);
+        let kinds = by_kind().filter_map(|findings| {
+            let kind = findings.first()?.finding.facts.kind;
+            let count = grouped(&findings.len().to_string());
             Some((
                 kind,
                 count,
-                class_of(kind),
+                badge_class(kind),
                 url("/findings", &[("kind", kind.name())]),
             ))
         });
 
         // The newest of each kind come first, so that violations do not crowd out drift.
         let mut ranked: Vec<_> = by_kind()
-            .flat_map(|own| own.iter().enumerate().take(OVERVIEW_MAX))
+            .flat_map(|findings| findings.iter().enumerate().take(OVERVIEW_MAX))
             .collect();
         ranked.sort_by_key(|(rank, _)| *rank);
         ranked.truncate(OVERVIEW_MAX.max(by_kind().count()));
-        ranked.sort_by_key(|(_, one)| one.finding.facts.kind);
+        ranked.sort_by_key(|(_, status)| status.finding.facts.kind);
+
         Attention {
             open: open.len(),
             kinds: kinds.collect(),
-            items: ranked.into_iter().map(|(_, one)| Item::of(*one)).collect(),
+            items: ranked
+                .into_iter()
+                .map(|(_, status)| FindingItem::from_status(*status))
+                .collect(),
             problems,
             has_webhook,
             has_analysis,

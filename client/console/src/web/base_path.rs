@@ -24,6 +24,7 @@ impl BasePath {
         let path = text.strip_suffix('/').unwrap_or(text);
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
         let is_name = |name: &str| !name.trim_matches('.').is_empty() && name.bytes().all(is_plain);
+
         let mut names = path.split('/');
         if names.next() == Some("") && names.all(is_name) && path.len() <= BYTES_MAX {
             return Ok(Self(path.to_owned()));
@@ -76,9 +77,9 @@ pub(super) async fn apply(
         if let Some(uri) = base.strip(request.uri()) {
             *request.uri_mut() = uri;
         }
-    } else if let Some(stated) = request.headers().get("x-forwarded-prefix") {
-        base = match BasePath::parse(&String::from_utf8_lossy(stated.as_bytes())) {
-            Ok(stated) => stated,
+    } else if let Some(prefix) = request.headers().get("x-forwarded-prefix") {
+        base = match BasePath::parse(&String::from_utf8_lossy(prefix.as_bytes())) {
+            Ok(prefix) => prefix,
             Err(expected) => {
                 let error = format!("invalid header X-Forwarded-Prefix: {expected}\n");
                 return (StatusCode::BAD_REQUEST, error).into_response();
@@ -90,6 +91,7 @@ pub(super) async fn apply(
     if base.0.is_empty() {
         return response;
     }
+
     let (mut parts, mut body) = response.into_parts();
     for (name, value) in &mut parts.headers {
         if let Some(prefixed) = base.in_header(name, value) {
@@ -97,8 +99,9 @@ pub(super) async fn apply(
         }
     }
 
-    let kind = parts.headers.get(header::CONTENT_TYPE);
-    let is_html = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
+    let content_type = parts.headers.get(header::CONTENT_TYPE);
+    let is_html =
+        content_type.is_some_and(|content_type| content_type.as_bytes().starts_with(b"text/html"));
     // A download must keep its bytes, or it would no longer verify.
     if is_html && !parts.headers.contains_key(header::CONTENT_DISPOSITION) {
         let Ok(page) = to_bytes(body, usize::MAX).await else {

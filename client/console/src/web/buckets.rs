@@ -44,13 +44,14 @@ impl Buckets {
             let count = (last.0 - start) / width + 1;
             (count <= PERIODS_MAX).then(|| Self::fixed(start, width, count, name))
         });
-        fixed.unwrap_or_else(|| Self::months(month_of(first), month_of(last)))
+        fixed.unwrap_or_else(|| Self::months(month_number(first), month_number(last)))
     }
 
     /// Returns the position of a time's period.
     pub(super) fn position(&self, time: u64) -> usize {
-        let started = self.starts.partition_point(|start| *start <= time);
-        started.saturating_sub(1)
+        self.starts
+            .partition_point(|start| *start <= time)
+            .saturating_sub(1)
     }
 
     /// Returns the start of each period, and that of the next unless it is the last.
@@ -66,14 +67,16 @@ impl Buckets {
     }
 
     fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
-        let period = |at: u64| {
-            let time = Micros(start + at * width);
+        let period = |index: u64| {
+            let time = Micros(start + index * width);
             let text = time.to_string();
             let part = |range: std::ops::Range<usize>| text.get(range).unwrap_or_default();
+            // The text is in RFC 3339, such as `2026-05-14T10:00:00Z`.
             let date = part(0..10);
             let clock = part(11..16);
             let day = part(8..10).trim_start_matches('0');
-            let day = format!("{} {day}", month_name(month_of(time)));
+            let day = format!("{} {day}", month_name(month_number(time)));
+
             let (name, label) = match width {
                 DAY.. => (date.to_owned(), day),
                 _ if count * width > 2 * DAY => (format!("{date} {clock}"), day),
@@ -81,10 +84,11 @@ impl Buckets {
             };
             Period { name, label }
         };
+
         Self {
             periods: (0..count).map(period).collect(),
             note: format!("per {name}"),
-            starts: (0..count).map(|at| start + at * width).collect(),
+            starts: (0..count).map(|index| start + index * width).collect(),
         }
     }
 
@@ -92,12 +96,13 @@ impl Buckets {
     fn months(first: u64, last: u64) -> Self {
         let (width, name) = match last - first {
             ..PERIODS_MAX => (1, "month"),
-            PERIODS_MAX..1_080 => (12, "year"),
-            _ => (1_200, "century"),
+            months if months < 90 * 12 => (12, "year"),
+            _ => (100 * 12, "century"),
         };
+
         let start = first - first % width;
-        let period = |at: u64| {
-            let month = start + at * width;
+        let period = |index: u64| {
+            let month = start + index * width;
             Period {
                 name: format!("{}-{:02}", month / 12, month % 12 + 1),
                 label: format!("{} {}", month_name(month), month / 12),
@@ -107,7 +112,9 @@ impl Buckets {
 
         // A century can start before 1970.
         let start_of = |period: &Period| Micros::parse_typed(&format!("{}-01", period.name));
-        let starts = periods.iter().map(|it| start_of(it).map_or(0, |it| it.0));
+        let starts = periods
+            .iter()
+            .map(|period| start_of(period).map_or(0, |time| time.0));
         Self {
             starts: starts.collect(),
             periods,
@@ -122,22 +129,27 @@ pub(super) fn every_month<'n>(names: impl Iterator<Item = &'n str>) -> Vec<Perio
     let (Some(first), Some(last)) = (months.iter().min(), months.iter().max()) else {
         return Vec::new();
     };
+
     let single = |month| Buckets::months(month, month).periods;
     (*first..=*last).flat_map(single).collect()
 }
 
+/// Returns the number of months since the year 0 of a date that starts with `YYYY-MM`.
 fn parse_month(date: &str) -> Option<u64> {
-    let mut parts = date.split('-').map(|part| part.parse::<u64>().ok());
-    (parts.next()?? * 12 + parts.next()??).checked_sub(1)
+    let mut parts = date.split('-');
+    let year: u64 = parts.next()?.parse().ok()?;
+    let month: u64 = parts.next()?.parse().ok()?;
+    (year * 12 + month).checked_sub(1)
 }
 
-fn month_of(time: Micros) -> u64 {
+fn month_number(time: Micros) -> u64 {
     parse_month(&time.to_string()).unwrap_or_default()
 }
 
 fn month_name(month: u64) -> &'static str {
-    let name = usize::try_from(month % 12)
+    usize::try_from(month % 12)
         .ok()
-        .and_then(|at| MONTHS.get(at));
-    name.copied().unwrap_or_default()
+        .and_then(|index| MONTHS.get(index))
+        .copied()
+        .unwrap_or_default()
 }

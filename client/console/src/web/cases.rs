@@ -15,9 +15,9 @@ use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
 
 use super::error::{PageError, render};
-use super::filter::{CONDITION, Choices, Filter};
+use super::filter::{CONDITION, Choices, PageFilter};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::queries::{run_saved, spreadsheet};
 use super::session::User;
 use super::unit::grouped;
@@ -43,44 +43,61 @@ const WITH_VERDICT_MAX: usize = 5_000;
 const LEADING: &str =
     "kind IN ('agent', 'agent_step', 'api_call', 'decision', 'inference', 'tool', 'user_prompt')";
 
-/// The values of the parameter `only`, which charts link to: a name, a description and a condition.
-const SUBSETS: [(&str, &str, &str); 4] = [
-    ("decisions", "a decision", "kind = 'decision'"),
-    ("calls", "a model call", "kind = 'inference'"),
-    (
-        "failed",
-        "a failed call",
-        "kind = 'inference' AND status <> 'ok'",
-    ),
-    (
-        "cached",
-        "a call that the cache answered",
-        "kind = 'inference' AND served_from IN ('exact', 'semantic')",
-    ),
+/// A value of the parameter `only`, which charts link to.
+struct Subset {
+    name: &'static str,
+    description: &'static str,
+    condition: &'static str,
+}
+
+const SUBSETS: [Subset; 4] = [
+    Subset {
+        name: "decisions",
+        description: "a decision",
+        condition: "kind = 'decision'",
+    },
+    Subset {
+        name: "calls",
+        description: "a model call",
+        condition: "kind = 'inference'",
+    },
+    Subset {
+        name: "failed",
+        description: "a failed call",
+        condition: "kind = 'inference' AND status <> 'ok'",
+    },
+    Subset {
+        name: "cached",
+        description: "a call that the cache answered",
+        condition: "kind = 'inference' AND served_from IN ('exact', 'semantic')",
+    },
 ];
 
 #[derive(Template)]
 #[template(path = "cases.html")]
-struct Page {
+struct CasesPage {
     choices: Choices,
     subset: Option<&'static str>,
     /// Says which cases are left out, if any are.
-    cut: Option<String>,
+    truncation_notice: Option<String>,
     table: Result<Table, String>,
     as_of: String,
 }
 
 /// The cases that the URL selects.
-struct Selection {
+struct CaseSelection {
     view: View,
     judge: Judge,
     condition: String,
     params: Vec<(String, String)>,
-    cut: Option<String>,
+    truncation_notice: Option<String>,
 }
 
-/// What a case's entries add to its row.
-type Judged = HashMap<String, (Rating, String)>;
+/// The columns of a case's row that come from its entries, and not from the query.
+struct JudgedCase {
+    rating: Rating,
+    review: String,
+}
 
 pub(super) async fn page(State(console): Shared, user: User) -> Result<Response, PageError> {
     let frame = Frame::current();
@@ -89,36 +106,41 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
         return run_saved(State(console), user, Path("cases".to_owned())).await;
     }
 
-    let mut selection = Selection::of(&console, &user, &frame).await?;
+    let mut selection = CaseSelection::from_request(&console, &user, &frame).await?;
     if frame.param("format") == "excel" {
         return Ok(spreadsheet(&[selection.all_rows().await?], "cases")?);
     }
-    let table = selection.table(&frame).await;
+
+    let table = selection
+        .table(&frame)
+        .await
+        .map_err(|error| format!("{error:#}"));
     let view = selection.view;
-    let filter = Filter::of(&frame);
-    let table = table.map_err(|error| format!("{error:#}"));
+    let filter = PageFilter::from_frame(&frame);
 
     // What fails the list usually fails this too, and the list says why.
     let choices = filter.choices(&view.tables).await;
-    let page = Page {
+    let page = CasesPage {
         choices: choices.unwrap_or_else(|_| filter.into()),
-        subset: subset(&frame).map(|(_, description, _)| description),
-        cut: selection.cut,
+        subset: subset(&frame).map(|subset| subset.description),
+        truncation_notice: selection.truncation_notice,
         table,
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
 }
 
-fn subset(frame: &Frame) -> Option<(&'static str, &'static str, &'static str)> {
-    let mut all = SUBSETS.into_iter();
-    all.find(|(name, _, _)| *name == frame.param("only"))
+fn subset(frame: &Frame) -> Option<Subset> {
+    SUBSETS
+        .into_iter()
+        .find(|subset| subset.name == frame.param("only"))
 }
 
-impl Selection {
-    async fn of(console: &Console, user: &User, frame: &Frame) -> anyhow::Result<Self> {
-        let mut ratings = Rating::ALL.into_iter();
-        let verdict = ratings.find(|one| one.name() == frame.param("verdict"));
+impl CaseSelection {
+    async fn from_request(console: &Console, user: &User, frame: &Frame) -> anyhow::Result<Self> {
+        let verdict = Rating::ALL
+            .into_iter()
+            .find(|rating| rating.name() == frame.param("verdict"));
         let mut selection = if let Some(verdict) = verdict {
             Self::with_verdict(console, frame, verdict).await?
         } else {
@@ -126,6 +148,7 @@ impl Selection {
             let judge = Judge::load(&view.snapshot, &console.folder)?;
             Self::new(view, judge, "TRUE".to_owned())
         };
+
         let case = frame.param("case").trim();
         let person = frame.param("person").trim();
         let person = match person {
@@ -133,7 +156,7 @@ impl Selection {
             person => pseudonyms(&user.client, person).await?,
         };
         let kinds = match subset(frame) {
-            Some((_, _, condition)) => condition.to_owned(),
+            Some(subset) => subset.condition.to_owned(),
             None if case.is_empty() && person.is_empty() => LEADING.to_owned(),
             None => format!("kind IS NOT NULL AND {}", internal::excluded()),
         };
@@ -144,10 +167,13 @@ impl Selection {
             selection.condition
         );
 
-        let named = [("case", case.to_owned()), ("person", person)];
-        let named = named.map(|(name, value)| (name.to_owned(), value));
-        selection.params = [frame.range.bounds()?, Filter::of(frame).params()].concat();
-        selection.params.extend(named);
+        selection.params = [
+            frame.range.bounds()?,
+            PageFilter::from_frame(frame).params(),
+        ]
+        .concat();
+        selection.params.push(("case".to_owned(), case.to_owned()));
+        selection.params.push(("person".to_owned(), person));
         Ok(selection)
     }
 
@@ -157,7 +183,7 @@ impl Selection {
             judge,
             condition,
             params: Vec::new(),
-            cut: None,
+            truncation_notice: None,
         }
     }
 
@@ -170,13 +196,15 @@ impl Selection {
             first: frame.range.since.map_or(0, |since| since.0),
             last: frame.range.until.map_or(u64::MAX, |until| until.0),
         });
-        let select = |all: &Verdicts<'_>| {
-            let newest = all.newest(period, None, verdict, WITH_VERDICT_MAX)?;
-            Ok((all.tally(period)?.count(None, verdict), newest))
+        let select = |verdicts: &Verdicts<'_>| {
+            let newest = verdicts.newest(period, None, verdict, WITH_VERDICT_MAX)?;
+            Ok((verdicts.tally(period)?.count(None, verdict), newest))
         };
         let (view, judge, (total, newest)) = console.judged(select).await?;
-        let cut = (total > WITH_VERDICT_MAX.try_into()?).then(|| {
-            let [max, total] = [WITH_VERDICT_MAX.to_string(), total.to_string()];
+
+        let truncation_notice = (total > WITH_VERDICT_MAX.try_into()?).then(|| {
+            let max = WITH_VERDICT_MAX.to_string();
+            let total = total.to_string();
             format!(
                 "Only the newest {} of the {} cases with this verdict are searched and downloaded. \
                  Narrow the time range to see others.",
@@ -184,9 +212,10 @@ impl Selection {
                 grouped(&total)
             )
         });
+
         let condition = format!("decision IN ({newest})");
         Ok(Self {
-            cut,
+            truncation_notice,
             ..Self::new(view, judge, condition)
         })
     }
@@ -199,6 +228,7 @@ impl Selection {
         } else {
             ("", String::new())
         };
+
         format!(
             "SELECT decision, result, occurred, model, model_version, time{count} FROM (
                SELECT *, COUNT(*) OVER () AS records,
@@ -220,20 +250,23 @@ impl Selection {
         let sql = self.sql(true);
         let mut rows = joined(&tables.query(&sql, self.params.clone(), None).await?)?;
         if rows.num_rows() > 0 && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX) {
-            self.cut = Some(format!(
+            self.truncation_notice = Some(format!(
                 "These are the newest {} cases. Choose a time range or filter the rows to see \
                  older ones. The download has all.",
                 grouped(&rows.num_rows().to_string())
             ));
         }
+
+        // The last column, `records`, only served the check above.
         rows.remove_column(rows.num_columns() - 1);
         Ok(rows)
     }
 
     async fn table(&mut self, frame: &Frame) -> anyhow::Result<Table> {
-        let state = ["sort", "filter"].map(|name| frame.param(&format!("{TABLE}-{name}")));
+        let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
+        let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
         let sql = self.sql(false);
-        let source = if state == ["", ""] && self.cut.is_none() {
+        let source = if !is_sorted && !is_filtered && self.truncation_notice.is_none() {
             Source::Rows(self.newest().await?)
         } else {
             Source::Sql(&sql, self.params.clone())
@@ -242,22 +275,24 @@ impl Selection {
             id: TABLE,
             title: "Cases",
             source,
-            rows: ROWS_ALONE,
+            rows: ROWS_FULL_PAGE,
             empty: "No case matches in this time range. Part of a name finds nothing.",
         };
         let mut table = self.view.list(listing).await?;
+
         let id_of = |row: &Vec<Cell>| row.first().and_then(|cell| cell.case.clone());
         let ids: StringArray = table.rows.iter().map(id_of).collect();
         let judged = self.judged(Arc::new(ids.clone())).await?;
-        let found = || ids.iter().map(|id| judged.get(id?));
-        let review = |own: Option<&(Rating, String)>| Cell::text(own.map_or("", |own| &own.1));
-        table.insert_column(2, "review", found().map(review));
+        let cases = || ids.iter().map(|id| judged.get(id?));
+        let reviews = cases().map(|case| Cell::text(case.map_or("", |case| &case.review)));
+        table.insert_column(2, "review", reviews);
 
-        let verdicts = found().map(|own| match own {
-            Some((verdict, _)) => Cell::answer(verdict.name(), "no"),
+        let verdicts = cases().map(|case| match case {
+            Some(case) => Cell::answer(case.rating.name(), "no"),
             None => Cell::text("not judged"),
         });
         table.insert_column(1, "governed?", verdicts);
+
         let mut params = frame.params_except(|name| name.ends_with("-page"));
         params.push(("format", "excel"));
         table.csv_url = Some(url("/cases", &params));
@@ -271,29 +306,35 @@ impl Selection {
         let rows = joined(&self.view.matching(source, TABLE).await?)?;
         let ids = cast(rows.column(0), &DataType::Utf8)?;
         let judged = self.judged(Arc::clone(&ids)).await?;
-        let column = |of: fn(&(Rating, String)) -> &str| -> ArrayRef {
-            let found = ids.as_string::<i32>().iter().map(|id| judged.get(id?));
-            Arc::new(found.map(|own| own.map(of)).collect::<StringArray>())
+
+        let column = |value: fn(&JudgedCase) -> &str| -> ArrayRef {
+            let cases = ids.as_string::<i32>().iter().map(|id| judged.get(id?));
+            Arc::new(cases.map(|case| case.map(value)).collect::<StringArray>())
         };
         let names = rows
             .schema_ref()
             .fields()
             .iter()
-            .map(|it| it.name().as_str());
+            .map(|field| field.name().as_str());
         let added = [
-            ("review", column(|own| &own.1)),
-            ("governed", column(|own| own.0.name())),
+            ("review", column(|case| &case.review)),
+            ("governed", column(|case| case.rating.name())),
         ];
         let columns = names.zip(rows.columns().iter().cloned()).chain(added);
         Ok(RecordBatch::try_from_iter(columns)?)
     }
 
-    async fn judged(&self, ids: ArrayRef) -> anyhow::Result<Judged> {
+    async fn judged(&self, ids: ArrayRef) -> anyhow::Result<HashMap<String, JudgedCase>> {
         let tables = &self.view.tables;
-        let mut judged = Judged::new();
         tables.register("listed", RecordBatch::try_from_iter([("decision", ids)])?)?;
+
+        let mut judged = HashMap::new();
         let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
-            judged.insert(id.to_owned(), (judgement.rating(), last_review(entries)));
+            let case = JudgedCase {
+                rating: judgement.rating(),
+                review: last_review(entries),
+            };
+            judged.insert(id.to_owned(), case);
         };
         let cases = ("SELECT decision FROM listed", Vec::new());
         self.judge.each_case(tables, cases, add).await?;
@@ -302,8 +343,10 @@ impl Selection {
 }
 
 fn joined(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
-    let schema = batches.first().map(RecordBatch::schema);
-    let schema = schema.expect("invariant: a result has a batch, even if it has no rows");
+    let schema = batches
+        .first()
+        .map(RecordBatch::schema)
+        .expect("invariant: a result has a batch, even if it has no rows");
     Ok(concat_batches(&schema, batches)?)
 }
 
@@ -323,8 +366,9 @@ fn last_review(entries: &[&Entry]) -> String {
         Some("stop") => "stopped",
         _ => "reviewed",
     };
+
     match review.field("prediction") {
-        Some(instead) => format!("{action}: {}", value_text(instead)),
+        Some(replacement) => format!("{action}: {}", value_text(replacement)),
         None => action.to_owned(),
     }
 }

@@ -12,6 +12,9 @@ pub(super) const COLOURS: [&str; 6] = ["s0", "s1", "s2", "s3", "s4", "s5"];
 /// The most labels on the horizontal axis.
 const LABELS_MAX: usize = 5;
 
+/// The most intervals between the grid lines of the vertical axis.
+const GRID_INTERVALS: u32 = 5;
+
 /// Lines with more points have dots only where a point has no neighbour.
 const DOTS_MAX: usize = 26;
 
@@ -64,14 +67,25 @@ pub(super) struct Comparison {
     pub(super) series: Vec<Series>,
 }
 
-/// A period's left edge, its name, and each series' name and formatted value.
-type Row<'c> = (f64, &'c str, Vec<(&'c str, String)>);
+/// The values of one period.
+struct PeriodRow<'c> {
+    left: f64,
+    name: &'c str,
+    /// The name and the formatted value of each series.
+    values: Vec<(&'c str, String)>,
+}
+
+struct Rectangle {
+    left: f64,
+    top: f64,
+    width: f64,
+    height: f64,
+}
 
 /// The shapes of one series.
-struct Marks {
+struct SeriesShapes {
     colour: &'static str,
-    /// Left, top, width and height.
-    bars: Vec<(f64, f64, f64, f64)>,
+    bars: Vec<Rectangle>,
     lines: Vec<((f64, f64), (f64, f64))>,
     dots: Vec<(f64, f64)>,
 }
@@ -95,7 +109,7 @@ impl Chart {
         let mut values = self
             .series
             .iter()
-            .flat_map(|one| one.values.iter().flatten());
+            .flat_map(|series| series.values.iter().flatten());
         !values.any(|value| self.unit != Unit::Count || *value > 0.0)
     }
 
@@ -111,25 +125,30 @@ impl Chart {
         let limit = self.limit.map_or(0.0, |(limit, _)| limit);
         let max = (0..self.periods.len()).map(height).fold(limit, f64::max);
         let max = if max > 0.0 { max.max(1e-5) } else { 1.0 };
-        let power = 10_f64.powf((max / 5.0).log10().floor());
+
+        // The step is 1, 2 or 5 times a power of ten.
+        let intervals = f64::from(GRID_INTERVALS);
+        let power = 10_f64.powf((max / intervals).log10().floor());
         let steps = [1.0, 2.0, 5.0].map(|factor| factor * power);
         let step = steps
             .into_iter()
-            .find(|step| step * 5.0 >= max)
+            .find(|step| step * intervals >= max)
             .unwrap_or(10.0 * power);
         let step = if self.unit == Unit::Count {
             step.max(1.0)
         } else {
             step
         };
+
+        // The margin keeps a rounding error from adding an interval.
         (step, (max / step - 1e-9).ceil() * step)
     }
 
     fn ticks(&self) -> Vec<(f64, String)> {
         let (step, top) = self.scale();
-        let values = (0..=5).map(|line| f64::from(line) * step);
-        let values = values.filter(|value| *value < top + step / 2.0);
-        values
+        (0..=GRID_INTERVALS)
+            .map(|line| f64::from(line) * step)
+            .filter(|value| *value < top + step / 2.0)
             .map(|value| (y(value, top), self.unit.tick(value, top)))
             .collect()
     }
@@ -143,7 +162,9 @@ impl Chart {
     }
 
     fn limit_y(&self) -> Option<f64> {
-        Some(y(self.limit?.0, self.scale().1))
+        let (limit, _) = self.limit?;
+        let (_, top) = self.scale();
+        Some(y(limit, top))
     }
 
     fn width(&self) -> f64 {
@@ -156,38 +177,49 @@ impl Chart {
 
     fn labels(&self) -> Vec<(f64, &str)> {
         let step = self.periods.len().div_ceil(LABELS_MAX).max(1);
-        let periods = self.periods.iter().enumerate().skip(step / 3).step_by(step);
-        periods
-            .map(|(at, period)| (self.middle(at), period.label.as_str()))
+        self.periods
+            .iter()
+            .enumerate()
+            .skip(step / 3)
+            .step_by(step)
+            .map(|(index, period)| (self.middle(index), period.label.as_str()))
             .collect()
     }
 
-    fn marks(&self) -> Vec<Marks> {
-        let top = self.scale().1;
+    fn marks(&self) -> Vec<SeriesShapes> {
+        let (_, top) = self.scale();
         let count = self.periods.len();
         let width = (self.width() * 0.75).min(10.0);
+
         let mut stacked = vec![0.0; count];
         let draw = |series: &Series| {
             let mut bars = Vec::new();
             let mut lines = Vec::new();
             let mut dots = Vec::new();
-            let point = |at: usize| Some((self.middle(at), y(series.at(at)?, top)));
-            for (at, below) in stacked.iter_mut().enumerate() {
-                let Some(here) = point(at) else { continue };
+            let point = |index: usize| Some((self.middle(index), y(series.at(index)?, top)));
+            for (index, below) in stacked.iter_mut().enumerate() {
+                let Some(here) = point(index) else { continue };
+                let (middle, from_top) = here;
                 if self.shape == Shape::Lines {
-                    let before = at.checked_sub(1).and_then(point);
-                    let after = point(at + 1);
+                    let before = index.checked_sub(1).and_then(point);
+                    let after = point(index + 1);
                     lines.extend(after.map(|after| (here, after)));
                     if count <= DOTS_MAX || before.or(after).is_none() {
                         dots.push(here);
                     }
-                } else if here.1 < 100.0 {
-                    *below += 100.0 - here.1;
-                    bars.push((here.0 - width / 2.0, 100.0 - *below, width, 100.0 - here.1));
+                } else if from_top < 100.0 {
+                    let height = 100.0 - from_top;
+                    *below += height;
+                    bars.push(Rectangle {
+                        left: middle - width / 2.0,
+                        top: 100.0 - *below,
+                        width,
+                        height,
+                    });
                 }
             }
 
-            Marks {
+            SeriesShapes {
                 colour: series.colour,
                 bars,
                 lines,
@@ -197,27 +229,37 @@ impl Chart {
         self.series.iter().map(draw).collect()
     }
 
-    fn rows(&self) -> Vec<Row<'_>> {
-        let periods = self.periods.iter().enumerate();
-        let rows = periods.map(|(at, period)| {
-            let series = self.series.iter();
-            let values = series.map(|one| (one.name.as_str(), self.unit.format_known(one.at(at))));
-            (
-                float(at) * self.width(),
-                period.name.as_str(),
-                values.collect(),
-            )
+    fn rows(&self) -> Vec<PeriodRow<'_>> {
+        let rows = self.periods.iter().enumerate().map(|(index, period)| {
+            let values = self.series.iter().map(|series| {
+                (
+                    series.name.as_str(),
+                    self.unit.format_known(series.at(index)),
+                )
+            });
+            PeriodRow {
+                left: float(index) * self.width(),
+                name: &period.name,
+                values: values.collect(),
+            }
         });
         rows.collect()
     }
 }
 
+/// Returns a value's distance from the top of the plot, as a percentage.
 fn y(value: f64, top: f64) -> f64 {
     100.0 - (value / top * 100.0).clamp(0.0, 100.0)
 }
 
-/// One bar of a comparison: its top in pixels, its colour, its percentage and its label.
-type Bar = (usize, &'static str, f64, String);
+/// One bar of a comparison.
+struct Bar {
+    /// In pixels.
+    top: usize,
+    colour: &'static str,
+    percent: f64,
+    label: String,
+}
 
 impl Comparison {
     const BAR_PIXELS: usize = 15;
@@ -235,12 +277,17 @@ impl Comparison {
     fn rows(&self) -> Vec<(usize, &str, Vec<Bar>)> {
         let rows = self.groups.iter().enumerate().map(|(group, name)| {
             let top = group * self.group_height();
-            let bars = self.series.iter().enumerate().map(|(at, series)| {
+            let bars = self.series.iter().enumerate().map(|(index, series)| {
                 let value = series.at(group);
                 let label =
-                    value.map_or_else(|| "too few".to_owned(), |one| Unit::Rate.format(one));
-                let top = top + Self::LABEL_PIXELS + at * Self::BAR_PIXELS;
-                (top, series.colour, value.unwrap_or(0.0), label)
+                    value.map_or_else(|| "too few".to_owned(), |rate| Unit::Rate.format(rate));
+                let top = top + Self::LABEL_PIXELS + index * Self::BAR_PIXELS;
+                Bar {
+                    top,
+                    colour: series.colour,
+                    percent: value.unwrap_or(0.0),
+                    label,
+                }
             });
             (top, name.as_str(), bars.collect())
         });

@@ -9,7 +9,7 @@ use super::Shared;
 use super::chart::Chart;
 use super::error::{PageError, PageResult, render};
 use super::figures::Figures;
-use super::filter::{Choices, Filter};
+use super::filter::{Choices, PageFilter};
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
@@ -56,7 +56,7 @@ static DASHBOARDS: [Dashboard; 2] = [
 
 #[derive(Template)]
 #[template(path = "dashboard.html")]
-struct Page {
+struct DashboardsPage {
     title: &'static str,
     choices: Choices,
     tiles: Vec<Tile>,
@@ -66,13 +66,15 @@ struct Page {
 }
 
 pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<String>) -> PageResult {
-    let Some(dashboard) = DASHBOARDS.iter().find(|one| one.name == name) else {
+    let Some(dashboard) = DASHBOARDS.iter().find(|dashboard| dashboard.name == name) else {
         let error = "Page not found.".to_owned();
         return Err(PageError::Status(StatusCode::NOT_FOUND, error));
     };
 
     let frame = Frame::current();
-    let view = console.filtered_view(Filter::of(&frame)).await?;
+    let view = console
+        .filtered_view(PageFilter::from_frame(&frame))
+        .await?;
     let tables: Vec<_> = dashboard
         .queries
         .iter()
@@ -83,8 +85,9 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         try_join_all(tables),
         view.filter.choices(&view.tables),
     )?;
+
     let charts = dashboard.charts.iter().map(|chart| chart(&figures));
-    render(&Page {
+    render(&DashboardsPage {
         title: dashboard.title,
         choices,
         tiles: dashboard.tiles.iter().map(|tile| tile(&figures)).collect(),

@@ -15,30 +15,30 @@ use super::buckets::every_month;
 use super::chart::{COLOURS, Chart, Series, Shape};
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
 use super::unit::Unit;
-use crate::findings::{Board, drift_id};
-use crate::monitoring::drift::{self, Row, THRESHOLD};
+use crate::findings::{FindingStore, drift_id};
+use crate::monitoring::drift::{self, DriftRow, THRESHOLD};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
 #[derive(Template)]
 #[template(path = "drift.html")]
-struct Page {
+struct DriftPage {
     /// The number of rows with each answer.
     drifted: usize,
     stable: usize,
     as_stated: usize,
     open: usize,
-    moves: Vec<Move>,
+    distributions: Vec<Distribution>,
     chart: Chart,
     table: Table,
     as_of: String,
 }
 
 /// One month's distribution of a field, beside the reference.
-struct Move {
+struct Distribution {
     model: String,
     field: String,
     month: String,
@@ -60,7 +60,7 @@ struct Bin {
 }
 
 /// The number of distributions that the page draws.
-const MOVES_MAX: usize = 4;
+const DISTRIBUTIONS_MAX: usize = 4;
 
 /// The index by month, for each model version and field.
 type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
@@ -70,7 +70,8 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let frame = Frame::current();
     let selection = frame.range.selection(frame.param("model"));
     let compared = drift::compare(&view.snapshot, &selection)?;
-    let moves = moves(&console.monitor.board(), &compared);
+    let distributions = distributions(&console.monitor.store(), &compared);
+
     let rows = drift::to_table(&compared)?;
     let columns = indexes(&rows).zip(answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
@@ -79,15 +80,16 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
         id: "rows",
         title: "Population stability index (PSI) by month",
         source: Source::Rows(rows),
-        rows: ROWS_ALONE,
+        rows: ROWS_FULL_PAGE,
         empty: "No decision, and no call with a reference, is in this time range.",
     });
-    render(&Page {
+
+    render(&DriftPage {
         drifted,
         stable,
         as_stated,
         open,
-        moves,
+        distributions,
         chart: chart(indexes),
         table: table.await?,
         as_of: view.snapshot.as_of(),
@@ -95,13 +97,13 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 }
 
 /// Draws each field's latest month that drifted. If none did, it draws the latest with an index.
-fn moves(board: &Board, rows: &[Row]) -> Vec<Move> {
-    let has_drifted = |row: &Row| row.drifted == Rating::Yes;
-    let is_any = rows.iter().any(has_drifted);
+fn distributions(store: &FindingStore, rows: &[DriftRow]) -> Vec<Distribution> {
+    let has_drifted = |row: &DriftRow| row.drifted == Rating::Yes;
+    let any_drifted = rows.iter().any(has_drifted);
     let mut latest = BTreeMap::new();
     for row in rows
         .iter()
-        .filter(|row| row.psi.is_some() && has_drifted(row) == is_any)
+        .filter(|row| row.psi.is_some() && has_drifted(row) == any_drifted)
     {
         let series = &row.series;
         latest.insert(
@@ -116,22 +118,22 @@ fn moves(board: &Board, rows: &[Row]) -> Vec<Move> {
     }
 
     let mut latest: Vec<_> = latest.into_values().collect();
-    latest.sort_by(|one, other| other.series.month.cmp(&one.series.month));
+    latest.sort_by(|left, right| right.series.month.cmp(&left.series.month));
     latest
         .into_iter()
-        .take(MOVES_MAX)
-        .map(|row| Move::of(board, row))
+        .take(DISTRIBUTIONS_MAX)
+        .map(|row| Distribution::from_row(store, row))
         .collect()
 }
 
-impl Move {
-    fn of(board: &Board, row: &Row) -> Self {
+impl Distribution {
+    fn from_row(store: &FindingStore, row: &DriftRow) -> Self {
         let series = &row.series;
         let percent = |share| Unit::Percent.format(share);
         let longest = row
             .shares
             .iter()
-            .map(|it| it.expected.max(it.found))
+            .map(|share| share.expected.max(share.found))
             .fold(1.0, f64::max);
         let bins = row.shares.iter().map(|share| Bin {
             name: escaped(&share.name).to_string(),
@@ -142,16 +144,18 @@ impl Move {
                 100.0 * share.found / longest,
             ),
         });
-        let grown = row
+
+        let largest_rise = row
             .shares
             .iter()
             .max_by(|a, b| (a.found - a.expected).total_cmp(&(b.found - b.expected)));
-        let sentence = grown.map(|share| {
+        let sentence = largest_rise.map(|share| {
             let name = escaped(&share.name);
             let expected = percent(share.expected);
             let found = percent(share.found);
             format!("The largest rise is in “{name}”, from {expected} to {found} of the records.")
         });
+
         let id = drift_id(row);
         Self {
             model: escaped(&format!("{} {}", series.model, series.version)).to_string(),
@@ -160,9 +164,9 @@ impl Move {
             psi: format!("{:.2}", row.psi.unwrap_or_default()),
             has_drifted: row.drifted == Rating::Yes,
             sentence: sentence.unwrap_or_default(),
-            finding: board
+            finding: store
                 .find(&id)
-                .map(|one| (url("/finding", &[("id", &id)]), one.state().name())),
+                .map(|status| (url("/finding", &[("id", &id)]), status.state().name())),
             bins: bins.collect(),
         }
     }
@@ -171,10 +175,10 @@ impl Move {
 /// Counts the rows with each of [`Rating::ALL`].
 fn answers(rows: &RecordBatch) -> Option<[usize; 4]> {
     let answers = rows.column_by_name("drifted")?.as_string_opt::<i32>()?;
-    let count = |grade: Rating| {
+    let count = |rating: Rating| {
         answers
             .iter()
-            .filter(|it| *it == Some(grade.name()))
+            .filter(|answer| *answer == Some(rating.name()))
             .count()
     };
     Some(Rating::ALL.map(count))
@@ -192,6 +196,7 @@ fn indexes(rows: &RecordBatch) -> Option<Indexes> {
     let values = rows
         .column_by_name("psi")?
         .as_primitive_opt::<Float64Type>()?;
+
     let mut indexes = Indexes::new();
     for (row, psi) in values.iter().enumerate() {
         let Some(psi) = psi else { continue };
@@ -213,9 +218,10 @@ fn chart(indexes: Indexes) -> Chart {
             .flat_map(BTreeMap::keys)
             .map(String::as_str),
     );
+
     let highest = |months: &BTreeMap<String, f64>| months.values().copied().fold(0.0, f64::max);
     let mut indexes = Vec::from_iter(indexes);
-    indexes.sort_by(|left, right| highest(&right.1).total_cmp(&highest(&left.1)));
+    indexes.sort_by(|(_, left), (_, right)| highest(right).total_cmp(&highest(left)));
 
     let series = indexes.iter().zip(COLOURS).map(|((name, months), colour)| {
         let values = periods
@@ -228,6 +234,7 @@ fn chart(indexes: Indexes) -> Chart {
     } else {
         "per month"
     };
+
     Chart {
         title: "PSI".to_owned(),
         note: note.to_owned(),

@@ -37,7 +37,11 @@ impl Drill {
         if until.is_empty() {
             let half_a_year_ago = Micros(now().0.saturating_sub(HALF_A_YEAR_MICROS));
             return Self {
-                until: half_a_year_ago.to_string().chars().take(10).collect(),
+                until: half_a_year_ago
+                    .to_string()
+                    .chars()
+                    .take("YYYY-MM-DD".len())
+                    .collect(),
                 result: None,
             };
         }
@@ -56,7 +60,7 @@ async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result
     let query = saved::find("drill")?;
     let params = vec![("until".to_owned(), until.to_owned())];
     let params = query.bind(&user.client, &params).await?;
-    let cases = Table::of("", &view.tables.query(query.sql, params, None).await?)?;
+    let cases = Table::from_batches("", &view.tables.query(query.sql, params, None).await?)?;
     let Some(id) = cases.rows.into_iter().flatten().find_map(|cell| cell.case) else {
         anyhow::bail!("No decisions were made by that date. Choose a later one.");
     };

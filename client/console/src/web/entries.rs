@@ -11,7 +11,7 @@ use serde::Deserialize;
 use super::Shared;
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
 use crate::replica::format_time;
 use crate::reports::table::Table;
@@ -52,14 +52,20 @@ pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
     let subject = frame.param("subject");
     let mut params = frame.range.bounds()?;
     params.push(("subject".to_owned(), subject.to_owned()));
+
     let shows_all = !subject.is_empty() || !frame.param("internal").is_empty();
-    let shown = (!shows_all).then(super::internal::excluded);
-    let sql = SQL.replace("SHOWN", shown.as_deref().unwrap_or("TRUE"));
+    let condition = if shows_all {
+        "TRUE".to_owned()
+    } else {
+        super::internal::excluded()
+    };
+    let sql = SQL.replace("SHOWN", &condition);
+
     let table = view.list(Listing {
         id: "rows",
         title: "Entries, newest first",
         source: Source::Sql(&sql, params),
-        rows: ROWS_ALONE,
+        rows: ROWS_FULL_PAGE,
         empty: "No entries in this time range.",
     });
     render(&ListPage {
@@ -79,6 +85,7 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
     };
     let seq = Seq(params.seq.parse().map_err(invalid)?);
     let recorded = user.client.entry(seq).await?;
+
     let entry = &recorded.entry;
     let subject = recorded.entry.subject.to_string();
     let link = |path, name, value: &str| Some(Frame::current().link(&url(path, &[(name, value)])));
@@ -94,8 +101,9 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
     ];
     if let Some(record) = Record::of(entry) {
         facts.insert(2, ("Occurred", format_time(record.occurred()), None));
-        let trace = record.text("trace_id");
-        facts.extend(trace.map(|id| ("Trace", escaped(id).to_string(), link("/trace", "id", id))));
+        if let Some(id) = record.text("trace_id") {
+            facts.push(("Trace", escaped(id).to_string(), link("/trace", "id", id)));
+        }
     }
 
     let json: serde_json::Value = serde_json::from_slice(&recorded.line)?;

@@ -5,27 +5,29 @@ use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 
-use super::form::Invalid;
+use super::form::InvalidInput;
 
 /// The reason why a request failed.
 pub(super) enum PageError {
     SignIn,
     Status(StatusCode, String),
     /// The request could not be carried out. If it is a form, its page shows the error.
-    Invalid(Invalid),
+    InvalidInput(InvalidInput),
 }
 
 #[derive(Template)]
 #[template(path = "error.html")]
-struct Page {
+struct ErrorPage {
     error: String,
 }
 
 impl<E: Into<anyhow::Error>> From<E> for PageError {
     fn from(error: E) -> Self {
         let error: anyhow::Error = error.into();
-        let field = error.downcast_ref().map(|it: &Invalid| it.field.clone());
-        Self::Invalid(Invalid {
+        let field = error
+            .downcast_ref()
+            .map(|invalid: &InvalidInput| invalid.field.clone());
+        Self::InvalidInput(InvalidInput {
             field: field.unwrap_or_default(),
             message: format!("{error:#}"),
         })
@@ -36,11 +38,11 @@ impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         match self {
             Self::SignIn => Redirect::to("/sign-in").into_response(),
-            Self::Status(status, error) => match (Page { error }).render() {
+            Self::Status(status, error) => match (ErrorPage { error }).render() {
                 Ok(page) => (status, Html(page)).into_response(),
                 Err(error) => (status, error.to_string()).into_response(),
             },
-            Self::Invalid(invalid) => {
+            Self::InvalidInput(invalid) => {
                 let page = Self::Status(StatusCode::UNPROCESSABLE_ENTITY, invalid.message.clone());
                 (Extension(invalid), page).into_response()
             }

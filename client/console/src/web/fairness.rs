@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
@@ -18,6 +18,7 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use candor_ledger::escape::escaped;
 use datafusion::arrow::array::BooleanArray;
 use datafusion::arrow::compute::filter_record_batch;
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::Shared;
@@ -25,16 +26,16 @@ use super::buckets::every_month;
 use super::chart::{COLOURS, Chart, Comparison, Series, Shape};
 use super::error::{PageError, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_BESIDE};
+use super::listing::{Listing, ROWS_COMPACT};
 use super::range::Range;
 use super::session::{User, new_secret};
-use super::submission::{Done, Guard, Outcome};
+use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::unit::Unit;
 use super::view::View;
-use crate::findings::is_finding_of;
+use crate::findings::is_analysis_finding;
 use crate::monitoring::GROUP_MIN;
-use crate::monitoring::fairness::{Analysis, Counts, Row, Slice, to_table};
-use crate::monitoring::saved::{GROUPS_DIR, Saved, Stored};
+use crate::monitoring::fairness::{Analysis, Counts, FairnessRow, Slice, to_table};
+use crate::monitoring::saved::{AnalysisResult, GROUPS_DIR, SavedAnalysis};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -49,8 +50,13 @@ const RUNS_MAX: usize = 32;
 /// The time that a request waits for its analysis before it shows the progress.
 const WAIT: Duration = Duration::from_secs(3);
 
-/// The most model versions, and the most groups of each, in the charts.
-const CHARTED_MAX: (usize, usize) = (4, 12);
+/// The most model versions in the charts.
+const CHARTED_VERSIONS_MAX: usize = 4;
+
+/// The most groups of each.
+const CHARTED_GROUPS_MAX: usize = 12;
+
+const GROUP_LABEL_CHARS_MAX: usize = 36;
 
 /// The tables of a result: ID, title, and whether the rows are by month and by group.
 const LAYOUTS: [(&str, &str, bool, bool); 4] = [
@@ -62,21 +68,21 @@ const LAYOUTS: [(&str, &str, bool, bool); 4] = [
 
 /// The recent analyses of all sessions, oldest first.
 #[derive(Default)]
-pub(super) struct Runs(Mutex<VecDeque<Arc<Run>>>);
+pub(super) struct AnalysisRuns(Mutex<VecDeque<Arc<AnalysisRun>>>);
 
-struct Run {
+struct AnalysisRun {
     id: String,
     /// The submitted form. Its token identifies the only session that may see the run.
     form: FairnessForm,
     range: Range,
     analysis: Analysis,
     as_of: String,
-    result: OnceLock<Result<Vec<Row>, String>>,
+    result: OnceLock<Result<Vec<FairnessRow>, String>>,
 }
 
 #[derive(Default, Template)]
 #[template(path = "fairness.html")]
-struct Page {
+struct FairnessPage {
     form: FairnessForm,
     files: Vec<String>,
     /// The contents that a running analysis has read, and how many it needs.
@@ -87,14 +93,21 @@ struct Page {
     saved: Vec<SavedItem>,
     /// Whether the result is that of an analysis which can be saved.
     may_save: bool,
-    guard: Option<Guard>,
+    guard: Option<HiddenFields>,
     outcome: Option<Outcome>,
-    /// For each model version: the class of its badge, its answer, and the reason.
-    conclusions: Vec<(&'static str, &'static str, String)>,
+    conclusions: Vec<Conclusion>,
     comparisons: Vec<Comparison>,
     trend: Option<Chart>,
     tables: Vec<Table>,
     as_of: String,
+}
+
+/// Whether a model version meets the four-fifths rule.
+struct Conclusion {
+    /// The class of its badge.
+    class: &'static str,
+    answer: &'static str,
+    reason: String,
 }
 
 /// A saved analysis, with its latest result in short.
@@ -125,17 +138,18 @@ pub(super) struct FairnessForm {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
 ) -> Result<Response, PageError> {
     let view = console.view().await?;
     let frame = Frame::current();
-    let mut page = Page {
+    let mut page = FairnessPage {
         files: group_files(&console.folder)?,
-        guard: Some(Guard::new(&user)),
+        guard: Some(HiddenFields::new(&user)),
         outcome: done.outcome(&console, &user),
         as_of: view.snapshot.as_of(),
-        ..Page::default()
+        ..FairnessPage::default()
     };
+
     let id = frame.param("analysis");
     let run = console
         .analyses
@@ -145,8 +159,11 @@ pub(super) async fn page(
     } else {
         page.form.groups = page.files.first().cloned().unwrap_or_default();
         page.form.token = user.form_token;
-        let expired = "This analysis has expired or belongs to another session. Compute it again.";
-        page.error = (!id.is_empty()).then(|| expired.to_owned());
+        if !id.is_empty() {
+            let expired =
+                "This analysis has expired or belongs to another session. Compute it again.";
+            page.error = Some(expired.to_owned());
+        }
         page.show_saved(&console.folder, &view, &frame).await?;
     }
 
@@ -155,11 +172,12 @@ pub(super) async fn page(
             id: "predictions",
             title: "Recorded predictions",
             source: Source::Sql(PREDICTIONS_SQL, frame.range.bounds()?),
-            rows: ROWS_BESIDE,
+            rows: ROWS_COMPACT,
             empty: "No decision in this time range has a prediction.",
         });
         page.tables.push(predictions.await?);
     }
+
     let refresh = page.progress.map(|_| [(header::REFRESH, "3")]);
     Ok((refresh, render(&page)?).into_response())
 }
@@ -177,7 +195,7 @@ pub(super) async fn start(
 
     let range = Range::requested(&form.range, &form.since, &form.until)?;
     let view = console.view().await?;
-    let (run, is_new) = console.analyses.add(Run {
+    let (run, is_new) = console.analyses.add(AnalysisRun {
         id: new_secret(),
         analysis: form.analysis(&console.folder, &range),
         form,
@@ -189,37 +207,42 @@ pub(super) async fn start(
         "/fairness",
         &[("analysis", &run.id), ("range", &run.range.key)],
     );
+
     if is_new {
         let task = tokio::spawn(async move {
             let rows = run.analysis.run(&view.tables, &user.client).await;
             run.result
                 .get_or_init(|| rows.map_err(|error| format!("{error:#}")));
         });
+        // After the timeout, the task goes on in the background.
         drop(tokio::time::timeout(WAIT, task).await);
     }
     Ok(Redirect::to(&address))
 }
 
-impl Runs {
-    fn find(&self, matches: impl Fn(&Run) -> bool) -> Option<Arc<Run>> {
-        let runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+impl AnalysisRuns {
+    fn find(&self, matches: impl Fn(&AnalysisRun) -> bool) -> Option<Arc<AnalysisRun>> {
+        let runs = self.0.lock();
         runs.iter().find(|run| matches(run)).cloned()
     }
 
     /// Adds a run, unless its session has one running. Returns the session's run, and whether it is
     /// the new one.
-    fn add(&self, run: Run) -> (Arc<Run>, bool) {
-        let mut runs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_busy =
-            |other: &&Arc<Run>| other.form.token == run.form.token && other.result.get().is_none();
+    fn add(&self, run: AnalysisRun) -> (Arc<AnalysisRun>, bool) {
+        let mut runs = self.0.lock();
+        let is_busy = |other: &&Arc<AnalysisRun>| {
+            other.form.token == run.form.token && other.result.get().is_none()
+        };
         if let Some(running) = runs.iter().find(is_busy) {
             return (Arc::clone(running), false);
         }
 
-        let oldest = runs.iter().position(|run| run.result.get().is_some());
-        if let Some(oldest) = oldest.filter(|_| runs.len() >= RUNS_MAX) {
+        if runs.len() >= RUNS_MAX
+            && let Some(oldest) = runs.iter().position(|run| run.result.get().is_some())
+        {
             runs.remove(oldest);
         }
+
         let run = Arc::new(run);
         runs.push_back(Arc::clone(&run));
         (run, true)
@@ -230,37 +253,36 @@ impl FairnessForm {
     /// Suggests a name under which to save the analysis.
     fn name(&self) -> String {
         let name = format!("{} by {}", self.model, self.attribute);
-        let words = name.split(|char: char| !char.is_ascii_alphanumeric());
-        words
+        name.split(|char: char| !char.is_ascii_alphanumeric())
             .filter(|word| !word.is_empty())
             .collect::<Vec<_>>()
             .join("-")
     }
 
     fn analysis(&self, folder: &Path, range: &Range) -> Analysis {
-        let given = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
+        let non_empty = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
         let list = |text: &str| text.split(',').map(str::to_owned).collect();
         Analysis {
             positive: list(&self.positive),
             positive_truth: list(&self.positive_truth),
-            attribute: given(&self.attribute),
+            attribute: non_empty(&self.attribute),
             groups: (!self.groups.is_empty()).then(|| folder.join(GROUPS_DIR).join(&self.groups)),
-            id_column: given(&self.id_column),
+            id_column: non_empty(&self.id_column),
             selection: range.selection(&self.model),
             progress: Arc::default(),
         }
     }
 }
 
-impl Page {
-    async fn show(&mut self, run: &Run, view: &View) -> anyhow::Result<()> {
+impl FairnessPage {
+    async fn show(&mut self, run: &AnalysisRun, view: &View) -> anyhow::Result<()> {
         self.form = run.form.clone();
         self.as_of.clone_from(&run.as_of);
         match run.result.get() {
             None => {
                 let progress = &run.analysis.progress;
-                let [read, needed] =
-                    [&progress.read, &progress.needed].map(|one| one.load(Ordering::Relaxed));
+                let read = progress.read.load(Ordering::Relaxed);
+                let needed = progress.needed.load(Ordering::Relaxed);
                 self.progress = Some((read, needed));
             }
             Some(Err(error)) => self.error = Some(error.clone()),
@@ -281,26 +303,27 @@ impl Page {
         view: &View,
         frame: &Frame,
     ) -> anyhow::Result<()> {
-        let all = Saved::read_all(folder).unwrap_or_else(|error| {
+        let analyses = SavedAnalysis::read_all(folder).unwrap_or_else(|error| {
             self.error = Some(format!("{error:#}"));
             Vec::new()
         });
-        let all: Vec<_> = all
+        let analyses: Vec<_> = analyses
             .into_iter()
             .map(|saved| (saved.stored(&view.snapshot).unwrap_or_default(), saved))
             .collect();
-        let chosen = all.iter().min_by_key(|(stored, saved)| {
-            let is_asked = saved.name == frame.param("saved")
-                || is_finding_of(saved, stored, frame.param("finding"));
-            (
-                !is_asked,
-                verdicts(&stored.rows).all(|it| it != Some(false)),
-            )
+
+        let chosen = analyses.iter().min_by_key(|(stored, saved)| {
+            let is_requested = saved.name == frame.param("saved")
+                || is_analysis_finding(saved, stored, frame.param("finding"));
+            let has_failure = verdicts(&stored.rows).any(|is_met| is_met == Some(false));
+            // `false` sorts first.
+            (!is_requested, !has_failure)
         });
-        let is_shown = |saved: &Saved| chosen.is_some_and(|(_, it)| it.name == saved.name);
-        self.saved = all
+        let is_shown =
+            |saved: &SavedAnalysis| chosen.is_some_and(|(_, chosen)| chosen.name == saved.name);
+        self.saved = analyses
             .iter()
-            .map(|(stored, saved)| SavedItem::of(saved, stored, is_shown(saved)))
+            .map(|(stored, saved)| SavedItem::new(saved, stored, is_shown(saved)))
             .collect();
 
         let Some((stored, _)) = chosen else {
@@ -322,7 +345,7 @@ impl Page {
     async fn show_rows(
         &mut self,
         view: &View,
-        rows: &[Row],
+        rows: &[FairnessRow],
         has_groups: bool,
         label: &str,
     ) -> anyhow::Result<()> {
@@ -340,20 +363,27 @@ impl Page {
 }
 
 /// Returns whether each model version met the rule, in each month and in all.
-fn verdicts(rows: &[Row]) -> impl Iterator<Item = Option<bool>> {
+fn verdicts(rows: &[FairnessRow]) -> impl Iterator<Item = Option<bool>> {
     rows.iter().filter_map(|row| Some(row.parity?.is_met.ok()))
 }
 
 impl SavedItem {
-    fn of(saved: &Saved, stored: &Stored, is_shown: bool) -> Self {
-        let count = |verdict| verdicts(&stored.rows).filter(|it| *it == verdict).count();
-        let [failed, open, met] = [Some(false), None, Some(true)].map(count);
+    fn new(saved: &SavedAnalysis, stored: &AnalysisResult, is_shown: bool) -> Self {
+        let count = |verdict| {
+            verdicts(&stored.rows)
+                .filter(|is_met| *is_met == verdict)
+                .count()
+        };
+        let failed = count(Some(false));
+        let open = count(None);
+        let met = count(Some(true));
         let (class, verdict) = match &stored.error {
             _ if failed > 0 => ("bad", "Failed"),
             None if open + met == 0 => ("neutral", "No result yet"),
             None if open == 0 => ("ok", "Met"),
             _ => ("warn", "Not evidenced"),
         };
+
         let model = saved.model.as_deref().unwrap_or("all models");
         let mut parts = vec![format!("Groups by {}, for {model}.", saved.attribute)];
         if !stored.rows.is_empty() {
@@ -363,12 +393,10 @@ impl SavedItem {
             ));
         }
 
-        parts.extend(
-            stored
-                .error
-                .iter()
-                .map(|error| format!("Its last run gave no result: {error}.")),
-        );
+        if let Some(error) = &stored.error {
+            parts.push(format!("Its last run gave no result: {error}."));
+        }
+
         Self {
             name: saved.name.clone(),
             url: url("/fairness", &[("saved", &saved.name)]),
@@ -381,55 +409,66 @@ impl SavedItem {
 }
 
 /// Answers for each model version, in a sentence that names the groups and the months.
-fn conclusions(rows: &[Row]) -> Vec<(&'static str, &'static str, String)> {
-    let conclude = |(name, rows): (String, Vec<&Row>)| {
-        let whole = || rows.iter().filter(|row| row.slice.month.is_none());
-        let is_met = whole().find_map(|row| row.parity)?.is_met;
-        let rates =
-            whole().filter_map(|row| Some((row.group.as_deref()?, row.counts.selection_rate()?)));
-        let mut rates: Vec<_> = rates.collect();
-        rates.sort_by(|one, other| one.1.total_cmp(&other.1));
-        let mut parts = vec![format!("{name}:")];
-        if let [(low, lowest), .., (high, highest)] = rates[..] {
-            let [lowest, highest] =
-                [lowest, highest].map(|rate| Unit::Percent.format(100.0 * rate));
-            parts.push(format!("“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}."));
-        }
-
-        parts.extend(
-            is_met
-                .err()
-                .map(|reason| format!("There is no verdict, because {}.", reason.text())),
-        );
-        let failed = rows
-            .iter()
-            .filter(|row| row.parity.is_some_and(|it| it.is_met == Ok(false)));
-        let months: Vec<_> = failed
-            .filter_map(|row| row.slice.month.as_deref())
-            .collect();
-        parts.extend(
-            (!months.is_empty()).then(|| format!("Months that fail: {}.", months.join(", "))),
-        );
-
-        let is_open = |row: &&&Row| {
-            row.slice.month.is_some() && row.parity.is_some_and(|it| it.is_met.is_err())
-        };
-        let open = rows.iter().filter(is_open).count();
-        parts.extend((open > 0).then(|| format!("Months without a verdict of their own: {open}.")));
-        let (class, answer) = match is_met {
-            Ok(false) => ("bad", "No"),
-            _ if !months.is_empty() => ("bad", "Not in every month"),
-            Ok(true) => ("ok", "Yes, overall"),
-            Err(_) => ("warn", "Not evidenced"),
-        };
-        Some((class, answer, escaped(&parts.join(" ")).to_string()))
-    };
-    let mut all: Vec<_> = by_version(rows, |_| true)
+fn conclusions(rows: &[FairnessRow]) -> Vec<Conclusion> {
+    let mut conclusions: Vec<_> = by_version(rows, |_| true)
         .into_iter()
-        .filter_map(conclude)
+        .filter_map(|(name, rows)| conclude(&name, &rows))
         .collect();
-    all.sort_by_key(|(class, ..)| *class != "bad");
-    all
+    conclusions.sort_by_key(|conclusion| conclusion.class != "bad");
+    conclusions
+}
+
+/// Describes the rows of one model version.
+fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
+    let overall = || rows.iter().filter(|row| row.slice.month.is_none());
+    let is_met = overall().find_map(|row| row.parity)?.is_met;
+    let mut rates: Vec<_> = overall()
+        .filter_map(|row| Some((row.group.as_deref()?, row.counts.selection_rate()?)))
+        .collect();
+    rates.sort_by(|(_, left), (_, right)| left.total_cmp(right));
+
+    let mut parts = vec![format!("{name}:")];
+    if let [(low, lowest), .., (high, highest)] = rates[..] {
+        let lowest = Unit::Percent.format(100.0 * lowest);
+        let highest = Unit::Percent.format(100.0 * highest);
+        parts.push(format!(
+            "“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}."
+        ));
+    }
+
+    if let Err(reason) = is_met {
+        parts.push(format!("There is no verdict, because {}.", reason.text()));
+    }
+
+    let failed = rows
+        .iter()
+        .filter(|row| row.parity.is_some_and(|parity| parity.is_met == Ok(false)));
+    let months: Vec<_> = failed
+        .filter_map(|row| row.slice.month.as_deref())
+        .collect();
+    if !months.is_empty() {
+        parts.push(format!("Months that fail: {}.", months.join(", ")));
+    }
+
+    let is_open = |row: &&&FairnessRow| {
+        row.slice.month.is_some() && row.parity.is_some_and(|parity| parity.is_met.is_err())
+    };
+    let open = rows.iter().filter(is_open).count();
+    if open > 0 {
+        parts.push(format!("Months without a verdict of their own: {open}."));
+    }
+
+    let (class, answer) = match is_met {
+        Ok(false) => ("bad", "No"),
+        _ if !months.is_empty() => ("bad", "Not in every month"),
+        Ok(true) => ("ok", "Yes, overall"),
+        Err(_) => ("warn", "Not evidenced"),
+    };
+    Some(Conclusion {
+        class,
+        answer,
+        reason: escaped(&parts.join(" ")).to_string(),
+    })
 }
 
 fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
@@ -438,37 +477,44 @@ fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(Vec::new()),
         files => files.with_context(|| format!("cannot list `{}`", folder.display()))?,
     };
-    let names = files.filter_map(|file| file.ok()?.file_name().into_string().ok());
-    let mut names: Vec<_> = names.filter(|name| !name.starts_with('.')).collect();
+
+    let mut names: Vec<_> = files
+        .filter_map(|file| file.ok()?.file_name().into_string().ok())
+        .filter(|name| !name.starts_with('.'))
+        .collect();
     names.sort();
     Ok(names)
 }
 
 /// Makes one table for each combination of grouping by month and by group.
-async fn tables(view: &View, rows: &[Row], has_groups: bool) -> anyhow::Result<Vec<Table>> {
-    let all = to_table(rows)?;
+async fn tables(view: &View, rows: &[FairnessRow], has_groups: bool) -> anyhow::Result<Vec<Table>> {
+    let all_rows = to_table(rows)?;
     let mut tables = Vec::new();
     for (id, title, by_month, by_group) in LAYOUTS {
         if by_group && !has_groups {
             continue;
         }
 
-        let is_own = |row: &Row| {
+        let fits_layout = |row: &FairnessRow| {
             Some(row.slice.month.is_some() == by_month && row.group.is_some() == by_group)
         };
-        let own = filter_record_batch(&all, &rows.iter().map(is_own).collect::<BooleanArray>())?;
-        let is_shown = |column: &usize| match all.schema_ref().field(*column).name().as_str() {
+        let selected = filter_record_batch(
+            &all_rows,
+            &rows.iter().map(fits_layout).collect::<BooleanArray>(),
+        )?;
+        let is_shown = |column: &usize| match all_rows.schema_ref().field(*column).name().as_str() {
             "month" => by_month,
             "group" => by_group,
             "ratio" | "four_fifths" | "not_compared" | "reason" => has_groups && !by_group,
             _ => true,
         };
-        let columns: Vec<_> = (0..all.num_columns()).filter(is_shown).collect();
+        let columns: Vec<_> = (0..all_rows.num_columns()).filter(is_shown).collect();
+
         let table = view.list(Listing {
             id,
             title,
-            source: Source::Rows(own.project(&columns)?),
-            rows: 2 * ROWS_BESIDE,
+            source: Source::Rows(selected.project(&columns)?),
+            rows: 2 * ROWS_COMPACT,
             empty: "Every group is too small to be shown.",
         });
         tables.push(table.await?);
@@ -476,27 +522,36 @@ async fn tables(view: &View, rows: &[Row], has_groups: bool) -> anyhow::Result<V
     Ok(tables)
 }
 
-fn name_of(slice: &Slice) -> String {
+fn version_label(slice: &Slice) -> String {
     escaped(format!("{} {}", slice.model, slice.version).trim_end()).to_string()
 }
 
 /// Returns the rows that `accept` selects for each model version, the most used version first.
-fn by_version(rows: &[Row], accept: fn(&Row) -> bool) -> Vec<(String, Vec<&Row>)> {
-    let mut versions: BTreeMap<String, Vec<&Row>> = BTreeMap::new();
+fn by_version(
+    rows: &[FairnessRow],
+    accept: fn(&FairnessRow) -> bool,
+) -> Vec<(String, Vec<&FairnessRow>)> {
+    let mut versions: BTreeMap<String, Vec<&FairnessRow>> = BTreeMap::new();
     for row in rows.iter().filter(|row| accept(row)) {
-        versions.entry(name_of(&row.slice)).or_default().push(row);
+        versions
+            .entry(version_label(&row.slice))
+            .or_default()
+            .push(row);
     }
+
     let mut versions = Vec::from_iter(versions);
-    let decisions = |rows: &[&Row]| rows.iter().map(|row| row.counts.decisions).sum::<u32>();
+    let decisions =
+        |rows: &[&FairnessRow]| rows.iter().map(|row| row.counts.decisions).sum::<u32>();
     versions.sort_by_key(|(_, rows)| std::cmp::Reverse(decisions(rows)));
     versions
 }
 
-fn comparisons(rows: &[Row]) -> Vec<Comparison> {
+fn comparisons(rows: &[FairnessRow]) -> Vec<Comparison> {
     let versions = by_version(rows, |row| row.slice.month.is_none() && row.group.is_some());
-    let compare = |(note, mut rows): (String, Vec<&Row>)| {
+    let compare = |(note, mut rows): (String, Vec<&FairnessRow>)| {
         rows.sort_by_key(|row| std::cmp::Reverse(row.counts.decisions));
-        rows.truncate(CHARTED_MAX.1);
+        rows.truncate(CHARTED_GROUPS_MAX);
+
         let series = |name: &str, colour, rate: fn(Counts) -> Option<f64>| {
             let rates = rows.iter().map(|row| Some(100.0 * rate(row.counts)?));
             Series::new(name, colour, rates.collect())
@@ -506,27 +561,34 @@ fn comparisons(rows: &[Row]) -> Vec<Comparison> {
             series("False positive rate", "s2", Counts::false_positive_rate),
             series("False negative rate", "s1", Counts::false_negative_rate),
         ];
-        series.retain(|one| one.values.iter().any(Option::is_some));
+        series.retain(|rates| rates.values.iter().any(Option::is_some));
 
         let groups = rows.iter().filter_map(|row| row.group.as_deref());
         Comparison {
             title: "Rates by group".to_owned(),
             note,
             groups: groups
-                .map(|group| escaped(group).to_string().chars().take(36).collect())
+                .map(|group| {
+                    escaped(group)
+                        .to_string()
+                        .chars()
+                        .take(GROUP_LABEL_CHARS_MAX)
+                        .collect()
+                })
                 .collect(),
             series,
         }
     };
+
     versions
         .into_iter()
-        .take(CHARTED_MAX.0)
+        .take(CHARTED_VERSIONS_MAX)
         .map(compare)
         .collect()
 }
 
 /// Charts the selection ratio by month, or the selection rate if there are no groups to compare.
-fn trend(rows: &[Row], has_groups: bool) -> Chart {
+fn trend(rows: &[FairnessRow], has_groups: bool) -> Chart {
     let versions = by_version(rows, |row| row.slice.month.is_some() && row.group.is_none());
     let periods = every_month(rows.iter().filter_map(|row| row.slice.month.as_deref()));
     let series = versions.iter().zip(COLOURS).map(|((name, rows), colour)| {
@@ -542,6 +604,7 @@ fn trend(rows: &[Row], has_groups: bool) -> Chart {
         });
         Series::new(name, colour, values.collect())
     });
+
     let (title, note, unit) = if has_groups {
         (
             "Selection ratio",

@@ -7,7 +7,7 @@ use candor_ledger::time::Micros;
 use tokio::task::block_in_place;
 
 use super::buckets::Buckets;
-use super::filter::Filter;
+use super::filter::PageFilter;
 use super::filtered_totals;
 use super::frame::url;
 use super::range::Range;
@@ -32,7 +32,7 @@ pub(super) struct Figures {
     /// The figures of the period before, if the range has a start.
     pub(super) previous: Option<Box<Self>>,
     pub(super) currency: String,
-    filter: Filter,
+    filter: PageFilter,
     range: Range,
     /// The latencies of each period.
     latencies: BTreeMap<usize, Latencies>,
@@ -61,6 +61,7 @@ impl Figures {
             latencies: BTreeMap::new(),
             overall: Latencies::default(),
         };
+
         if view.filter.is_empty() {
             block_in_place(|| figures.add_stored(&view.snapshot, span))?;
         } else {
@@ -74,6 +75,7 @@ impl Figures {
         }
         let overall = std::mem::take(&mut figures.overall);
         figures.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
+
         let mut outlines = view.snapshot.parts().map(|part| &part.outline);
         if outlines.any(|outline| outline.may_have("overridden", |flag| flag == "true")) {
             let add = |[time]: [Option<&str>; 1]| {
@@ -114,11 +116,13 @@ impl Figures {
     }
 
     fn add_total(&mut self, total: &Total) {
-        let time = total.occurred.map_or(0, |own| own.first);
+        let time = total.occurred.map_or(0, |span| span.first);
         let period = self.buckets.position(time);
         self.overall.add(total);
         self.latencies.entry(period).or_default().add(total);
-        if let uses @ 1.. = total.decisions + total.calls {
+
+        let uses = total.decisions + total.calls;
+        if uses > 0 {
             let name = escaped(&total.model).to_string();
             let values = self.named.entry(name).or_default();
             add_to(values, &self.buckets, period, f64::from(uses));
@@ -135,9 +139,13 @@ impl Figures {
             ("semantic", total.semantic),
             ("unpriced", total.unpriced),
         ];
-        let counts = counts.map(|(name, count)| (name, (count > 0).then(|| f64::from(count))));
-        let amounts = [("cost", total.cost), ("saved", total.saved)];
-        for (name, value) in counts.into_iter().chain(amounts) {
+        for (name, count) in counts {
+            if count > 0 {
+                self.add(name, period, f64::from(count));
+            }
+        }
+
+        for (name, value) in [("cost", total.cost), ("saved", total.saved)] {
             if let Some(value) = value {
                 self.add(name, period, value);
             }
@@ -145,10 +153,10 @@ impl Figures {
     }
 
     fn add_percentiles(&mut self, names: [&'static str; 2], period: usize, latencies: &Latencies) {
-        for (name, value) in names
-            .into_iter()
-            .zip(latencies.percentiles().into_iter().flatten())
-        {
+        let Some(percentiles) = latencies.percentiles() else {
+            return;
+        };
+        for (name, value) in names.into_iter().zip(percentiles) {
             self.add(name, period, value);
         }
     }
@@ -159,16 +167,23 @@ impl Figures {
     }
 
     pub(super) fn values(&self, name: &str) -> Values {
-        let values = self.columns.get(name).into_iter().flatten();
-        let mut values: Values = values.map(|it| it.filter(|sum| sum.is_finite())).collect();
+        let mut values: Values = self
+            .columns
+            .get(name)
+            .into_iter()
+            .flatten()
+            .map(|value| value.filter(|sum| sum.is_finite()))
+            .collect();
         values.resize(self.buckets.periods.len(), None);
         values
     }
 
     /// Returns a count by period. A period without records has none, which is not a gap.
     pub(super) fn counts(&self, name: &str) -> Values {
-        let values = self.values(name).into_iter();
-        values.map(|count| count.or(Some(0.0))).collect()
+        self.values(name)
+            .into_iter()
+            .map(|count| count.or(Some(0.0)))
+            .collect()
     }
 
     pub(super) fn total(&self, name: &str) -> Option<f64> {
@@ -194,10 +209,14 @@ fn add_to(values: &mut Values, buckets: &Buckets, period: usize, value: f64) {
 fn extent(snapshot: &Snapshot, range: &Range) -> Span {
     let present = Span::at(now().max(snapshot.checkpoint.sealed()).0);
     let spans = snapshot.parts().filter_map(|part| part.outline.activity);
-    let open = spans.reduce(Span::union).filter(|_| range.since.is_none());
-    let open = open.unwrap_or(present);
+    let fallback = if range.since.is_some() {
+        present
+    } else {
+        spans.reduce(Span::union).unwrap_or(present)
+    };
+
     Span {
-        first: range.since.map_or(open.first, |since| since.0),
-        last: range.until.map_or(open.last, |until| until.0),
+        first: range.since.map_or(fallback.first, |since| since.0),
+        last: range.until.map_or(fallback.last, |until| until.0),
     }
 }

@@ -8,7 +8,7 @@ use candor_ledger::escape::escaped;
 use super::frame::Frame;
 use crate::sql::{Scope, Tables};
 
-/// The condition on a record. It has the parameters of [`Filter::params`].
+/// The condition on a record. It has the parameters of [`PageFilter::params`].
 pub(super) const CONDITION: &str =
     "($model = '' OR model = $model) AND ($environment = '' OR environment = $environment)";
 
@@ -18,7 +18,7 @@ const CHOICES_SQL: &str = "SELECT DISTINCT model, environment FROM ledger
 
 /// A model and an environment. An empty one stands for all.
 #[derive(Clone, Default)]
-pub(super) struct Filter {
+pub(super) struct PageFilter {
     pub(super) model: String,
     pub(super) environment: String,
 }
@@ -27,13 +27,13 @@ pub(super) struct Filter {
 #[derive(Template)]
 #[template(path = "filter.html")]
 pub(super) struct Choices {
-    filter: Filter,
+    filter: PageFilter,
     models: BTreeSet<String>,
     environments: BTreeSet<String>,
 }
 
-impl Filter {
-    pub(super) fn of(frame: &Frame) -> Self {
+impl PageFilter {
+    pub(super) fn from_frame(frame: &Frame) -> Self {
         Self {
             model: frame.param("model").trim().to_owned(),
             environment: frame.param("environment").trim().to_owned(),
@@ -57,19 +57,26 @@ impl Filter {
 
     /// Selects the matching records. A review names no model, so it goes with its decision.
     pub(super) fn scope(&self) -> Option<Scope> {
+        if self.is_empty() {
+            return None;
+        }
+
         let condition = format!(
             "seq IN (SELECT seq FROM ledger WHERE {CONDITION} UNION ALL
                SELECT seq FROM ledger WHERE kind = 'review' AND decision IN
                  (SELECT decision FROM ledger WHERE kind = 'decision' AND {CONDITION}))"
         );
-        let params = self.params();
-        (!self.is_empty()).then_some(Scope { condition, params })
+        Some(Scope {
+            condition,
+            params: self.params(),
+        })
     }
 
     pub(super) async fn choices(&self, tables: &Tables) -> anyhow::Result<Choices> {
         let mut choices = Choices::from(self.clone());
         let add = |[model, environment]: [Option<&str>; 2]| {
-            let owned = |name: Option<&str>| name.filter(|it| !it.is_empty()).map(str::to_owned);
+            let owned =
+                |name: Option<&str>| name.filter(|name| !name.is_empty()).map(str::to_owned);
             choices.models.extend(owned(model));
             choices.environments.extend(owned(environment));
             Ok(())
@@ -80,8 +87,8 @@ impl Filter {
 }
 
 /// Offers what is chosen, because a link can name a model that no record has.
-impl From<Filter> for Choices {
-    fn from(filter: Filter) -> Self {
+impl From<PageFilter> for Choices {
+    fn from(filter: PageFilter) -> Self {
         let chosen = |name: &str| (!name.is_empty()).then(|| name.to_owned());
         Self {
             models: BTreeSet::from_iter(chosen(&filter.model)),
@@ -91,6 +98,6 @@ impl From<Filter> for Choices {
     }
 }
 
-fn shown(text: &str) -> String {
+fn escape_text(text: &str) -> String {
     escaped(text).to_string()
 }

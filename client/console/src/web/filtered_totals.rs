@@ -23,16 +23,18 @@ pub(super) async fn each(
          WHERE moment BETWEEN {first} AND {last}
          GROUP BY moment / {grain}, kind, model, model_version, action, status, served_from, latency"
     );
-    let add = |row: [Option<&str>; 11]| total_of(row).map(&mut visit);
+
+    let add = |row: [Option<&str>; 11]| parse_total(row).map(&mut visit);
     tables.each_row(&sql, Vec::new(), add).await
 }
 
-fn total_of(row: [Option<&str>; 11]) -> anyhow::Result<Total> {
+fn parse_total(row: [Option<&str>; 11]) -> anyhow::Result<Total> {
     let [time, kind, model, action, status, origin, rest @ ..] = row;
     let [latency, count, priced, cost, saved] = rest;
     let count: u32 = count.unwrap_or_default().parse()?;
     let count_if = |holds: bool| if holds { count } else { 0 };
     let amount = |text: Option<&str>| text.and_then(|text| text.parse::<f64>().ok());
+
     let total = Total {
         model: model.unwrap_or_default().to_owned(),
         occurred: Some(Span::at(time.unwrap_or_default().parse()?)),
@@ -40,6 +42,7 @@ fn total_of(row: [Option<&str>; 11]) -> anyhow::Result<Total> {
     };
     let is_override = matches!(action, Some("override" | "reverse" | "stop" | "not_use"));
     let latency = amount(latency).filter(|latency| latency.is_finite());
+
     Ok(match kind {
         Some("decision") => Total {
             decisions: count,

@@ -11,16 +11,16 @@ use candor_client::Client;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, Kind, NOTE_ROLE, Remedy, Step};
 
-use super::attention::{Item, shown};
+use super::attention::{FindingItem, escape_text};
 use super::error::{PageError, PageResult, render};
 use super::form::{Fields, invalid};
 use super::frame::{Frame, url};
 use super::session::User;
 use super::status::Status;
-use super::submission::{Done, Guard, Outcome, Submission};
+use super::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use super::{Console, Shared};
-use crate::findings::steps::{self, Draft};
-use crate::findings::{Facts, Standing};
+use crate::findings::steps::{self, StepDraft};
+use crate::findings::{Facts, FindingStatus};
 use crate::replica::format_time;
 
 /// The most characters of an owner's name, and of a note.
@@ -32,19 +32,19 @@ const COUNT_MAX: usize = 100;
 
 #[derive(Template)]
 #[template(path = "findings/one.html")]
-struct Page {
-    item: Item,
+struct FindingPage {
+    item: FindingItem,
     /// The URL and the text of the link to what was found.
     link: (String, &'static str),
     remarks: Vec<String>,
-    history: Vec<Event>,
+    history: Vec<HistoryItem>,
     has_unread_notes: bool,
     form: StepForm,
     outcome: Option<Outcome>,
     as_of: String,
 }
 
-struct Event {
+struct HistoryItem {
     step: Step,
     time: String,
     is_counted: bool,
@@ -55,20 +55,20 @@ struct Event {
 #[derive(Template)]
 #[template(path = "findings/form.html")]
 pub(super) struct StepForm {
-    guard: Guard,
+    guard: HiddenFields,
     may_close: bool,
     may_reopen: bool,
 }
 
 impl StepForm {
     /// Offers what applies to findings that are closed, open, or both.
-    pub(super) fn new(console: &Console, user: &User, items: &[Item]) -> Self {
+    pub(super) fn new(console: &Console, user: &User, items: &[FindingItem]) -> Self {
         let closed = items.iter().filter(|item| item.closing.is_some()).count();
         Self {
-            guard: Guard::new(user),
+            guard: HiddenFields::new(user),
             may_close: closed < items.len()
                 && Frame::current().may_write()
-                && console.monitor.board().may_close(Frame::current().actor()),
+                && console.monitor.store().may_close(Frame::current().actor()),
             may_reopen: closed > 0,
         }
     }
@@ -77,51 +77,51 @@ impl StepForm {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
 ) -> PageResult {
     console.update_findings_briefly().await;
     let frame = Frame::current();
     let (item, link, remarks, mut history) = {
-        let board = console.monitor.board();
-        let Some(one) = board.find(frame.param("id")) else {
+        let store = console.monitor.store();
+        let Some(status) = store.find(frame.param("id")) else {
             let error =
                 "There is no such finding. Its cause may be long gone, or its entries were pruned.";
             return Err(PageError::Status(StatusCode::NOT_FOUND, error.to_owned()));
         };
 
-        let newest = one
+        let newest = status
             .steps
             .iter()
-            .skip(one.steps.len().saturating_sub(COUNT_MAX));
-        let history = newest.map(|step| Event {
+            .skip(status.steps.len().saturating_sub(COUNT_MAX));
+        let history = newest.map(|step| HistoryItem {
             step: step.clone(),
             time: format_time(step.time),
-            is_counted: !step.action.closes() || board.may_close(&step.actor),
+            is_counted: !step.action.closes() || store.may_close(&step.actor),
             note: None,
         });
         (
-            Item::of(one),
-            link_of(&one.finding.facts),
-            remarks(one),
+            FindingItem::from_status(status),
+            cause_link(&status.finding.facts),
+            remarks(status),
             history.collect::<Vec<_>>(),
         )
     };
-    let is_asked = !frame.param("contents").is_empty();
-    for event in history
-        .iter_mut()
-        .filter(|event| is_asked && event.step.has_note)
-    {
-        event.note = Some(note_of(&user.client, &event.step).await?);
+
+    let shows_notes = !frame.param("contents").is_empty();
+    for event in &mut history {
+        if shows_notes && event.step.has_note {
+            event.note = Some(read_note(&user.client, &event.step).await?);
+        }
     }
 
-    render(&Page {
+    render(&FindingPage {
         form: StepForm::new(&console, &user, std::slice::from_ref(&item)),
-        has_unread_notes: !is_asked && history.iter().any(|event| event.step.has_note),
+        has_unread_notes: !shows_notes && history.iter().any(|event| event.step.has_note),
         outcome: done.outcome(&console, &user),
         as_of: console
             .replica
             .snapshot()
-            .map(|it| it.as_of())
+            .map(|snapshot| snapshot.as_of())
             .unwrap_or_default(),
         item,
         link,
@@ -130,7 +130,7 @@ pub(super) async fn page(
     })
 }
 
-fn link_of(facts: &Facts) -> (String, &'static str) {
+fn cause_link(facts: &Facts) -> (String, &'static str) {
     let model = [("model", facts.model.as_deref().unwrap_or_default())];
     match (&facts.case, facts.kind) {
         (Some(case), _) => (url("/case", &[("id", case)]), "Open the case"),
@@ -145,37 +145,41 @@ fn link_of(facts: &Facts) -> (String, &'static str) {
 }
 
 /// Returns what a reader must know before believing the state.
-fn remarks(one: Standing<'_>) -> Vec<String> {
-    let outdated = one.life.outdated.map(|step| {
-        format!("It was closed in entry {}, but the facts have changed since, so that no longer counts.", step.seq)
-    });
-    let writer = one.finding.facts.entry.as_ref().map(|(_, actor)| actor);
-    let own = one
-        .life
-        .closed_by
-        .filter(|step| Some(&step.actor) == writer)
-        .map(|step| {
-            format!(
-                "{} both recorded what was found and closed the finding.",
-                shown(&step.actor)
-            )
-        });
-    let cleared = one.finding.cleared.map(|time| {
-        format!(
+fn remarks(status: FindingStatus<'_>) -> Vec<String> {
+    let mut remarks = Vec::new();
+    if let Some(step) = status.life.outdated {
+        remarks.push(format!(
+            "It was closed in entry {}, but the facts have changed since, so that no longer counts.",
+            step.seq
+        ));
+    }
+
+    if let Some(step) = status.life.closed_by
+        && let Some((_, writer)) = &status.finding.facts.entry
+        && step.actor == *writer
+    {
+        remarks.push(format!(
+            "{} both recorded what was found and closed the finding.",
+            escape_text(&step.actor)
+        ));
+    }
+
+    if let Some(time) = status.finding.cleared {
+        remarks.push(format!(
             "The console has not found this since {}.",
             format_time(Micros(time))
-        )
-    });
-    [outdated, own, cleared].into_iter().flatten().collect()
+        ));
+    }
+    remarks
 }
 
-async fn note_of(client: &Client, step: &Step) -> anyhow::Result<String> {
+async fn read_note(client: &Client, step: &Step) -> anyhow::Result<String> {
     match client.read_content(step.seq, NOTE_ROLE).await {
         Err(error) if error.code() == "INVALID_FIELD" => Ok("The note was erased.".to_owned()),
         content => {
             let bytes = content?.value;
             let text = String::from_utf8_lossy(&bytes);
-            Ok(text.lines().map(shown).collect::<Vec<_>>().join("\n"))
+            Ok(text.lines().map(escape_text).collect::<Vec<_>>().join("\n"))
         }
     }
 }
@@ -189,8 +193,8 @@ pub(super) async fn change(
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let drafts = drafts(&form)?;
-    if drafts.iter().any(|it| it.action.closes())
-        && !console.monitor.board().may_close(Frame::current().actor())
+    if drafts.iter().any(|draft| draft.action.closes())
+        && !console.monitor.store().may_close(Frame::current().actor())
     {
         let error = "Only the `resolvers` in `alerts.toml` may close a finding, and you are not one of them.";
         return Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()));
@@ -202,45 +206,49 @@ pub(super) async fn change(
     };
     let shared = Arc::clone(&console);
     let change = async move {
-        let all = selected(&shared, &form)?;
-        let pairs = all.iter().flat_map(|facts| {
+        let findings = selected(&shared, &form)?;
+        let pairs = findings.iter().flat_map(|facts| {
             drafts
                 .iter()
                 .map(move |draft| (facts.clone(), draft.clone()))
         });
         let pairs: Vec<_> = pairs.collect();
-        outcome_of(steps::record(&client, &pairs).await?)
+        summarize_results(steps::record(&client, &pairs).await?)
     };
     submission.once(&console, &page, change).await
 }
 
 /// Returns the findings that the form names, unless one has changed since its page was shown.
 fn selected(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
-    let board = console.monitor.board();
-    let all = board.all().map(|one| &one.finding.facts);
-    let all: Vec<_> = all.filter(|facts| form.has(&facts.id)).cloned().collect();
-    anyhow::ensure!(!all.is_empty(), "Select at least one finding.");
+    let store = console.monitor.store();
+    let findings: Vec<_> = store
+        .all()
+        .map(|status| &status.finding.facts)
+        .filter(|facts| form.has(&facts.id))
+        .cloned()
+        .collect();
+    anyhow::ensure!(!findings.is_empty(), "Select at least one finding.");
     anyhow::ensure!(
-        all.len() <= COUNT_MAX,
+        findings.len() <= COUNT_MAX,
         "Select at most {COUNT_MAX} findings."
     );
 
-    // The letter keeps the value from being empty.
+    // A checkbox's value is the basis, after a `b` that keeps it from being empty.
     let is_current = |facts: &Facts| form.get(&facts.id).strip_prefix('b') == Some(&facts.basis);
     anyhow::ensure!(
-        all.iter().all(is_current),
+        findings.iter().all(is_current),
         "A finding has changed since you loaded the page, and nothing was recorded. Read it again."
     );
-    Ok(all)
+    Ok(findings)
 }
 
-fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
+fn drafts(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
     let owner = form.optional("owner");
     let note = form.optional("note");
     let choice = form.get("step");
     if owner
         .as_ref()
-        .is_some_and(|it| it.chars().count() > OWNER_MAX || shown(it) != *it)
+        .is_some_and(|name| name.chars().count() > OWNER_MAX || escape_text(name) != *name)
     {
         return Err(invalid(
             "owner",
@@ -250,7 +258,7 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
 
     if note
         .as_ref()
-        .is_some_and(|it| it.chars().count() > NOTE_MAX)
+        .is_some_and(|text| text.chars().count() > NOTE_MAX)
     {
         return Err(invalid(
             "note",
@@ -279,13 +287,13 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
         ));
     }
 
-    let assigned = owner.map(|owner| Draft {
+    let assigned = owner.map(|owner| StepDraft {
         action: Action::Assign,
         owner: Some(owner),
         remedy: None,
         note: None,
     });
-    let other = action.map(|action| Draft {
+    let other = action.map(|action| StepDraft {
         action,
         owner: None,
         remedy,
@@ -295,14 +303,14 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<Draft>> {
 }
 
 /// Fails only if nothing was recorded, because the user would then submit everything again.
-fn outcome_of(
+fn summarize_results(
     results: Vec<Result<candor_client::Recorded, candor_client::Error>>,
 ) -> anyhow::Result<Outcome> {
     let mut recorded = Vec::new();
     let mut errors = Vec::new();
     for result in results {
         match result {
-            Ok(one) => recorded.push(one.entry),
+            Ok(record) => recorded.push(record.entry),
             Err(error) => errors.push(error),
         }
     }
@@ -319,7 +327,7 @@ fn outcome_of(
     };
     let text = format!(
         "Recorded in {place}, under the actor {}.",
-        shown(&last.actor)
+        escape_text(&last.actor)
     );
     Ok(match errors.first() {
         None => Outcome::new(Status::Ok, text),

@@ -15,28 +15,28 @@ pub(super) struct Fields(BTreeMap<String, Vec<String>>);
 
 /// An error in what the user entered. `field` is empty if no single one is to blame.
 #[derive(Clone, Debug)]
-pub(super) struct Invalid {
+pub(super) struct InvalidInput {
     pub(super) field: String,
     pub(super) message: String,
 }
 
 /// A refused form, which its page shows again.
 #[derive(Clone)]
-pub(super) struct Refused {
+pub(super) struct RejectedForm {
     /// The path that the form was sent to.
     pub(super) action: String,
     pub(super) fields: Fields,
-    pub(super) invalid: Invalid,
+    pub(super) invalid: InvalidInput,
 }
 
 /// One form of a page. If it was refused, it has what was typed and the error. The methods that
 /// return markup escape all text.
 #[derive(Clone, Copy)]
-pub(crate) struct Typed<'r>(pub(super) Option<&'r Refused>);
+pub(crate) struct FormState<'r>(pub(super) Option<&'r RejectedForm>);
 
 /// Returns an error that is shown beside a field.
 pub(super) fn invalid(field: &str, message: impl Into<String>) -> anyhow::Error {
-    anyhow::Error::new(Invalid {
+    anyhow::Error::new(InvalidInput {
         field: field.to_owned(),
         message: message.into(),
     })
@@ -53,13 +53,13 @@ impl<T, E: fmt::Display> InField<T> for Result<T, E> {
     }
 }
 
-impl fmt::Display for Invalid {
+impl fmt::Display for InvalidInput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Invalid {}
+impl std::error::Error for InvalidInput {}
 
 impl FromIterator<(String, String)> for Fields {
     fn from_iter<I: IntoIterator<Item = (String, String)>>(pairs: I) -> Self {
@@ -126,27 +126,34 @@ impl Fields {
     }
 }
 
-impl<'r> Typed<'r> {
+impl<'r> FormState<'r> {
     pub(crate) fn is_refused(self) -> bool {
         self.0.is_some()
     }
 
     /// Returns what was typed into a field.
     pub(crate) fn value(self, name: impl AsRef<str>) -> &'r str {
-        self.0.map_or("", |own| own.fields.get(name.as_ref()))
+        self.0
+            .map_or("", |refused| refused.fields.get(name.as_ref()))
     }
 
     /// Like [`Self::value`], with the value of a form that was not sent yet.
     pub(crate) fn value_or(self, name: impl AsRef<str>, initial: impl AsRef<str>) -> String {
-        let typed = self.0.map(|_| self.value(name));
-        typed.unwrap_or(initial.as_ref()).to_owned()
+        if self.is_refused() {
+            self.value(name).to_owned()
+        } else {
+            initial.as_ref().to_owned()
+        }
     }
 
     /// Returns the attributes that name a control, and mark it if it has the error.
     pub(crate) fn named(self, name: impl AsRef<str>) -> String {
-        let mark = self.message(name.as_ref());
-        let mark = mark.map_or("", |_| r#" aria-invalid="true" autofocus"#);
-        format!(r#"name="{}"{mark}"#, markup(name.as_ref()))
+        let mark = if self.message(name.as_ref()).is_some() {
+            r#" aria-invalid="true" autofocus"#
+        } else {
+            ""
+        };
+        format!(r#"name="{}"{mark}"#, escape_html(name.as_ref()))
     }
 
     /// Returns the attributes of an `input`, with what was typed.
@@ -156,7 +163,7 @@ impl<'r> Typed<'r> {
 
     pub(crate) fn input_or(self, name: impl AsRef<str>, initial: impl AsRef<str>) -> String {
         let name = name.as_ref();
-        let value = markup(&self.value_or(name, initial));
+        let value = escape_html(&self.value_or(name, initial));
         format!(r#"{} value="{value}""#, self.named(name))
     }
 
@@ -174,13 +181,16 @@ impl<'r> Typed<'r> {
 
     /// Returns the element with a field's error, if it has one.
     pub(crate) fn error(self, name: impl AsRef<str>) -> String {
-        let element = |text| format!(r#"<span class="field-error">{}</span>"#, markup(text));
+        let element = |text| format!(r#"<span class="field-error">{}</span>"#, escape_html(text));
         self.message(name.as_ref()).map(element).unwrap_or_default()
     }
 
     fn has(self, name: &str, value: &str) -> bool {
-        let values = self.0.map(|own| own.fields.all(name));
-        values.unwrap_or_default().iter().any(|one| one == value)
+        self.0
+            .map(|refused| refused.fields.all(name))
+            .unwrap_or_default()
+            .iter()
+            .any(|sent| sent == value)
     }
 
     fn message(self, name: &str) -> Option<&'r str> {
@@ -189,7 +199,7 @@ impl<'r> Typed<'r> {
     }
 }
 
-fn markup(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     let Ok(text) = escape(text, Html);
     text.0.to_string()
 }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse as _, Response};
 use candor_client::Caller;
 
 use super::error::PageError;
-use super::form::{Invalid, Refused, Typed};
+use super::form::{FormState, InvalidInput, RejectedForm};
 use super::range::Range;
 use super::{Shared, navigation};
 use crate::sql::saved;
@@ -45,7 +45,7 @@ pub(crate) struct Frame {
     /// The selected range. Pages on which time has no meaning only pass it on in their links.
     pub(crate) range: Range,
     /// The form that this page is shown again for.
-    refused: Option<Refused>,
+    refused: Option<RejectedForm>,
 }
 
 pub(crate) struct Identity {
@@ -70,6 +70,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
         range: Range::default(),
         refused: request.extensions().get().cloned(),
     };
+
     let error = match frame.requested_range() {
         Ok(range) => {
             frame.range = range;
@@ -85,7 +86,12 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
     let is_page = request.method().is_safe() && frame.param("format").is_empty();
     let status = StatusCode::UNPROCESSABLE_ENTITY;
     let error = PageError::Status(status, message.clone());
-    frame.refused = is_page.then(|| frame.refused_range(message));
+    frame.refused = if is_page {
+        Some(frame.refused_range(message))
+    } else {
+        None
+    };
+
     let respond = async move {
         if is_page {
             let page = next.run(request).await;
@@ -107,8 +113,10 @@ impl Frame {
 
     /// Returns the value of a URL parameter, which is empty if it is absent.
     pub(crate) fn param(&self, name: &str) -> &str {
-        let found = self.params.iter().find(|(key, _)| key == name);
-        found.map_or("", |(_, value)| value)
+        self.params
+            .iter()
+            .find(|(key, _)| key == name)
+            .map_or("", |(_, value)| value)
     }
 
     /// Returns whether the time range applies to this page.
@@ -121,11 +129,11 @@ impl Frame {
     }
 
     pub(crate) fn is_at(&self, item: &str) -> bool {
-        navigation::item_of(&self.path) == item
+        navigation::item_path(&self.path) == item
     }
 
     pub(crate) fn tabs(&self) -> Vec<navigation::Tab> {
-        let mut tabs = navigation::tabs_of(&self.path).to_vec();
+        let mut tabs = navigation::tabs_for(&self.path).to_vec();
         tabs.retain(|(path, _)| *path != "/erase" || self.may_write());
         tabs
     }
@@ -150,8 +158,8 @@ impl Frame {
 
     /// Decides only what a page offers: the nodes enforce the rights. Unknown ones hide nothing.
     fn may(&self, rights: &[&str]) -> bool {
-        let has_one = |caller: &Caller| rights.iter().any(|right| caller.may(right));
-        self.caller().is_none_or(has_one)
+        let has_any = |caller: &Caller| rights.iter().any(|right| caller.may(right));
+        self.caller().is_none_or(has_any)
     }
 
     fn caller(&self) -> Option<&Caller> {
@@ -159,8 +167,12 @@ impl Frame {
     }
 
     /// Returns the state of the form that is sent to a path.
-    pub(crate) fn form(&self, action: &str) -> Typed<'_> {
-        Typed(self.refused.as_ref().filter(|own| own.action == action))
+    pub(crate) fn form(&self, action: &str) -> FormState<'_> {
+        FormState(
+            self.refused
+                .as_ref()
+                .filter(|refused| refused.action == action),
+        )
     }
 
     /// Returns the error of the form that was refused, if there is one.
@@ -168,7 +180,7 @@ impl Frame {
         Some(&self.refused.as_ref()?.invalid.message)
     }
 
-    fn refused_range(&mut self, message: String) -> Refused {
+    fn refused_range(&mut self, message: String) -> RejectedForm {
         let fields = self.params.iter().cloned().collect();
         self.params
             .retain(|(name, _)| !RANGE_PARAMS.contains(&name.as_str()));
@@ -177,10 +189,10 @@ impl Frame {
         } else {
             "until"
         };
-        Refused {
+        RejectedForm {
             action: "range".to_owned(),
             fields,
-            invalid: Invalid {
+            invalid: InvalidInput {
                 field: field.to_owned(),
                 message,
             },
@@ -219,8 +231,10 @@ impl Frame {
     }
 
     pub(crate) fn params_except(&self, is_dropped: impl Fn(&str) -> bool) -> Vec<(&str, &str)> {
-        let kept = self.params.iter().filter(|(name, _)| !is_dropped(name));
-        kept.map(|(name, value)| (name.as_str(), value.as_str()))
+        self.params
+            .iter()
+            .filter(|(name, _)| !is_dropped(name))
+            .map(|(name, value)| (name.as_str(), value.as_str()))
             .collect()
     }
 
@@ -237,11 +251,16 @@ impl Frame {
 
 /// Builds a URL from a path and the parameters that are not empty.
 pub(crate) fn url(path: &str, params: &[(&str, &str)]) -> String {
-    let given = params.iter().filter(|(_, value)| !value.is_empty());
-    let pairs = given.map(|(name, value)| format!("{}={}", encode(name), encode(value)));
-    match pairs.collect::<Vec<_>>().join("&") {
-        query if query.is_empty() => path.to_owned(),
-        query => format!("{path}?{query}"),
+    let pairs: Vec<_> = params
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{}={}", encode(name), encode(value)))
+        .collect();
+
+    if pairs.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{}", pairs.join("&"))
     }
 }
 

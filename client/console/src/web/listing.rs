@@ -9,10 +9,13 @@ use crate::reports::table::{Cell, Controls, SortLink, Table};
 use crate::sql::window::{Source, Window};
 
 /// The rows on a page of a table that has the page to itself.
-pub(super) const ROWS_ALONE: usize = 50;
+pub(super) const ROWS_FULL_PAGE: usize = 50;
 
 /// The rows on a page of one of several tables.
-pub(super) const ROWS_BESIDE: usize = 10;
+pub(super) const ROWS_COMPACT: usize = 10;
+
+/// Keeps the offset of a page from overflowing.
+const PAGE_MAX: usize = 1_000_000;
 
 /// The definition of an interactive table.
 pub(super) struct Listing<'l> {
@@ -30,10 +33,12 @@ impl View {
     pub(super) async fn list(&self, listing: Listing<'_>) -> anyhow::Result<Table> {
         let (mut table, names) = self.window(listing).await?;
         let frame = Frame::current();
-        let versions = names.iter().position(|name| name == "model_version");
+        let version_column = names.iter().position(|name| name == "model_version");
         for row in &mut table.rows {
-            let version = versions.and_then(|at| row.get(at));
-            let version = version.map(|cell| cell.text.clone()).unwrap_or_default();
+            let version = version_column
+                .and_then(|index| row.get(index))
+                .map(|cell| cell.text.clone())
+                .unwrap_or_default();
             for (cell, column) in row.iter_mut().zip(&names) {
                 cell.link = link(column, cell, &version).map(|url| frame.link(&url));
                 cell.badge = cell.badge.or_else(|| badge(column, &cell.text));
@@ -41,7 +46,11 @@ impl View {
             }
         }
 
-        for heading in table.heading.iter_mut().filter(|it| *it == "decision") {
+        for heading in table
+            .heading
+            .iter_mut()
+            .filter(|heading| *heading == "decision")
+        {
             "case".clone_into(heading);
         }
         Ok(table)
@@ -54,7 +63,7 @@ impl View {
         id: &str,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let frame = Frame::current();
-        let state = State::of(&frame, id, 0);
+        let state = TableState::from_frame(&frame, id, 0);
         self.tables.matching(source, &state.window).await
     }
 
@@ -64,12 +73,16 @@ impl View {
         listing: Listing<'_>,
     ) -> anyhow::Result<(Table, Vec<String>)> {
         let frame = Frame::current();
-        let state = State::of(&frame, listing.id, listing.rows);
+        let state = TableState::from_frame(&frame, listing.id, listing.rows);
         let (batches, count) = self.tables.window(listing.source, &state.window).await?;
         let schema = batches.first().map(RecordBatch::schema);
-        let names = schema.iter().flat_map(|schema| schema.fields().iter());
-        let names = names.map(|field| field.name().clone()).collect();
-        let mut table = Table::of(listing.title, &batches)?;
+        let names = schema
+            .iter()
+            .flat_map(|schema| schema.fields().iter())
+            .map(|field| field.name().clone())
+            .collect();
+
+        let mut table = Table::from_batches(listing.title, &batches)?;
         let empty = match (state.window.filter, state.page) {
             ("", 1) => listing.empty,
             (_, 1) => "No rows match the filter.",
@@ -82,20 +95,25 @@ impl View {
 }
 
 /// The state of one table, from the URL.
-struct State<'s> {
+struct TableState<'s> {
     frame: &'s Frame,
     id: &'s str,
     window: Window<'s>,
     page: usize,
 }
 
-impl<'s> State<'s> {
-    fn of(frame: &'s Frame, id: &'s str, rows: usize) -> Self {
+impl<'s> TableState<'s> {
+    fn from_frame(frame: &'s Frame, id: &'s str, rows: usize) -> Self {
         let param = |name: &str| frame.param(&format!("{id}-{name}"));
-        let page = param("page").parse().unwrap_or(1).clamp(1, 1_000_000);
+        let page = param("page").parse().unwrap_or(1).clamp(1, PAGE_MAX);
+
+        // The value is a column's number from 1, with a `-` for descending order.
         let sort = param("sort");
-        let position = sort.trim_start_matches('-').parse::<usize>().ok();
-        let position = position.and_then(|position| position.checked_sub(1));
+        let position = sort
+            .trim_start_matches('-')
+            .parse::<usize>()
+            .ok()
+            .and_then(|position| position.checked_sub(1));
         let window = Window {
             sort: position.map(|position| (position, !sort.starts_with('-'))),
             filter: param("filter").trim(),
@@ -114,7 +132,7 @@ impl<'s> State<'s> {
     fn without(&self, name: &str) -> Vec<(&str, &str)> {
         let dropped = [name, "page"].map(|name| format!("{}-{name}", self.id));
         self.frame
-            .params_except(|name| dropped.iter().any(|one| one == name))
+            .params_except(|name| dropped.iter().any(|dropped_name| dropped_name == name))
     }
 
     fn url_with(&self, name: &str, value: &str) -> String {
@@ -133,21 +151,31 @@ impl<'s> State<'s> {
             let sign = if descends { "-" } else { "" };
             SortLink {
                 url: self.url_with("sort", &format!("{sign}{}", position + 1)),
-                order: is_ascending.map(|is| if is { "ascending" } else { "descending" }),
+                order: is_ascending.map(|is_ascending| {
+                    if is_ascending {
+                        "ascending"
+                    } else {
+                        "descending"
+                    }
+                }),
             }
         };
+
         let offset = self.window.offset;
         let rows = self.window.rows;
         let end = offset + table.rows.len();
         let last_page = count.map_or(usize::MAX, |count| count.div_ceil(rows).max(1));
         let page_url = |page: usize| self.url_with("page", &page.to_string());
         let total = count.map_or_else(|| "many".to_owned(), |count| grouped(&count.to_string()));
-        let [first, last] = [offset + 1, end].map(|row| grouped(&row.to_string()));
-        let kept = self.without("filter").into_iter();
+        let first = grouped(&(offset + 1).to_string());
+        let last = grouped(&end.to_string());
+
         Controls {
             id: self.id.to_owned(),
             path: self.frame.path.clone(),
-            kept: kept
+            preserved_params: self
+                .without("filter")
+                .into_iter()
                 .map(|(name, value)| (name.to_owned(), value.to_owned()))
                 .collect(),
             filter: self.window.filter.to_owned(),
@@ -202,7 +230,9 @@ fn format(column: &str, cell: &mut Cell, currency: &str) {
         cell.text = cell.text.replace('_', " ");
     } else if cell.text.is_empty() && (is_rate || ["ratio", "psi"].contains(&column)) {
         "too few".clone_into(&mut cell.text);
-    } else if let (true, Ok(value)) = (cell.is_number, cell.text.parse::<f64>()) {
+    } else if cell.is_number
+        && let Ok(value) = cell.text.parse::<f64>()
+    {
         cell.text = match column {
             _ if is_rate => Unit::Rate.format(value * 100.0),
             "entry" | "psi" => return,

@@ -2,7 +2,7 @@
 //! token.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::{Poller, Story};
 use candor_ledger::time::Micros;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 mod alerts;
@@ -70,7 +71,7 @@ use crate::bucket::recent::Uploader;
 use crate::findings::Monitor;
 use crate::governance::Summaries;
 use crate::listener::Listener;
-use crate::replica::store::Altered;
+use crate::replica::store::ReplicaMismatch;
 use crate::replica::{CheckResult, Rechecker, Replica, now};
 use crate::sql::{Engine, Limits};
 pub(crate) use base_path::BasePath;
@@ -115,7 +116,7 @@ struct Console {
     provider: Option<Provider>,
     health: Mutex<Health>,
     summaries: tokio::sync::Mutex<Summaries>,
-    analyses: fairness::Runs,
+    analyses: fairness::AnalysisRuns,
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
     monitor: Arc<Monitor>,
@@ -168,6 +169,7 @@ pub(crate) async fn serve(
         refreshed = console.replica.refresh() => refreshed?,
         () = &mut stop => return Ok(()),
     }
+
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
     match console.sessions.link() {
@@ -184,15 +186,15 @@ pub(crate) async fn serve(
 
 fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet<()> {
     let mut background = JoinSet::new();
-    let [follow, upload, prepare, check] = std::array::from_fn(|_| Arc::clone(console));
     background.spawn(tasks::follow_schedule(Arc::clone(console)));
-    background.spawn(async move { follow.follow().await });
+    background.spawn(Arc::clone(console).follow());
     if let Some(bucket) = bucket {
-        background.spawn(async move { upload.upload(bucket).await });
+        background.spawn(Arc::clone(console).upload(bucket));
     }
 
-    background.spawn(async move { prepare.prepare().await });
-    background.spawn(async move { check.check().await });
+    let preparing = Arc::clone(console);
+    background.spawn(async move { preparing.prepare().await });
+    background.spawn(Arc::clone(console).check());
     alerts::start(console, &mut background);
     background
 }
@@ -267,8 +269,8 @@ async fn style() -> Response {
         Story::STYLE,
     ]
     .concat();
-    let kind = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];
-    (kind, style).into_response()
+    let headers = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];
+    (headers, style).into_response()
 }
 
 async fn add_security_headers(mut response: Response) -> Response {
@@ -292,7 +294,7 @@ impl Console {
             provider: options.provider,
             health: Mutex::default(),
             summaries: tokio::sync::Mutex::default(),
-            analyses: fairness::Runs::default(),
+            analyses: fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
             scrapers: alerts::Scrapers::default(),
             submissions: submission::Submissions::default(),
@@ -301,13 +303,10 @@ impl Console {
     }
 
     fn health(&self) -> Health {
-        self.health
-            .lock()
-            .map(|health| health.clone())
-            .unwrap_or_default()
+        self.health.lock().clone()
     }
 
-    async fn follow(&self) {
+    async fn follow(self: Arc<Self>) {
         let mut poller = Poller::default();
         loop {
             let report = |error| eprintln!("cannot update the replica, retrying: {error:#}");
@@ -316,34 +315,33 @@ impl Console {
     }
 
     async fn refresh(&self) -> anyhow::Result<()> {
-        let round = self.replica.refresh().await;
-        if let Ok(mut health) = self.health.lock() {
-            health.refresh_error = round.as_ref().err().map(|error| format!("{error:#}"));
-            health.is_altered = round.as_ref().is_err_and(anyhow::Error::is::<Altered>);
-            health.is_token_refused = round.as_ref().is_err_and(health::is_token_refused);
-        }
-        round
+        let result = self.replica.refresh().await;
+
+        let mut health = self.health.lock();
+        health.refresh_error = result.as_ref().err().map(|error| format!("{error:#}"));
+        health.is_altered = result
+            .as_ref()
+            .is_err_and(anyhow::Error::is::<ReplicaMismatch>);
+        health.is_token_refused = result.as_ref().is_err_and(health::is_token_refused);
+        result
     }
 
     /// Uploads in a task of its own, so that a slow bucket does not delay replication.
-    async fn upload(&self, mut bucket: Uploader) {
+    async fn upload(self: Arc<Self>, mut bucket: Uploader) {
         let mut poller = Poller::default();
         loop {
-            let round = bucket.upload(&self.replica).await;
-            if let Ok(mut health) = self.health.lock() {
-                health.upload_error = round.as_ref().err().map(|error| format!("{error:#}"));
-            }
-            poller.wait(round, drop).await;
+            let result = bucket.upload(&self.replica).await;
+            self.health.lock().upload_error =
+                result.as_ref().err().map(|error| format!("{error:#}"));
+            poller.wait(result, drop).await;
         }
     }
 
-    async fn check(&self) {
+    async fn check(self: Arc<Self>) {
         let mut rechecker = Rechecker::new(&self.replica);
         loop {
-            if let Ok(checked) = rechecker.step(&self.replica).await
-                && let Ok(mut health) = self.health.lock()
-            {
-                health.checked = Some((now(), checked));
+            if let Ok(result) = rechecker.step(&self.replica).await {
+                self.health.lock().checked = Some((now(), result));
             }
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }

@@ -6,20 +6,20 @@ use axum::response::Redirect;
 use axum::routing::get;
 
 /// A link in the navigation.
-pub(crate) struct Item {
+pub(crate) struct NavigationItem {
     pub(crate) path: &'static str,
     pub(crate) name: &'static str,
     /// An SVG path on a grid of 24 by 24.
     pub(crate) icon: &'static str,
 }
 
-const fn item(path: &'static str, name: &'static str, icon: &'static str) -> Item {
-    Item { path, name, icon }
+const fn item(path: &'static str, name: &'static str, icon: &'static str) -> NavigationItem {
+    NavigationItem { path, name, icon }
 }
 
 /// The groups of pages, each with its heading.
 #[rustfmt::skip]
-pub(crate) const GROUPS: [(&str, &[Item]); 4] = [
+pub(crate) const GROUPS: [(&str, &[NavigationItem]); 4] = [
     ("", &[
         item("/", "Overview", "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z"),
         item("/findings", "Findings", "M5 21V4h14l-3 4.5l3 4.5H5"),
@@ -94,13 +94,13 @@ pub(super) fn current_path(path: &str) -> String {
 }
 
 /// Returns the tabs among which a page is.
-pub(super) fn tabs_of(path: &str) -> &'static [Tab] {
-    let has_page = |tabs: &&[Tab]| tabs.iter().any(|(own, _)| *own == path);
+pub(super) fn tabs_for(path: &str) -> &'static [Tab] {
+    let has_page = |tabs: &&[Tab]| tabs.iter().any(|(tab_path, _)| *tab_path == path);
     TABS.into_iter().find(has_page).unwrap_or_default()
 }
 
 /// Returns the path of the navigation item that a page belongs to.
-pub(super) fn item_of(path: &str) -> String {
+pub(super) fn item_path(path: &str) -> String {
     let page = match path.split('/').nth(1).unwrap_or_default() {
         "dashboards" => path.to_owned(),
         "cached-answers" => "/cache".to_owned(),
@@ -110,6 +110,6 @@ pub(super) fn item_of(path: &str) -> String {
         "model" => "/models".to_owned(),
         first => format!("/{first}"),
     };
-    let first = tabs_of(&page).first();
+    let first = tabs_for(&page).first();
     first.map_or(page, |(first, _)| (*first).to_owned())
 }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -17,6 +16,7 @@ use candor_ledger::digest::sha256_parts;
 use candor_ledger::text;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
+use parking_lot::Mutex;
 use reqwest::Url;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -37,6 +37,9 @@ const SIGN_IN_TIMEOUT: Duration = Duration::from_mins(15);
 /// The timeout of requests to the provider.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
+/// The length of the part of a provider's response that an error quotes.
+const ERROR_BODY_CHARS_MAX: usize = 200;
+
 /// The accepted algorithms. All are asymmetric, so only the provider can sign.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
@@ -53,7 +56,7 @@ const ALGORITHMS: [Algorithm; 9] = [
 /// The contents of the `--oidc` file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Settings {
+struct OidcSettings {
     issuer: String,
     client_id: String,
     client_secret_file: Option<PathBuf>,
@@ -71,7 +74,7 @@ struct Settings {
 
 /// An identity provider.
 pub(crate) struct Provider {
-    settings: Settings,
+    settings: OidcSettings,
     address: Url,
     secret: Option<String>,
     http: reqwest::Client,
@@ -114,14 +117,17 @@ fn email() -> String {
 
 /// Redirects the browser to the provider.
 pub(super) async fn start(State(console): Shared) -> Result<Response, PageError> {
-    let provider = console.provider.as_ref();
-    let provider =
-        provider.context("single sign-on is not configured: start the console with `--oidc`")?;
+    let provider = console
+        .provider
+        .as_ref()
+        .context("single sign-on is not configured: start the console with `--oidc`")?;
     let discovery = provider.discover().await?;
+
     let state = new_secret();
     let nonce = new_secret();
     let verifier = [new_secret(), new_secret()].concat();
     let challenge = URL_SAFE_NO_PAD.encode(sha256_parts(&[verifier.as_bytes()]));
+
     let mut authorization_url = Url::parse(&discovery.authorization_endpoint)?;
     authorization_url
         .query_pairs_mut()
@@ -133,18 +139,18 @@ pub(super) async fn start(State(console): Shared) -> Result<Response, PageError>
         .append_pair("nonce", &nonce)
         .append_pair("code_challenge", &challenge)
         .append_pair("code_challenge_method", "S256");
-    if let Ok(mut pending) = provider.pending.lock() {
-        pending.retain(|_, pending| pending.since.elapsed() < SIGN_IN_TIMEOUT);
-        let since = Instant::now();
-        pending.insert(
-            state.clone(),
-            PendingSignIn {
-                since,
-                nonce,
-                verifier,
-            },
-        );
-    }
+
+    let mut pending = provider.pending.lock();
+    pending.retain(|_, sign_in| sign_in.since.elapsed() < SIGN_IN_TIMEOUT);
+    pending.insert(
+        state.clone(),
+        PendingSignIn {
+            since: Instant::now(),
+            nonce,
+            verifier,
+        },
+    );
+    drop(pending);
 
     // `Lax`, because the browser returns from another site.
     let secure = secure_attribute_at(&provider.settings.address);
@@ -162,17 +168,20 @@ pub(super) async fn callback(
     headers: HeaderMap,
     Query(params): Query<CallbackParams>,
 ) -> Result<Response, PageError> {
-    let provider = console.provider.as_ref();
-    let provider =
-        provider.context("single sign-on is not configured: start the console with `--oidc`")?;
+    let provider = console
+        .provider
+        .as_ref()
+        .context("single sign-on is not configured: start the console with `--oidc`")?;
+
     let state = params
         .state
         .clone()
         .filter(|state| cookie(&headers, COOKIE).as_ref() == Some(state));
-    let pending = state.and_then(|state| provider.pending.lock().ok()?.remove(&state));
-    let pending = pending.filter(|pending| pending.since.elapsed() < SIGN_IN_TIMEOUT);
-    let pending =
-        pending.context("the sign-in expired or was not started in this browser: try again")?;
+    let pending = state
+        .and_then(|state| provider.pending.lock().remove(&state))
+        .filter(|pending| pending.since.elapsed() < SIGN_IN_TIMEOUT)
+        .context("the sign-in expired or was not started in this browser: try again")?;
+
     let person = provider.person(params, &pending).await?;
     let token = provider.token(&person)?;
     let secure = secure_attribute_at(&provider.settings.address);
@@ -186,13 +195,13 @@ impl Provider {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let folder = path.parent().unwrap_or(Path::new(""));
         let read = || {
-            let mut settings: Settings = toml::from_str(&text::read(&std::fs::read(path)?)?)?;
-            let secret = settings.client_secret_file.take();
-            let secret = secret.map(|file| {
+            let mut settings: OidcSettings = toml::from_str(&text::read(&std::fs::read(path)?)?)?;
+            let secret = settings.client_secret_file.take().map(|file| {
                 let file = folder.join(file);
-                let secret = std::fs::read(&file).map_err(anyhow::Error::from);
-                let secret = secret.and_then(|secret| Ok(text::read(&secret)?.trim().to_owned()));
-                secret.with_context(|| format!("`{}`", file.display()))
+                std::fs::read(&file)
+                    .map_err(anyhow::Error::from)
+                    .and_then(|secret| Ok(text::read(&secret)?.trim().to_owned()))
+                    .with_context(|| format!("`{}`", file.display()))
             });
             settings.tokens = folder.join(&settings.tokens);
 
@@ -248,24 +257,26 @@ impl Provider {
         let code = params
             .code
             .context("the identity provider returned no authorization code")?;
-        let back = self.redirect_uri();
-        let id = &self.settings.client_id;
+
+        let redirect_uri = self.redirect_uri();
+        let client_id = &self.settings.client_id;
         let mut form = vec![
             ("grant_type", "authorization_code"),
             ("code", &code),
-            ("redirect_uri", &back),
+            ("redirect_uri", &redirect_uri),
             ("code_verifier", &pending.verifier),
         ];
         let mut request = self.http.post(discovery.token_endpoint);
         match &self.secret {
             Some(secret) => {
-                let id = urlencode_strict(id)?;
+                let client_id = urlencode_strict(client_id)?;
                 let secret = urlencode_strict(secret)?;
-                request = request.basic_auth(id, Some(secret));
+                request = request.basic_auth(client_id, Some(secret));
             }
-            None => form.push(("client_id", id)),
+            None => form.push(("client_id", client_id)),
         }
 
+        // A form's body has the encoding of a query, so any URL can encode it.
         let mut encoder = self.address.clone();
         encoder.query_pairs_mut().clear().extend_pairs(form);
         let request = request
@@ -274,6 +285,7 @@ impl Provider {
         let tokens: Tokens = fetch_json(request)
             .await
             .context("the OIDC token request failed")?;
+
         let keys: JwkSet = fetch_json(self.http.get(discovery.jwks_uri))
             .await
             .context("cannot fetch the identity provider's keys")?;
@@ -282,7 +294,7 @@ impl Provider {
             string_claim(&claims, "nonce") == Some(&pending.nonce),
             "the ID token's nonce does not match this sign-in"
         );
-        check_authorized_party(&claims, id)?;
+        check_authorized_party(&claims, client_id)?;
 
         let claim = &self.settings.claim;
         let lacks_verification = claim == "email"
@@ -317,12 +329,14 @@ impl Provider {
             "the ID token uses the unsupported algorithm {:?}",
             header.alg
         );
+
         let key = match &header.kid {
             Some(kid) => keys.find(kid),
             None => keys.keys.first(),
         };
         let key =
             key.context("the ID token is signed with a key that the provider has not published")?;
+
         let mut validation = Validation::new(header.alg);
         validation.set_audience(&[&self.settings.client_id]);
         validation.set_issuer(&[&self.settings.issuer]);
@@ -337,9 +351,11 @@ impl Provider {
             person.chars().all(is_allowed) && !person.starts_with('.'),
             "the user name `{person}` cannot be used as a file name"
         );
+
         let path = self.settings.tokens.join(format!("{person}.token"));
-        let token = std::fs::read(&path).map_err(anyhow::Error::from);
-        let token = token.and_then(|token| Ok(text::read(&token)?));
+        let token = std::fs::read(&path)
+            .map_err(anyhow::Error::from)
+            .and_then(|token| Ok(text::read(&token)?));
         token.with_context(|| {
             format!("no cluster token has been issued to {person}: ask the cluster's operator")
         })
@@ -390,12 +406,13 @@ async fn fetch_json<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> an
         .await?;
     let status = response.status();
     let body = response.bytes().await?;
+
     ensure!(
         status.is_success(),
         "{status}: {}",
         String::from_utf8_lossy(&body)
             .chars()
-            .take(200)
+            .take(ERROR_BODY_CHARS_MAX)
             .collect::<String>()
     );
     Ok(serde_json::from_slice(&body)?)

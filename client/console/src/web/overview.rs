@@ -12,7 +12,7 @@ use super::figures::Figures;
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
-use super::verdicts::Answers;
+use super::verdicts::QuestionCounts;
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
@@ -21,11 +21,11 @@ use crate::reports::verdict::{Verdict, governed};
 
 #[derive(Default, Template)]
 #[template(path = "overview.html")]
-struct Page {
+struct OverviewPage {
     attention: Attention,
     verdicts: Vec<Verdict>,
     /// The answers behind the last verdict.
-    questions: Vec<Answers>,
+    questions: Vec<QuestionCounts>,
     /// Whether nothing has been recorded yet.
     is_new: bool,
     tiles: Vec<Tile>,
@@ -41,19 +41,20 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         unaltered.passed = Some(false);
         "No.".clone_into(&mut unaltered.answer);
         unaltered.add_reason(format!("{error:#}."), None);
-        return render(&Page {
+        return render(&OverviewPage {
             attention,
             verdicts: vec![unaltered],
-            ..Page::default()
+            ..OverviewPage::default()
         });
     }
 
-    let (view, _, tally) = console.judged(|all| all.tally(None)).await?;
+    let (view, _, tally) = console.judged(|verdicts| verdicts.tally(None)).await?;
     let frame = Frame::current();
     let figures = Figures::load(&view, &frame.range).await?;
-    let mut questions = Answers::of(&tally);
+    let mut questions = QuestionCounts::from_tally(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
-    render(&Page {
+
+    render(&OverviewPage {
         attention,
         verdicts: vec![
             unaltered,
@@ -96,6 +97,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
             verdict
         }
     };
+
     if let Some(error) = health.refresh_error {
         if verdict.passed == Some(true) {
             verdict.passed = None;
@@ -111,13 +113,13 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
         );
     }
 
-    for blamed in console.replica.client.endpoint_penalties() {
+    for penalty in console.replica.client.endpoint_penalties() {
         verdict.passed = Some(false);
         "A node returned a response that failed verification.".clone_into(&mut verdict.answer);
-        let endpoint = blamed.endpoint.as_deref().unwrap_or("unknown endpoint");
+        let endpoint = penalty.endpoint.as_deref().unwrap_or("unknown endpoint");
         let text = format!(
             "The response from {endpoint} was discarded: {}.",
-            escaped(&blamed.last)
+            escaped(&penalty.last)
         );
         verdict.add_reason(text, None);
     }
@@ -129,16 +131,20 @@ fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
     let tenant = console.replica.client.tenant();
     let (passed, answer, reason) = match console.replica.snapshot() {
         Err(error) => (Some(false), "No.", format!("{error:#}.")),
-        Ok(all)
-            if !all
+        Ok(snapshot)
+            if !snapshot
                 .parts()
-                .any(|it| it.outline.may_have("tenant", |own| own == tenant)) =>
+                .any(|part| part.outline.may_have("tenant", |name| name == tenant)) =>
         {
             let reason = "The replica has no entry of this tenant.".to_owned();
             (None, "Nothing to check yet.", reason)
         }
-        Ok(all) => {
-            let entries = all.checkpoint.size().0.saturating_sub(all.first.0);
+        Ok(snapshot) => {
+            let entries = snapshot
+                .checkpoint
+                .size()
+                .0
+                .saturating_sub(snapshot.first.0);
             let reason = format!(
                 "All {} entries of the replica were verified against a signed checkpoint when they \
                  arrived. Last check at {}.",
@@ -148,6 +154,7 @@ fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
             (Some(true), "Yes.", reason)
         }
     };
+
     let mut verdict = Verdict::new("Unaltered?", passed, answer);
     verdict.add_reason(reason, None);
     verdict
@@ -155,21 +162,21 @@ fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
 
 pub(super) fn completeness(view: &View) -> anyhow::Result<Verdict> {
     let parts = view.snapshot.parts();
-    let uncounted = parts.map(|part| part.outline.unnumbered).sum();
-    let sums = block_in_place(|| Numbering::of(&view.snapshot))?;
-    Ok(complete(&sums, uncounted))
+    let unnumbered = parts.map(|part| part.outline.unnumbered).sum();
+    let sums = block_in_place(|| Numbering::from_snapshot(&view.snapshot))?;
+    Ok(complete(&sums, unnumbered))
 }
 
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.
-fn complete(sums: &Numbering, uncounted: u64) -> Verdict {
+fn complete(sums: &Numbering, unnumbered: u64) -> Verdict {
     let mut verdict = numbered_complete(sums);
-    if uncounted > 0 {
+    if unnumbered > 0 {
         if verdict.passed == Some(true) {
             verdict.passed = None;
             "Only for numbered records.".clone_into(&mut verdict.answer);
         }
         let text = format!(
-            "Decisions and calls recorded in other ways: {uncounted}. They have no sequence \
+            "Decisions and calls recorded in other ways: {unnumbered}. They have no sequence \
              numbers, so the ledger cannot show whether any are missing."
         );
         verdict.add_reason(text, None);
@@ -207,8 +214,8 @@ fn numbered_complete(sums: &Numbering) -> Verdict {
     }
 
     // Round down, so that a missing record never shows as 100 %.
-    let share = 10_000 * recorded / numbered;
-    let share = format!("{}.{:02}", share / 100, share % 100);
+    let basis_points = 10_000 * recorded / numbered;
+    let share = format!("{}.{:02}", basis_points / 100, basis_points % 100);
     let text = format!(
         "{recorded} of the {numbered} records that gateways and buffered SDKs numbered are in the \
          ledger ({share} %); {without_outcome} of them have no known outcome. Calls that bypass \

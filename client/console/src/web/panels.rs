@@ -32,6 +32,7 @@ pub(super) fn change(unit: Unit, currency: &str, now: Option<f64>, before: Optio
     let Some(before) = before else {
         return "Previous period: no data".to_owned();
     };
+
     let difference = match now {
         Some(now) if unit == Unit::Percent => format!(" ({:+.1} points)", now - before),
         Some(now) if before > 0.0 => format!(" ({:+.1}%)", 100.0 * (now - before) / before),
@@ -50,21 +51,31 @@ impl Figures {
         &self,
         (label, path): (&'static str, &'static str),
         unit: Unit,
-        of: impl Fn(&Self) -> Option<f64>,
+        value: impl Fn(&Self) -> Option<f64>,
         note: String,
     ) -> Tile {
-        let compare = |before| change(unit, &self.currency, of(self), of(before));
+        let compare = |before| change(unit, &self.currency, value(self), value(before));
         Tile {
             label,
-            value: formatted(unit, &self.currency, of(self)),
+            value: formatted(unit, &self.currency, value(self)),
             note,
             change: self.previous.as_deref().map(compare),
             path,
         }
     }
 
-    fn count_tile(&self, place: (&'static str, &'static str), name: &str, note: String) -> Tile {
-        self.tile(place, Unit::Count, |it| Some(it.count(name)), note)
+    fn count_tile(
+        &self,
+        label_and_path: (&'static str, &'static str),
+        name: &str,
+        note: String,
+    ) -> Tile {
+        self.tile(
+            label_and_path,
+            Unit::Count,
+            |figures| Some(figures.count(name)),
+            note,
+        )
     }
 
     pub(super) fn decisions_tile(&self) -> Tile {
@@ -78,8 +89,9 @@ impl Figures {
     }
 
     pub(super) fn overrides_tile(&self) -> Tile {
-        let rate = |it: &Self| percent(it.count("overrides"), it.count("reviews"));
-        let [part, all] = ["overrides", "reviews"].map(|name| self.counted(name));
+        let rate = |figures: &Self| percent(figures.count("overrides"), figures.count("reviews"));
+        let part = self.counted("overrides");
+        let all = self.counted("reviews");
         let note = format!("{part} of {all} reviews");
         self.tile(("Override rate", REVIEWS), Unit::Percent, rate, note)
     }
@@ -90,8 +102,9 @@ impl Figures {
     }
 
     pub(super) fn errors_tile(&self) -> Tile {
-        let rate = |it: &Self| percent(it.count("failed"), it.count("with_status"));
-        let [part, all] = ["failed", "with_status"].map(|name| self.counted(name));
+        let rate = |figures: &Self| percent(figures.count("failed"), figures.count("with_status"));
+        let part = self.counted("failed");
+        let all = self.counted("with_status");
         let note = format!("{part} of {all} failed");
         self.tile(("Error rate", CALLS), Unit::Percent, rate, note)
     }
@@ -101,7 +114,7 @@ impl Figures {
             "p50 {}",
             Unit::Millis.format_known(self.total("overall_p50"))
         );
-        let p95 = |it: &Self| it.total("overall_p95");
+        let p95 = |figures: &Self| figures.total("overall_p95");
         self.tile(("Latency p95", CALLS), Unit::Millis, p95, note)
     }
 
@@ -114,12 +127,18 @@ impl Figures {
         if self.currency.is_empty() && self.total("cost").is_some() {
             note.push_str("; no currency is set");
         }
-        self.tile(("Cost", "/cache"), Unit::Money, |it| it.total("cost"), note)
+        self.tile(
+            ("Cost", "/cache"),
+            Unit::Money,
+            |figures| figures.total("cost"),
+            note,
+        )
     }
 
     pub(super) fn hit_rate_tile(&self) -> Tile {
-        let rate = |it: &Self| percent(it.hits(), it.count("calls"));
-        let [exact, semantic] = ["exact", "semantic"].map(|name| self.counted(name));
+        let rate = |figures: &Self| percent(figures.hits(), figures.count("calls"));
+        let exact = self.counted("exact");
+        let semantic = self.counted("semantic");
         let note = format!("{exact} exact, {semantic} semantic");
         self.tile(("Cache hit rate", "/cache"), Unit::Percent, rate, note)
     }
@@ -162,8 +181,11 @@ impl Figures {
 
     /// Combines two counts, period by period.
     fn combine(&self, left: &str, right: &str, with: fn(f64, f64) -> Option<f64>) -> Values {
-        let pairs = self.counts(left).into_iter().zip(self.counts(right));
-        pairs.map(|(left, right)| with(left?, right?)).collect()
+        self.counts(left)
+            .into_iter()
+            .zip(self.counts(right))
+            .map(|(left, right)| with(left?, right?))
+            .collect()
     }
 
     pub(super) fn volume_chart(&self) -> Chart {
@@ -236,8 +258,11 @@ impl Figures {
         let hits = self.combine("exact", "semantic", |exact, semantic| {
             Some(exact + semantic)
         });
-        let rates = hits.into_iter().zip(self.counts("calls"));
-        let rates = rates.map(|(hits, calls)| percent(hits?, calls?)).collect();
+        let rates = hits
+            .into_iter()
+            .zip(self.counts("calls"))
+            .map(|(hits, calls)| percent(hits?, calls?))
+            .collect();
         let series = vec![Series::new("Hits among all calls", "s1", rates)];
         self.chart(
             ("Cache hit rate", "cached"),
@@ -280,11 +305,12 @@ impl Figures {
     pub(super) fn models_chart(&self) -> Chart {
         let total = |values: &Values| values.iter().flatten().sum::<f64>();
         let mut models: Vec<_> = self.named.iter().collect();
-        models.sort_by(|left, right| total(right.1).total_cmp(&total(left.1)));
+        models.sort_by(|(_, left), (_, right)| total(right).total_cmp(&total(left)));
+
         let mut series: Vec<Series> = Vec::new();
-        for (at, (name, values)) in models.into_iter().enumerate() {
+        for (index, (name, values)) in models.into_iter().enumerate() {
             let counts = values.iter().map(|count| count.or(Some(0.0)));
-            if let Some(colour) = COLOURS.get(at) {
+            if let Some(colour) = COLOURS.get(index) {
                 let name = if name.is_empty() { "No model" } else { name };
                 series.push(Series::new(name, colour, counts.collect()));
             } else if let Some(rest) = series.last_mut() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::task::{block_in_place, yield_now};
 
 use super::Console;
-use crate::replica::filter::Keyed;
+use crate::replica::filter::KeyColumn;
 use crate::{monitoring, numbering, totals};
 
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -24,9 +24,11 @@ impl Console {
             let size = snapshot.map(|snapshot| snapshot.checkpoint.size());
             if let Some(size) = size.filter(|size| prepared != Some(*size))
                 && self.prepare_from(&mut next).await.is_ok()
-                && prepared.replace(size).is_none()
             {
-                eprintln!("console     ready, with {size} entries");
+                if prepared.is_none() {
+                    eprintln!("console     ready, with {size} entries");
+                }
+                prepared = Some(size);
             }
             tokio::time::sleep(INTERVAL).await;
         }
@@ -38,15 +40,21 @@ impl Console {
         let basis = (env!("CARGO_PKG_VERSION"), snapshot.first.0);
         let stored = snapshot.derived.read(PROGRESS_FILE, &basis);
         let start = stored.unwrap_or(0).max(*next);
-        for segment in snapshot.segments.iter().filter(|it| it.seqs.start >= start) {
+
+        for segment in snapshot
+            .segments
+            .iter()
+            .filter(|segment| segment.seqs.start >= start)
+        {
             block_in_place(|| {
                 totals::stored(segment)?;
                 numbering::prepare(segment)?;
-                for keyed in Keyed::ALL {
-                    segment.filter(keyed)?;
+                for key_column in KeyColumn::ALL {
+                    segment.filter(key_column)?;
                 }
                 monitoring::prepare(segment, &judge.models, snapshot)
             })?;
+
             *next = segment.seqs.end;
             snapshot.derived.write(PROGRESS_FILE, &basis, next);
             yield_now().await;

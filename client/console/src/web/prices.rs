@@ -40,8 +40,11 @@ impl Prices {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
                 bytes => toml::from_str(&candor_ledger::text::read(&bytes?)?)?,
             };
-            let mut all = prices.model.values().flat_map(|it| [it.input, it.output]);
-            ensure!(all.all(is_valid), "a price is negative or too large");
+            let mut amounts = prices
+                .model
+                .values()
+                .flat_map(|price| [price.input, price.output]);
+            ensure!(amounts.all(is_valid), "a price is negative or too large");
             Ok(prices)
         };
         read().with_context(|| format!("cannot read `{}`", path.display()))
@@ -67,10 +70,10 @@ impl Prices {
         }
 
         self.currency = currency;
-        for at in (1_usize..).take_while(|at| form.has(&format!("model-{at}"))) {
-            let [model, input, output] =
-                ["model", "input", "output"].map(|it| format!("{it}-{at}"));
-            let model = form.get(&model);
+        for row in (1_usize..).take_while(|row| form.has(&format!("model-{row}"))) {
+            let model = form.get(&format!("model-{row}"));
+            let input = format!("input-{row}");
+            let output = format!("output-{row}");
             if form.get(&input).is_empty() && form.get(&output).is_empty() {
                 self.model.remove(model);
                 continue;
@@ -86,7 +89,8 @@ impl Prices {
 }
 
 impl Price {
-    pub(super) fn of(self, [input, output]: [f64; 2]) -> f64 {
+    /// Returns the cost of these numbers of input and output tokens.
+    pub(super) fn cost(self, [input, output]: [f64; 2]) -> f64 {
         (input * self.input + output * self.output) / 1e6
     }
 }
@@ -97,6 +101,7 @@ fn parse(text: &str, model: &str) -> anyhow::Result<f64> {
         "Enter both prices of `{}`, or neither. A price can be 0.",
         escaped(model)
     );
+
     let price = text.parse().ok().filter(|price| is_valid(*price));
     price.ok_or_else(|| {
         anyhow!(

@@ -9,10 +9,10 @@ use datafusion::arrow::array::RecordBatch;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
-use super::filter::Filter;
+use super::filter::PageFilter;
 use super::form::InField as _;
 use super::frame::{Frame, RANGE_PARAMS, url};
-use super::listing::{Listing, ROWS_ALONE, ROWS_BESIDE};
+use super::listing::{Listing, ROWS_COMPACT, ROWS_FULL_PAGE};
 use super::range::Range;
 use super::session::User;
 use super::view::View;
@@ -29,7 +29,7 @@ const RESULT: &str = "rows";
 #[template(path = "query.html")]
 struct QueryPage {
     title: &'static str,
-    filter: Filter,
+    filter: PageFilter,
     fields: Vec<Field>,
     sql: String,
     /// Whether the user can edit the SQL.
@@ -66,9 +66,10 @@ pub(super) async fn submit(
 ) -> Result<Redirect, PageError> {
     for (name, value) in &mut form {
         if name == "person" && !value.trim().is_empty() {
-            let all = pseudonyms(&user.client, value.trim()).await;
-            let all = all.in_field("person")?;
-            *value = match console.view().await?.tables.recorded(&all).await? {
+            let candidates = pseudonyms(&user.client, value.trim())
+                .await
+                .in_field("person")?;
+            *value = match console.view().await?.tables.recorded(&candidates).await? {
                 (_, 0) => user.client.pseudonym(value.trim()),
                 (recorded, _) => recorded,
             };
@@ -95,17 +96,18 @@ pub(super) async fn run_saved(
 
     // A dashboard's filter applies to any query that has no parameter of that name.
     let is_filter = |name: &str| {
-        ["model", "environment"].contains(&name) && query.parameters().all(|it| it.name != name)
+        ["model", "environment"].contains(&name)
+            && query.parameters().all(|parameter| parameter.name != name)
     };
-    let mut filter = Filter::of(&frame);
+    let mut filter = PageFilter::from_frame(&frame);
     if !is_filter("model") {
         filter.model.clear();
     }
 
-    let given = frame.params_except(|name| {
+    let supplied = frame.params_except(|name| {
         is_range(name) || is_filter(name) || name == "format" || name.starts_with(RESULT)
     });
-    let owned = given
+    let owned = supplied
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     let mut params: Vec<_> = owned.collect();
@@ -120,37 +122,38 @@ pub(super) async fn run_saved(
         if frame.param("format") == "excel" {
             return Ok(spreadsheet(&rows, &name)?);
         }
+
         let bytes = csv(&query.in_csv_order(&rows)?)?;
         let name = format!("{name}.csv");
         return Ok(file(bytes, "text/csv; charset=utf-8", &name));
     }
 
-    let fields = query
+    let fields: Vec<_> = query
         .parameters()
-        .filter(|parameter| !is_range(parameter.name));
-    let fields: Vec<_> = fields
-        .map(|parameter| Field::of(parameter, &frame))
+        .filter(|parameter| !is_range(parameter.name))
+        .map(|parameter| Field::new(parameter, &frame))
         .collect();
     let result = async {
         let listing = Listing {
             id: RESULT,
             title: "Result",
             source: Source::Sql(query.sql, query.bind(&user.client, &params).await?),
-            rows: ROWS_ALONE,
+            rows: ROWS_FULL_PAGE,
             empty: empty_text(&name),
         };
-        let csv_url = Some(frame.link(&view.csv_url(&name, RESULT, given.clone())));
+        let csv_url = Some(frame.link(&view.csv_url(&name, RESULT, supplied.clone())));
         anyhow::Ok(Table {
             csv_url,
             ..view.list(listing).await?
         })
     };
-    let awaits_input = given.is_empty() && fields.iter().any(|field| field.is_required);
+    let awaits_input = supplied.is_empty() && fields.iter().any(|field| field.is_required);
     let result = if awaits_input {
         None
     } else {
         Some(result.await)
     };
+
     let page = QueryPage {
         title: query.title(),
         filter: view.filter.clone(),
@@ -171,7 +174,7 @@ pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
         id: RESULT,
         title: "Result",
         source: Source::Sql(sql, Vec::new()),
-        rows: ROWS_ALONE,
+        rows: ROWS_FULL_PAGE,
         empty: "The query returned no rows.",
     };
     let result = if sql.trim().is_empty() {
@@ -179,9 +182,10 @@ pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
     } else {
         Some(view.window(listing).await)
     };
+
     render(&QueryPage {
         title: "SQL query",
-        filter: Filter::default(),
+        filter: PageFilter::default(),
         fields: Vec::new(),
         sql: sql.to_owned(),
         is_editable: true,
@@ -195,7 +199,7 @@ pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
 }
 
 impl Field {
-    fn of(Parameter { name, description }: Parameter, frame: &Frame) -> Self {
+    fn new(Parameter { name, description }: Parameter, frame: &Frame) -> Self {
         let mut words = description.trim_start_matches("the ").chars();
         let initial = words.next().map(|initial| initial.to_ascii_uppercase());
         Self {
@@ -216,7 +220,11 @@ impl QueryPage {
     }
 
     fn has_field_error(&self) -> bool {
-        self.is_editable || self.fields.iter().any(|it| self.error_in(it).is_some())
+        self.is_editable
+            || self
+                .fields
+                .iter()
+                .any(|field| self.error_in(field).is_some())
     }
 }
 
@@ -259,6 +267,7 @@ pub(super) fn file(bytes: Vec<u8>, content_type: &'static str, name: &str) -> Re
         }
     };
     let name: String = name.chars().map(sanitize).collect();
+
     let headers = [
         (header::CONTENT_TYPE, content_type.to_owned()),
         (
@@ -280,16 +289,20 @@ impl View {
     /// Returns the URL of a saved query's rows, filtered and sorted like those of a table.
     fn csv_url(&self, name: &str, table: &str, params: Vec<(&str, &str)>) -> String {
         let frame = Frame::current();
-        let state = ["filter", "sort"].map(|it| {
+        let state = ["filter", "sort"].map(|control| {
             (
-                format!("{RESULT}-{it}"),
-                frame.param(&format!("{table}-{it}")),
+                format!("{RESULT}-{control}"),
+                frame.param(&format!("{table}-{control}")),
             )
         });
         let state = state.iter().map(|(name, value)| (name.as_str(), *value));
-        let all = params.into_iter().chain(self.filter.pairs()).chain(state);
-        let all = all.chain([("format", "excel")]).collect::<Vec<_>>();
-        url(&format!("/queries/{name}"), &all)
+        let pairs = params
+            .into_iter()
+            .chain(self.filter.pairs())
+            .chain(state)
+            .chain([("format", "excel")])
+            .collect::<Vec<_>>();
+        url(&format!("/queries/{name}"), &pairs)
     }
 
     /// Lists a saved query that needs no parameters, in the page's time range if both have one.
@@ -306,9 +319,10 @@ impl View {
             id: name,
             title: query.title(),
             source: Source::Sql(query.sql, params),
-            rows: ROWS_BESIDE,
+            rows: ROWS_COMPACT,
             empty: empty_text(name),
         });
+
         let range = if is_ranged {
             frame.range.key.as_str()
         } else {

@@ -11,19 +11,19 @@ use crate::sql::saved::time_bound;
 const HOUR_MICROS: u64 = 3_600_000_000;
 
 /// A range that ends now.
-pub(crate) struct Preset {
+pub(crate) struct RangePreset {
     pub(crate) key: &'static str,
     pub(crate) label: &'static str,
     hours: Option<u64>,
 }
 
-const fn preset(key: &'static str, label: &'static str, hours: Option<u64>) -> Preset {
-    Preset { key, label, hours }
+const fn preset(key: &'static str, label: &'static str, hours: Option<u64>) -> RangePreset {
+    RangePreset { key, label, hours }
 }
 
-const ALL_TIME: Preset = preset("", "All time", None);
+const ALL_TIME: RangePreset = preset("", "All time", None);
 
-pub(crate) const PRESETS: [Preset; 7] = [
+pub(crate) const PRESETS: [RangePreset; 7] = [
     preset("1h", "Last hour", Some(1)),
     preset("24h", "Last 24 hours", Some(24)),
     preset("7d", "Last 7 days", Some(7 * 24)),
@@ -45,7 +45,7 @@ pub(crate) struct Range {
 
 impl Default for Range {
     fn default() -> Self {
-        Self::of_preset(&ALL_TIME)
+        Self::from_preset(&ALL_TIME)
     }
 }
 
@@ -62,11 +62,15 @@ impl Range {
         if let Some((since, until)) = key.split_once("..") {
             return Self::between(since, until);
         }
-        let preset = PRESETS.iter().find(|preset| preset.key == key);
-        preset.map(Self::of_preset).with_context(|| {
-            let expected = "expected 1h, 24h, 7d, 30d, 90d, 365d or 2026-01-01..2026-03-31";
-            format!("invalid `range` `{}`: {expected}", escaped(key))
-        })
+
+        PRESETS
+            .iter()
+            .find(|preset| preset.key == key)
+            .map(Self::from_preset)
+            .with_context(|| {
+                let expected = "expected 1h, 24h, 7d, 30d, 90d, 365d or 2026-01-01..2026-03-31";
+                format!("invalid `range` `{}`: {expected}", escaped(key))
+            })
     }
 
     /// Parses two dates or times. An empty one is unlimited.
@@ -79,12 +83,14 @@ impl Range {
             ("", until) => format!("Until {until}"),
             (since, until) => format!("{since} to {until}"),
         };
+
         let first = Micros::parse(&time_bound("since", since)?)?;
         let last = Micros::parse(&time_bound("until", until)?)?;
         ensure!(
             first <= last,
             "the time range {label} ends before it starts"
         );
+
         Ok(Self {
             key: format!("{since}..{until}"),
             label,
@@ -93,7 +99,7 @@ impl Range {
         })
     }
 
-    fn of_preset(preset: &Preset) -> Self {
+    fn from_preset(preset: &RangePreset) -> Self {
         let start = |hours: u64| Micros(now().0.saturating_sub(hours * HOUR_MICROS));
         Self {
             key: preset.key.to_owned(),
@@ -117,10 +123,17 @@ impl Range {
     /// Returns the key of the part of this range from `start` up to, but not including, `end`.
     pub(super) fn key_within(&self, start: Micros, end: Option<Micros>) -> String {
         let first = self.since.map_or(start, |since| since.max(start));
-        let last = end.map(|end| Micros(end.0.saturating_sub(1)));
-        let last = last.into_iter().chain(self.until).min();
-        let bound = |time: Option<Micros>, next: u64| {
-            let is_midnight = time.is_some_and(|it| (it.0 + next).is_multiple_of(24 * HOUR_MICROS));
+        let last = end
+            .map(|end| Micros(end.0.saturating_sub(1)))
+            .into_iter()
+            .chain(self.until)
+            .min();
+
+        // A bound at the edge of a day is written as a date. The last microsecond is inclusive, so
+        // it is one before midnight.
+        let bound = |time: Option<Micros>, offset: u64| {
+            let is_midnight =
+                time.is_some_and(|time| (time.0 + offset).is_multiple_of(24 * HOUR_MICROS));
             if is_midnight { day(time) } else { text(time) }
         };
         format!("{}..{}", bound(Some(first), 0), bound(last, 1))
@@ -157,5 +170,5 @@ fn text(time: Option<Micros>) -> String {
 }
 
 fn day(time: Option<Micros>) -> String {
-    text(time).chars().take(10).collect()
+    text(time).chars().take("YYYY-MM-DD".len()).collect()
 }

@@ -13,12 +13,12 @@ use axum::http::{Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
-use super::form::{Fields, Invalid, Refused};
+use super::form::{Fields, InvalidInput, RejectedForm};
 
 /// The fields of the request's form. The handler of an upload sets them, because it alone reads
 /// that body.
 #[derive(Clone, Default)]
-pub(super) struct Sent(pub(super) Arc<OnceLock<Fields>>);
+pub(super) struct SubmittedFields(pub(super) Arc<OnceLock<Fields>>);
 
 /// The middleware. It must wrap the router, because it sends a request for another route.
 pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
@@ -26,8 +26,10 @@ pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
         return next.run(request).await;
     }
 
-    let ((mut parts, mut body), sent) = (request.into_parts(), Sent::default());
+    let (mut parts, mut body) = request.into_parts();
+    let sent = SubmittedFields::default();
     parts.extensions.insert(sent.clone());
+
     let request_with = |body| Request::from_parts(parts.clone(), body);
     if !is_upload(&parts) {
         let bytes = match Bytes::from_request(request_with(body), &()).await {
@@ -42,13 +44,13 @@ pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
     }
 
     let response = next.clone().run(request_with(body)).await;
-    let invalid = response.extensions().get::<Invalid>().cloned();
-    let again = invalid.and_then(|invalid| page_request(parts, sent.0.get()?, invalid));
-    let Some(again) = again else {
+    let invalid = response.extensions().get::<InvalidInput>().cloned();
+    let Some(request) = invalid.and_then(|invalid| page_request(parts, sent.0.get()?, invalid))
+    else {
         return response;
     };
 
-    let page = next.run(again).await;
+    let page = next.run(request).await;
     if page.status() != StatusCode::OK || page.headers().contains_key(header::CONTENT_DISPOSITION) {
         return response;
     }
@@ -56,20 +58,27 @@ pub(super) async fn show_on_page(request: Request, next: Next) -> Response {
 }
 
 pub(super) fn is_upload(parts: &Parts) -> bool {
-    let kind = parts.headers.get(header::CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"multipart/form-data"))
+    parts
+        .headers
+        .get(header::CONTENT_TYPE)
+        .is_some_and(|content_type| content_type.as_bytes().starts_with(b"multipart/form-data"))
 }
 
 /// Returns the request for a form's page. It keeps the headers, so the checks of the session and of
 /// the origin apply to it too.
-fn page_request(mut parts: Parts, fields: &Fields, invalid: Invalid) -> Option<Request> {
-    let page = Some(fields.get("page")).filter(|page| page.starts_with('/'))?;
-    let refused = Refused {
+fn page_request(mut parts: Parts, fields: &Fields, invalid: InvalidInput) -> Option<Request> {
+    let page = fields.get("page");
+    if !page.starts_with('/') {
+        return None;
+    }
+
+    let refused = RejectedForm {
         action: parts.uri.path().to_owned(),
         fields: fields.clone(),
         invalid,
     };
-    (parts.method, parts.uri) = (Method::GET, page.parse().ok()?);
+    parts.method = Method::GET;
+    parts.uri = page.parse().ok()?;
     parts.extensions.insert(refused);
     Some(Request::from_parts(parts, Body::empty()))
 }

@@ -19,16 +19,16 @@ use crate::sql::saved::time_bound;
 
 #[derive(Template)]
 #[template(path = "reports.html")]
-struct Page {
+struct ReportPage {
     laws: Vec<(&'static str, String)>,
     models: Vec<String>,
-    chosen: Chosen,
+    chosen: InitialValues,
 }
 
 /// The fields that a link to the form fills in.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Chosen {
+pub(super) struct InitialValues {
     model: String,
     version: String,
     category: String,
@@ -39,11 +39,12 @@ pub(super) struct Chosen {
 pub(super) async fn form_page(
     State(console): Shared,
     user: User,
-    Query(chosen): Query<Chosen>,
+    Query(chosen): Query<InitialValues>,
 ) -> PageResult {
     let snapshot = console.replica.snapshot()?;
     let tenant = Some(user.client.tenant());
     let tables = console.engine.tables(&snapshot, tenant, None).await?;
+
     let mut models = Vec::new();
     let add = |[model]: [Option<&str>; 1]| {
         models.extend(model.map(str::to_owned));
@@ -51,7 +52,8 @@ pub(super) async fn form_page(
     };
     let sql = "SELECT DISTINCT model FROM lifecycle ORDER BY model LIMIT 200";
     tables.each_row(sql, Vec::new(), add).await?;
-    render(&Page {
+
+    render(&ReportPage {
         laws: Law::built_in()?,
         models,
         chosen,
@@ -96,6 +98,7 @@ pub(super) async fn report(
     }
     time_bound("since", filter.since.as_deref().unwrap_or_default()).in_field("since")?;
     filter.check_period().in_field("until")?;
+
     let sources = Sources {
         client: &user.client,
         engine: &console.engine,

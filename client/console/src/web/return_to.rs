@@ -21,13 +21,18 @@ pub(super) async fn remember(request: Request, next: Next) -> Response {
     let accepted = request.headers().get(header::ACCEPT);
     // An icon that the browser asks for must not replace the page.
     let is_page = accepted.is_some_and(|kinds| kinds.as_bytes().starts_with(b"text/html"));
-    let page = request.uri().path_and_query().map(ToString::to_string);
-    let page = page.filter(|page| is_page && request.method() == Method::GET && is_allowed(page));
+    let page = request
+        .uri()
+        .path_and_query()
+        .map(ToString::to_string)
+        .filter(|page| is_page && request.method() == Method::GET && is_allowed(page));
     let secure = secure_attribute(request.headers());
+
     let mut response = next.run(request).await;
     let location = response.headers().get(header::LOCATION);
-    if let Some(page) = page.filter(|_| location.is_some_and(|to| to == "/sign-in"))
-        && let Ok(cookie) = HeaderValue::try_from(set(&page, LIFETIME_SECONDS, secure))
+    if location.is_some_and(|target| target == "/sign-in")
+        && let Some(page) = page
+        && let Ok(cookie) = HeaderValue::try_from(page_cookie(&page, LIFETIME_SECONDS, secure))
     {
         response.headers_mut().append(header::SET_COOKIE, cookie);
     }
@@ -36,18 +41,20 @@ pub(super) async fn remember(request: Request, next: Next) -> Response {
 
 /// Returns the page to open after signing in.
 pub(super) fn page(headers: &HeaderMap) -> String {
-    let stored = cookie(headers, COOKIE).and_then(|page| hex::decode(page).ok());
-    let stored = stored.and_then(|page| String::from_utf8(page).ok());
-    let page = stored.filter(|page| is_allowed(page));
-    page.unwrap_or_else(|| "/".to_owned())
+    let stored = cookie(headers, COOKIE)
+        .and_then(|page| hex::decode(page).ok())
+        .and_then(|page| String::from_utf8(page).ok());
+    stored
+        .filter(|page| is_allowed(page))
+        .unwrap_or_else(|| "/".to_owned())
 }
 
 /// Returns the cookie that forgets the page.
 pub(super) fn forget(secure: &str) -> String {
-    set("", 0, secure)
+    page_cookie("", 0, secure)
 }
 
-fn set(page: &str, seconds: u32, secure: &str) -> String {
+fn page_cookie(page: &str, seconds: u32, secure: &str) -> String {
     let page = hex::encode(page);
     format!("{COOKIE}={page}; Max-Age={seconds}; HttpOnly; SameSite=Lax; Path=/{secure}")
 }
@@ -55,6 +62,6 @@ fn set(page: &str, seconds: u32, secure: &str) -> String {
 /// Another port of the host can set the cookie, so it must lead neither away nor to a recorded read.
 fn is_allowed(page: &str) -> bool {
     let is_local = page.starts_with('/') && !page.starts_with("//") && !page.contains('\\');
-    let is_plain = page.len() <= URL_BYTES_MAX && page.bytes().all(|it| it.is_ascii_graphic());
+    let is_plain = page.len() <= URL_BYTES_MAX && page.bytes().all(|byte| byte.is_ascii_graphic());
     is_local && is_plain && page.parse::<Uri>().is_ok_and(|uri| !reads_contents(&uri))
 }

@@ -36,7 +36,7 @@ const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
 
 #[derive(Default, Template)]
 #[template(path = "search.html")]
-struct Page {
+struct SearchPage {
     text: String,
     matches: Vec<Match>,
     /// The reason why persons could not be searched.
@@ -57,7 +57,7 @@ pub(super) struct SearchForm {
 }
 
 pub(super) async fn help(_: User) -> PageResult {
-    render(&Page::default())
+    render(&SearchPage::default())
 }
 
 /// Searches all time, and goes straight to the only exact match.
@@ -71,22 +71,24 @@ pub(super) async fn search(
         return Err(anyhow::anyhow!("the search text exceeds {TEXT_BYTES_MAX} bytes").into());
     }
     if text.is_empty() {
-        return Ok(render(&Page::default())?.into_response());
+        return Ok(render(&SearchPage::default())?.into_response());
     }
 
     let view = console.view().await?;
     let seq = text
         .trim_start_matches("entry")
-        .trim_start_matches([' ', '#']);
-    let seq = seq.parse::<u64>().ok();
-    let seq = seq.filter(|seq| *seq < view.snapshot.checkpoint.size().0);
-    let mut matches = Vec::from_iter(seq.map(|seq| Match::of("Entry", &seq.to_string(), "1")));
-    let persons = pseudonyms(&user.client, text).await;
+        .trim_start_matches([' ', '#'])
+        .parse::<u64>()
+        .ok()
+        .filter(|seq| *seq < view.snapshot.checkpoint.size().0);
+    let mut matches = Vec::from_iter(seq.map(|seq| Match::new("Entry", &seq.to_string(), "1")));
+
     let mut error = None;
-    match persons {
-        Ok(all) => {
-            if let (recorded, records @ 1..) = view.tables.recorded(&all).await? {
-                matches.push(Match::of("Person", &recorded, &records.to_string()));
+    match pseudonyms(&user.client, text).await {
+        Ok(candidates) => {
+            let (recorded, records) = view.tables.recorded(&candidates).await?;
+            if records > 0 {
+                matches.push(Match::new("Person", &recorded, &records.to_string()));
             }
         }
         Err(cause) => error = Some(format!("{cause:#}")),
@@ -100,7 +102,7 @@ pub(super) async fn search(
     let params = params.map(|(name, value)| (name.to_owned(), value));
     let add = |row: [Option<&str>; 3]| {
         let [what, name, entries] = row.map(Option::unwrap_or_default);
-        matches.push(Match::of(what, name, entries));
+        matches.push(Match::new(what, name, entries));
         Ok(())
     };
     let sql = SQL.replace("SHOWN", &super::internal::excluded());
@@ -108,13 +110,15 @@ pub(super) async fn search(
 
     let exact: Vec<_> = matches
         .iter()
-        .filter(|one| one.what != "Similar case")
+        .filter(|result| result.what != "Similar case")
         .collect();
-    if let ([only], None) = (exact.as_slice(), &error) {
+    if error.is_none()
+        && let [only] = exact.as_slice()
+    {
         return Ok(Redirect::to(&only.url).into_response());
     }
 
-    let page = Page {
+    let page = SearchPage {
         text: escaped(text).to_string(),
         matches,
         error,
@@ -136,7 +140,7 @@ fn fingerprint_subject(text: &str) -> String {
 }
 
 impl Match {
-    fn of(what: &str, name: &str, entries: &str) -> Self {
+    fn new(what: &str, name: &str, entries: &str) -> Self {
         let ranged = |path, key| Frame::current().link(&url(path, &[(key, name)]));
         // The lists leave the range behind, which could hide what was just found.
         let url = match what {
@@ -147,6 +151,7 @@ impl Match {
             "Subject" => url("/entries", &[("subject", name)]),
             _ => ranged("/case", "id"),
         };
+
         let is_fingerprint = what == "Subject" && name.starts_with("fingerprint:");
         Self {
             what: if is_fingerprint { "Fingerprint" } else { what }.to_owned(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use askama::Template;
@@ -14,6 +14,7 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use candor_client::{Caller, Client, ClientBuilder, Config, Connection};
 use candor_ledger::digest::{sha3_256_parts, sha256_parts};
+use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
@@ -46,7 +47,7 @@ struct Session {
     form_token: String,
     since: Instant,
     /// The time of the last access check.
-    allowed: Instant,
+    checked_at: Instant,
 }
 
 /// The signed-in user of a request.
@@ -58,7 +59,7 @@ pub(super) struct User {
 
 #[derive(Template)]
 #[template(path = "sign-in.html")]
-struct Page {
+struct SignInPage {
     error: Option<String>,
     /// Whether single sign-on is available.
     has_provider: bool,
@@ -96,7 +97,7 @@ pub(super) async fn sign_in_page(
         .code
         .map(|_| "This sign-in link is invalid or from an earlier run of the console.".to_owned());
     let has_provider = console.provider.is_some();
-    let page = Page {
+    let page = SignInPage {
         error,
         has_provider,
     };
@@ -122,7 +123,7 @@ pub(super) async fn sign_in(
                 .into_response())
         }
         Err(error) => {
-            let page: PageResult = render(&Page {
+            let page: PageResult = render(&SignInPage {
                 error: Some(format!("{error:#}")),
                 has_provider: console.provider.is_some(),
             });
@@ -131,17 +132,19 @@ pub(super) async fn sign_in(
     }
 }
 
-pub(super) async fn sign_out(State(console): Shared, parts: HeaderMap) -> Redirect {
-    if let (Some(secret), Ok(mut open)) = (secret(&parts), console.sessions.open.lock()) {
-        open.remove(&secret);
+pub(super) async fn sign_out(State(console): Shared, headers: HeaderMap) -> Redirect {
+    if let Some(secret) = secret(&headers) {
+        console.sessions.open.lock().remove(&secret);
     }
     Redirect::to("/sign-in")
 }
 
 /// Returns a token's actor and rights, if the nodes tell them.
 pub(super) async fn caller(client: &Client) -> Option<Caller> {
-    let caller = tokio::time::timeout(CALLER_TIMEOUT, client.caller()).await;
-    caller.ok()?.ok()?
+    tokio::time::timeout(CALLER_TIMEOUT, client.caller())
+        .await
+        .ok()?
+        .ok()?
 }
 
 /// Names a token by the start of its line in the token file. Nodes of 0.1.0 name no actor.
@@ -176,6 +179,7 @@ pub(super) async fn client(console: &Console, token: &str) -> anyhow::Result<Cli
         Some(files) => builder.tls(files).build()?,
         None => builder.build()?,
     };
+
     let tenant = client.tenant();
     let can_read = console.replica.is_readable_by(&client).await?;
     anyhow::ensure!(
@@ -206,23 +210,24 @@ impl Sessions {
         secure: &str,
     ) -> AppendHeaders<[(HeaderName, String); 2]> {
         let secret = new_secret();
-        if let Ok(mut open) = self.open.lock() {
-            open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
-            let now = Instant::now();
-            let session = Session {
-                client,
-                name,
-                caller,
-                form_token: new_secret(),
-                since: now,
-                allowed: now,
-            };
-            open.insert(secret.clone(), session);
-        }
+        let mut open = self.open.lock();
+        open.retain(|_, session| session.since.elapsed() < SESSION_LIFETIME);
+
+        let now = Instant::now();
+        let session = Session {
+            client,
+            name,
+            caller,
+            form_token: new_secret(),
+            since: now,
+            checked_at: now,
+        };
+        open.insert(secret.clone(), session);
+        drop(open);
 
         // `Lax` lets an alert's link open a page. Requests with an effect must pass `origin` too.
         let cookie = format!("{COOKIE}={secret}; HttpOnly; SameSite=Lax; Path=/{secure}");
-        AppendHeaders([cookie, return_to::forget(secure)].map(|it| (header::SET_COOKIE, it)))
+        AppendHeaders([cookie, return_to::forget(secure)].map(|value| (header::SET_COOKIE, value)))
     }
 
     /// Returns the name and the rights of the user whose session cookie a request has.
@@ -232,28 +237,26 @@ impl Sessions {
     }
 
     fn session(&self, secret: &str) -> Option<Session> {
-        let session = self.open.lock().ok()?.get(secret).cloned();
+        let session = self.open.lock().get(secret).cloned();
         session.filter(|session| session.since.elapsed() < SESSION_LIFETIME)
     }
 
     /// Makes every session older.
     #[cfg(test)]
     pub(super) fn age(&self, by: Duration) {
-        let mut open = self.open.lock().expect("invariant: no test has panicked");
+        let mut open = self.open.lock();
         for session in open.values_mut() {
             session.since -= by;
-            session.allowed -= by;
+            session.checked_at -= by;
         }
     }
 
     fn set_allowed(&self, secret: &str, is_allowed: bool, caller: Option<Caller>) {
-        let Ok(mut open) = self.open.lock() else {
-            return;
-        };
+        let mut open = self.open.lock();
         if !is_allowed {
             open.remove(secret);
         } else if let Some(session) = open.get_mut(secret) {
-            session.allowed = Instant::now();
+            session.checked_at = Instant::now();
             session.caller = caller.or(session.caller.take());
         }
     }
@@ -283,10 +286,11 @@ impl FromRequestParts<Arc<Console>> for User {
         let Session {
             client,
             form_token,
-            allowed,
+            checked_at,
             ..
         } = sessions.session(&secret).ok_or(PageError::SignIn)?;
-        if allowed.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {
+
+        if checked_at.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {
             let (is_allowed, caller) = match console.replica.is_readable_by(&client).await {
                 Ok(is_allowed) => (is_allowed, caller(&client).await),
                 // If the cluster is unreachable, the last decision stands. The overview page
@@ -303,10 +307,11 @@ impl FromRequestParts<Arc<Console>> for User {
 }
 
 fn is_access_denied(error: &anyhow::Error) -> bool {
-    let client_error = error.downcast_ref::<candor_client::Error>();
-    client_error.is_some_and(|client_error| {
-        ["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&client_error.code())
-    })
+    error
+        .downcast_ref::<candor_client::Error>()
+        .is_some_and(|client_error| {
+            ["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&client_error.code())
+        })
 }
 
 fn secret(headers: &HeaderMap) -> Option<String> {

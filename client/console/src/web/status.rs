@@ -9,9 +9,12 @@ pub(super) enum Status {
     Failed,
 }
 
+/// The state of a check, and its evidence in words.
+pub(super) type Check = (Status, String);
+
 /// A check with its evidence.
 #[derive(Clone)]
-pub(super) struct Item {
+pub(super) struct ChecklistItem {
     pub(super) title: String,
     pub(super) status: Status,
     pub(super) evidence: String,
@@ -47,8 +50,8 @@ impl Status {
     }
 }
 
-impl Item {
-    pub(super) fn new(title: &str, (status, evidence): (Status, String)) -> Self {
+impl ChecklistItem {
+    pub(super) fn new(title: &str, (status, evidence): Check) -> Self {
         Self {
             title: title.to_owned(),
             status,
@@ -59,7 +62,7 @@ impl Item {
     }
 
     /// Creates an item from a check that may itself have failed.
-    pub(super) fn of(title: &str, result: anyhow::Result<(Status, String)>) -> Self {
+    pub(super) fn from_result(title: &str, result: anyhow::Result<Check>) -> Self {
         let unknown = |error| (Status::Unknown, format!("Could not check: {error:#}."));
         Self::new(title, result.unwrap_or_else(unknown))
     }

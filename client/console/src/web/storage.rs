@@ -25,9 +25,13 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    pub(super) async fn of(snapshot: &Snapshot, client: &Client) -> Self {
+    pub(super) async fn load(snapshot: &Snapshot, client: &Client) -> Self {
         let mut replica_bytes = 0;
-        for path in snapshot.segments.iter().filter_map(|one| one.path()) {
+        for path in snapshot
+            .segments
+            .iter()
+            .filter_map(|segment| segment.path())
+        {
             // Retention may have removed the file since.
             replica_bytes += tokio::fs::metadata(path).await.map_or(0, |file| file.len());
         }
@@ -40,6 +44,7 @@ impl Storage {
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("No node responded in time.".to_owned()),
         };
+
         let first = snapshot.first.0;
         Self {
             node,
@@ -79,8 +84,10 @@ fn last_time(archive: &ArchiveStatus) -> Option<String> {
 
 /// Formats the age at which files are archived.
 fn age(archive: &ArchiveStatus) -> String {
+    const DAY_SECONDS: u64 = 86_400;
+
     match archive.after_s {
-        seconds @ ..172_800 => format!("{seconds} seconds"),
-        seconds => format!("{} days", seconds / 86_400),
+        seconds if seconds < 2 * DAY_SECONDS => format!("{seconds} seconds"),
+        seconds => format!("{} days", seconds / DAY_SECONDS),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use askama::Template;
@@ -13,6 +13,7 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::sync::OnceCell;
 
@@ -20,7 +21,7 @@ use super::Console;
 use super::error::PageError;
 use super::form::Fields;
 use super::frame::Frame;
-use super::refusal::{Sent, is_upload};
+use super::refusal::{SubmittedFields, is_upload};
 use super::session::{User, new_secret};
 use super::status::Status;
 use super::upload::{self, Upload};
@@ -33,6 +34,8 @@ const LIFETIME: Duration = Duration::from_hours(12);
 
 /// How long a change waits for the replica, so that the next page shows its effect.
 const REPLICATION_WAIT: Duration = Duration::from_secs(3);
+
+const REPLICATION_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A posted form whose sender and token were checked.
 pub(super) struct Submission {
@@ -49,7 +52,7 @@ pub(super) struct Submission {
     source = r#"<input type="hidden" name="token" value="{{ token }}"><input type="hidden" name="form" value="{{ id }}"><input type="hidden" name="page" value="{{ page }}">"#,
     ext = "html"
 )]
-pub(super) struct Guard {
+pub(super) struct HiddenFields {
     token: String,
     id: String,
     /// The page that is shown again if the form is refused.
@@ -68,16 +71,16 @@ pub(super) struct Outcome {
 
 /// The URL parameter that names a result.
 #[derive(Deserialize)]
-pub(super) struct Done {
+pub(super) struct OutcomeParams {
     #[serde(default)]
     done: String,
 }
 
 /// The recent submissions, by key.
 #[derive(Default)]
-pub(super) struct Submissions(Mutex<BTreeMap<String, Arc<Submitted>>>);
+pub(super) struct Submissions(Mutex<BTreeMap<String, Arc<SubmissionState>>>);
 
-struct Submitted {
+struct SubmissionState {
     since: Instant,
     /// The form token of the session that may see the result.
     owner: String,
@@ -92,7 +95,7 @@ impl FromRequest<Arc<Console>> for Submission {
         let user = User::from_request_parts(&mut parts, console).await?;
         let (mut fields, upload) = if is_upload(&parts) {
             let (fields, upload) = upload::read(&parts, body).await?;
-            if let Some(Sent(sent)) = parts.extensions.get::<Sent>() {
+            if let Some(SubmittedFields(sent)) = parts.extensions.get::<SubmittedFields>() {
                 sent.get_or_init(|| fields.clone());
             }
             (fields, upload)
@@ -108,6 +111,7 @@ impl FromRequest<Arc<Console>> for Submission {
         if !fields.has("form") {
             fields.add("form".to_owned(), new_secret());
         }
+
         let file = upload.as_ref().and_then(|file| file.bytes.as_deref());
         let texts = serde_json::to_vec(&fields)?;
         Ok(Self {
@@ -153,7 +157,7 @@ pub(super) async fn replicate(console: Arc<Console>, client: Client) -> anyhow::
         if console.replica.snapshot()?.checkpoint.size() >= size {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(REPLICATION_POLL_INTERVAL).await;
     }
 }
 
@@ -168,6 +172,7 @@ pub(super) fn explain(error: anyhow::Error) -> PageError {
         _ if error.is::<MissingRight>() => error.to_string(),
         _ => return error.into(),
     };
+
     let text = format!(
         "Your token may not do this, and nothing was changed: {message}. Ask an operator for a \
          token with that right, and sign in with it."
@@ -212,7 +217,7 @@ async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
     }
 }
 
-impl Guard {
+impl HiddenFields {
     pub(super) fn new(user: &User) -> Self {
         Self {
             token: user.form_token.clone(),
@@ -232,26 +237,31 @@ impl Outcome {
     }
 }
 
-impl Done {
+impl OutcomeParams {
     pub(super) fn outcome(&self, console: &Console, user: &User) -> Option<Outcome> {
-        let all = console.submissions.0.lock().ok()?;
-        let own = all.get(&self.done)?;
-        let outcome = own.outcome.get().filter(|_| own.owner == user.form_token);
-        outcome.cloned()
+        let submissions = console.submissions.0.lock();
+        let submitted = submissions.get(&self.done)?;
+        if submitted.owner != user.form_token {
+            return None;
+        }
+        submitted.outcome.get().cloned()
     }
 }
 
 impl Submissions {
-    fn open(&self, submission: &Submission) -> Arc<Submitted> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, submitted| submitted.since.elapsed() < LIFETIME);
-        let submitted = all.entry(submission.key.clone()).or_insert_with(|| {
-            Arc::new(Submitted {
-                since: Instant::now(),
-                owner: submission.user.form_token.clone(),
-                outcome: OnceCell::new(),
-            })
-        });
+    fn open(&self, submission: &Submission) -> Arc<SubmissionState> {
+        let mut submissions = self.0.lock();
+        submissions.retain(|_, submitted| submitted.since.elapsed() < LIFETIME);
+
+        let submitted = submissions
+            .entry(submission.key.clone())
+            .or_insert_with(|| {
+                Arc::new(SubmissionState {
+                    since: Instant::now(),
+                    owner: submission.user.form_token.clone(),
+                    outcome: OnceCell::new(),
+                })
+            });
         Arc::clone(submitted)
     }
 }

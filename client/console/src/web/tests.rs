@@ -40,7 +40,7 @@ struct Browser {
     headers: Vec<(&'static str, String)>,
 }
 
-struct Page {
+struct TestsPage {
     status: u16,
     headers: HeaderMap,
     html: String,
@@ -88,15 +88,15 @@ impl Browser {
         format!("{name}={}", rest.split('"').next().unwrap())
     }
 
-    async fn get(&self, path: &str) -> Page {
+    async fn get(&self, path: &str) -> TestsPage {
         self.send("GET", path, "").await
     }
 
-    async fn post(&self, path: &str, form: &str) -> Page {
+    async fn post(&self, path: &str, form: &str) -> TestsPage {
         self.send("POST", path, form).await
     }
 
-    async fn send(&self, method: &str, path: &str, form: &str) -> Page {
+    async fn send(&self, method: &str, path: &str, form: &str) -> TestsPage {
         let mut request = Request::builder().method(method).uri(path);
         request = request.header("content-type", "application/x-www-form-urlencoded");
         for (name, value) in &self.headers {
@@ -107,7 +107,7 @@ impl Browser {
         let response = app(&self.console).oneshot(request).await.unwrap();
         let (parts, body) = response.into_parts();
         let body = to_bytes(body, usize::MAX).await.unwrap();
-        Page {
+        TestsPage {
             status: parts.status.as_u16(),
             headers: parts.headers,
             html: String::from_utf8(body.into()).unwrap(),
@@ -119,7 +119,7 @@ impl Browser {
     }
 }
 
-impl Page {
+impl TestsPage {
     fn header(&self, name: &str) -> &str {
         self.headers
             .get(name)
@@ -365,7 +365,7 @@ fn recorded_and_typed_text_is_never_markup() {
             pages.push((path, user.get(path).await));
         }
 
-        for (path, Page { html, .. }) in pages {
+        for (path, TestsPage { html, .. }) in pages {
             assert!(html.contains("&#60;xss&#62;"), "{path} lacks the text");
             assert!(
                 !html.contains("<xss") && !html.contains('\u{202e}'),
@@ -383,7 +383,8 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
             "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
             "authorities": [{"name": "desk", "decide": ["service"]}],
         });
-        let [ann, bo] = ["ann", "bo"].map(|name| ledger.client.pseudonym(name));
+        let ann = ledger.client.pseudonym("ann");
+        let bo = ledger.client.pseudonym("bo");
         ledger.add(json!({"id": "candor.tenant", "kind": "candor.tenant", "strict": false}));
         ledger.add(json!({
             "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
@@ -406,12 +407,11 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
             user.get(path).await.expect(200, expected);
         }
 
-        let items = super::tasks::readiness::record_items(Arc::clone(&user.console));
-        let items: Vec<_> = items
+        let items: Vec<_> = super::tasks::readiness::record_items(Arc::clone(&user.console))
             .await
             .unwrap()
             .into_iter()
-            .map(|it| it.evidence)
+            .map(|item| item.evidence)
             .collect();
         let items = items.join("\n");
         for expected in [
@@ -711,7 +711,7 @@ fn a_check_of_no_entries_is_not_a_yes() {
             crate::replica::now(),
             crate::replica::CheckResult::Valid(String::new()),
         );
-        browser.console.health.lock().unwrap().checked = Some(checked);
+        browser.console.health.lock().checked = Some(checked);
         let passed = || super::overview::unaltered(&browser.console).passed;
         assert_eq!(passed(), None);
         ledger.add(json!({"id": "a"}));

@@ -34,7 +34,7 @@ const DEPTH_MAX: usize = 12;
 
 #[derive(Template)]
 #[template(path = "trace.html")]
-struct Page {
+struct TracePage {
     id: String,
     /// The IDs of the trace's cases, with their links.
     cases: BTreeMap<String, String>,
@@ -45,11 +45,11 @@ struct Page {
 #[derive(Template)]
 #[template(path = "tree.html")]
 pub(super) struct Tree {
-    steps: Vec<Step>,
+    steps: Vec<TraceStep>,
     is_cut: bool,
 }
 
-struct Step {
+struct TraceStep {
     kind: String,
     colour: &'static str,
     name: String,
@@ -85,42 +85,51 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
         Subject::Decision(id) => Some((id.clone(), frame.link(&url("/case", &[("id", id)])))),
         _ => None,
     });
-    render(&Page {
+    render(&TracePage {
         id: escaped(id).to_string(),
         cases: cases.collect(),
-        tree: Tree::of(entries.iter().filter_map(Record::of).collect()),
+        tree: Tree::from_records(entries.iter().filter_map(Record::of).collect()),
         as_of: view.snapshot.as_of(),
     })
 }
 
 impl Tree {
     /// Returns the tree of a case, if an agent or a tool took part in it.
-    pub(super) fn of_case<'e>(entries: impl Iterator<Item = &'e Entry>) -> Option<Self> {
+    pub(super) fn for_case<'e>(entries: impl Iterator<Item = &'e Entry>) -> Option<Self> {
         let is_run = |record: &Record<'_>| RUN_KINDS.iter().any(|kind| record.is(kind));
         let is_step = |record: &Record<'_>| {
             is_run(record) || record.is("inference") || record.text("span_id").is_some()
         };
         let steps: Vec<_> = entries.filter_map(Record::of).filter(is_step).collect();
-        steps.iter().any(is_run).then(|| Self::of(steps))?
+        if !steps.iter().any(is_run) {
+            return None;
+        }
+        Self::from_records(steps)
     }
 
-    fn of(mut records: Vec<Record<'_>>) -> Option<Self> {
+    fn from_records(mut records: Vec<Record<'_>>) -> Option<Self> {
         let is_cut = records.len() > SPANS_MAX;
         records.truncate(SPANS_MAX);
         records.sort_by_key(|record| (record.occurred(), record.entry.seq));
+
         let origin = records.first()?.occurred().as_millis();
         let start = |record: Record<'_>| {
             let millis = u32::try_from(record.occurred().as_millis() - origin);
             // In a coding agent's log, a tool has the time of its result.
             let is_logged =
                 record.text("capture") == Some("telemetry") && record.text("span_id").is_none();
-            let earlier = latency(record).filter(|_| is_logged && record.is("tool"));
-            (f64::from(millis.unwrap_or(u32::MAX)) - earlier.unwrap_or(0.0)).max(0.0)
+            let elapsed = if is_logged && record.is("tool") {
+                latency(record).unwrap_or(0.0)
+            } else {
+                0.0
+            };
+            (f64::from(millis.unwrap_or(u32::MAX)) - elapsed).max(0.0)
         };
         let ends = records
             .iter()
-            .map(|one| start(*one) + latency(*one).unwrap_or(0.0));
-        let percent = 100.0 / ends.fold(1.0, f64::max);
+            .map(|record| start(*record) + latency(*record).unwrap_or(0.0));
+        let percent_per_milli = 100.0 / ends.fold(1.0, f64::max);
+
         let ordered = depth_first(&records);
         let next_depths = ordered.iter().skip(1).map(|(_, depth)| *depth).chain([0]);
         let steps = ordered
@@ -129,20 +138,24 @@ impl Tree {
             .map(|(&(record, depth), next)| {
                 let (kind, colour, name) = describe(record);
                 let entry = record.entry.seq.to_string();
-                let width = (latency(record).unwrap_or(0.0) * percent).max(1.0);
-                Step {
+                let width = (latency(record).unwrap_or(0.0) * percent_per_milli).max(1.0);
+                TraceStep {
                     kind,
                     colour,
                     name,
                     url: Frame::current().link(&url("/entry", &[("seq", &entry)])),
-                    note: note(record),
+                    note: annotation(record),
                     status: status(record),
                     duration: Unit::Millis.format_known(latency(record)),
-                    bar: ((start(record) * percent).min(100.0 - width), width),
+                    bar: (
+                        (start(record) * percent_per_milli).min(100.0 - width),
+                        width,
+                    ),
                     has_children: next > depth,
                     closes: depth.saturating_sub(next),
                 }
             });
+
         Some(Self {
             steps: steps.collect(),
             is_cut,
@@ -166,11 +179,12 @@ fn status(record: Record<'_>) -> Option<(String, &'static str)> {
         };
         return Some((escaped(permission).to_string(), class));
     }
+
     let status = escaped(record.text("status")?).to_string();
     badge("status", &status).map(|class| (status, class))
 }
 
-fn note(record: Record<'_>) -> String {
+fn annotation(record: Record<'_>) -> String {
     if record.is("tool_permission") {
         return "not a human review".to_owned();
     }
@@ -208,11 +222,14 @@ fn describe(record: Record<'_>) -> (String, &'static str, String) {
         "guardrail" | "retrieval" => (kind, "s1", &["step_name", "operation"]),
         _ => (kind, "s1", &["prediction", "action", "operation"]),
     };
-    let name = fields.iter().find_map(|field| record.field(field));
-    let name = name.map_or_else(
-        || format!("entry {}", record.entry.seq),
-        |name| escaped(&value_text(name)).to_string(),
-    );
+
+    let name = fields
+        .iter()
+        .find_map(|field| record.field(field))
+        .map_or_else(
+            || format!("entry {}", record.entry.seq),
+            |name| escaped(&value_text(name)).to_string(),
+        );
     (kind.to_owned(), colour, name)
 }
 
@@ -222,8 +239,9 @@ fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
     let key = |record: Record<'e>, field| Some((record.text("trace_id"), record.text(field)?));
     let spans: BTreeSet<_> = records
         .iter()
-        .filter_map(|one| key(*one, "span_id"))
+        .filter_map(|record| key(*record, "span_id"))
         .collect();
+
     let mut children = BTreeMap::<_, Vec<_>>::new();
     let mut pending = Vec::new();
     for record in records.iter().rev().copied() {
@@ -237,9 +255,10 @@ fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
     loop {
         while let Some((record, depth)) = pending.pop() {
             ordered.push((record, depth));
-            let own = key(record, "span_id").and_then(|span| children.remove(&span));
+            let child_records = key(record, "span_id").and_then(|span| children.remove(&span));
             pending.extend(
-                own.into_iter()
+                child_records
+                    .into_iter()
                     .flatten()
                     .map(|child| (child, DEPTH_MAX.min(depth + 1))),
             );

@@ -51,6 +51,7 @@ impl Unit {
             _ if value >= 1e3 => (1e3, "k"),
             _ => (1.0, ""),
         };
+
         let digits = format!("{:.6}", value / divisor);
         format!(
             "{}{suffix}",
@@ -65,9 +66,10 @@ pub(super) fn grouped(number: &str) -> String {
         .strip_prefix('-')
         .map_or(("", number), |rest| ("-", rest));
     let length = number.bytes().take_while(u8::is_ascii_digit).count();
+
     let mut text = sign.to_owned();
-    for (at, char) in number.chars().enumerate() {
-        if at > 0 && at < length && (length - at).is_multiple_of(3) {
+    for (index, char) in number.chars().enumerate() {
+        if index > 0 && index < length && (length - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(char);
@@ -90,15 +92,17 @@ pub(super) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
 
 /// Formats an amount with its currency, if that is known.
 pub(super) fn money(amount: f64, currency: &str) -> String {
-    let text = format!("{} {currency}", Unit::Money.format(amount));
-    text.trim_end().to_owned()
+    format!("{} {currency}", Unit::Money.format(amount))
+        .trim_end()
+        .to_owned()
 }
 
 /// Turns the reason of a verdict, which is written for a terminal, into a sentence.
 pub(super) fn sentence(reason: &str) -> String {
     let mut text = String::new();
-    for (at, part) in escaped(reason).to_string().split('`').enumerate() {
-        if at % 2 == 1 {
+    for (index, part) in escaped(reason).to_string().split('`').enumerate() {
+        // Every second part was between backticks.
+        if index % 2 == 1 {
             text.extend(["“", part, "”"]);
         } else {
             text.push_str(&with_plain_times(part));
@@ -114,7 +118,7 @@ pub(super) fn sentence(reason: &str) -> String {
 /// Writes each time such as `2026-05-14T10:00:00Z` as all pages do.
 pub(super) fn with_plain_times(text: &str) -> String {
     let plain = |word: &str| {
-        let (time, rest) = word.split_at_checked(20)?;
+        let (time, rest) = word.split_at_checked("YYYY-MM-DDThh:mm:ssZ".len())?;
         let (day, clock) = time.strip_suffix('Z')?.split_once('T')?;
         Micros::parse_typed(time).ok()?;
         Some(format!("{day} {clock} UTC{rest}"))

@@ -27,14 +27,16 @@ pub(super) struct Upload {
 }
 
 pub(super) async fn read(parts: &Parts, body: Body) -> anyhow::Result<(Fields, Option<Upload>)> {
-    let kind = parts.headers.get(header::CONTENT_TYPE);
-    let boundary = multer::parse_boundary(kind.map_or(Ok(""), |kind| kind.to_str())?)?;
+    let content_type = parts.headers.get(header::CONTENT_TYPE);
+    let boundary =
+        multer::parse_boundary(content_type.map_or(Ok(""), |content_type| content_type.to_str())?)?;
     let limits = SizeLimit::new()
         .whole_stream(BODY_BYTES_MAX)
         .per_field(TEXT_BYTES_MAX)
         .for_field(FIELD, BODY_BYTES_MAX);
     let constraints = Constraints::new().size_limit(limits);
     let mut form = Multipart::with_constraints(body.into_data_stream(), boundary, constraints);
+
     let mut fields = Fields::default();
     let mut upload = None;
     for _ in 0..=FIELDS_MAX {

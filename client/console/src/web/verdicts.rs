@@ -7,7 +7,7 @@ use tokio::task::block_in_place;
 use super::Console;
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::unit::grouped;
 use super::view::View;
 use crate::governance::{Judge, Tally, Verdicts};
@@ -20,26 +20,26 @@ const CASES_MAX: usize = 1_000;
 
 #[derive(Template)]
 #[template(path = "findings/answer.html")]
-struct Page {
-    counts: Counts,
+struct VerdictsPage {
+    counts: VerdictCounts,
     findings: Table,
     /// The numbers of listed and of matching cases, if not all are listed.
-    cut: Option<(String, String)>,
+    truncation: Option<(String, String)>,
     as_of: String,
 }
 
 /// The number of cases in the time range with each answer to each question.
 #[derive(Template)]
 #[template(path = "findings/counts.html")]
-pub(super) struct Counts {
-    questions: Vec<Answers>,
+pub(super) struct VerdictCounts {
+    questions: Vec<QuestionCounts>,
     /// The number of violations that the time range leaves out, if any.
     hidden: Option<String>,
     has_approvers: bool,
 }
 
 /// The number of cases with each answer to a question.
-pub(super) struct Answers {
+pub(super) struct QuestionCounts {
     pub(super) question: Question,
     counts: [Count; Rating::ALL.len()],
 }
@@ -53,8 +53,8 @@ pub(super) struct Count {
     pub(super) url: String,
 }
 
-impl Answers {
-    pub(super) fn of(tally: &Tally) -> Vec<Self> {
+impl QuestionCounts {
+    pub(super) fn from_tally(tally: &Tally) -> Vec<Self> {
         let count = |question: Question, answer: Rating| {
             let cases = tally.count(Some(question), answer);
             let params = [("question", question.name()), ("answer", answer.name())];
@@ -70,6 +70,7 @@ impl Answers {
                 url: url("/findings", &params),
             }
         };
+
         let answers = Question::ALL.map(|question| Self {
             question,
             counts: Rating::ALL.map(|answer| count(question, answer)),
@@ -87,15 +88,15 @@ impl Answers {
     }
 }
 
-impl Counts {
+impl VerdictCounts {
     pub(super) async fn load(console: &Console) -> anyhow::Result<Self> {
         let (_, judge, (tally, hidden)) = console.judged(tally_in_range).await?;
-        Ok(Self::of(&tally, hidden, &judge))
+        Ok(Self::new(&tally, hidden, &judge))
     }
 
-    fn of(tally: &Tally, hidden: u64, judge: &Judge) -> Self {
+    fn new(tally: &Tally, hidden: u64, judge: &Judge) -> Self {
         Self {
-            questions: Answers::of(tally),
+            questions: QuestionCounts::from_tally(tally),
             hidden: (hidden > 0).then(|| grouped(&hidden.to_string())),
             has_approvers: !judge.approvers.is_empty(),
         }
@@ -104,16 +105,20 @@ impl Counts {
 
 fn period() -> Option<Span> {
     let range = &Frame::current().range;
-    (!range.key.is_empty()).then(|| Span {
+    if range.key.is_empty() {
+        return None;
+    }
+
+    Some(Span {
         first: range.since.map_or(0, |since| since.0),
         last: range.until.map_or(u64::MAX, |until| until.0),
     })
 }
 
 /// Counts the cases in the time range, and the violations outside it.
-fn tally_in_range(all: &Verdicts<'_>) -> anyhow::Result<(Tally, u64)> {
-    let tally = all.tally(period())?;
-    let hidden = all.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
+fn tally_in_range(verdicts: &Verdicts<'_>) -> anyhow::Result<(Tally, u64)> {
+    let tally = verdicts.tally(period())?;
+    let hidden = verdicts.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
     Ok((tally, hidden))
 }
 
@@ -122,24 +127,29 @@ pub(super) async fn page(console: &Console) -> PageResult {
     let frame = Frame::current();
     let question = Question::ALL
         .into_iter()
-        .find(|one| one.name() == frame.param("question"));
+        .find(|question| question.name() == frame.param("question"));
     let answer = Rating::ALL
         .into_iter()
-        .find(|one| one.name() == frame.param("answer"));
-    let answer = answer.unwrap_or(Rating::No);
-    let select = |all: &Verdicts<'_>| {
+        .find(|rating| rating.name() == frame.param("answer"))
+        .unwrap_or(Rating::No);
+
+    let select = |verdicts: &Verdicts<'_>| {
         Ok((
-            tally_in_range(all)?,
-            all.newest(period(), question, answer, CASES_MAX)?,
+            tally_in_range(verdicts)?,
+            verdicts.newest(period(), question, answer, CASES_MAX)?,
         ))
     };
     let (view, judge, ((tally, hidden), cases)) = console.judged(select).await?;
+
     let accept = |finding: &Finding| {
-        let is_asked =
-            question.map_or(finding.question.is_binding(), |one| one == finding.question);
-        is_asked && finding.rating() == answer
+        let is_selected = match question {
+            Some(question) => question == finding.question,
+            None => finding.question.is_binding(),
+        };
+        is_selected && finding.rating() == answer
     };
     let findings = judge.findings(&view.tables, (&cases, Vec::new()), accept);
+
     let title = match question {
         Some(question) => format!("{question} {answer}"),
         None => format!("Governed? {answer}"),
@@ -148,19 +158,19 @@ pub(super) async fn page(console: &Console) -> PageResult {
         id: "rows",
         title: &title,
         source: Source::Rows(findings.await?),
-        rows: ROWS_ALONE,
+        rows: ROWS_FULL_PAGE,
         empty: "No case in this time range has this answer. Select a count above to see others.",
     });
     let mut findings = findings.await?;
     mark_unusual(&mut findings, question);
 
     let total = tally.count(question, answer);
-    let cut = (total > CASES_MAX.try_into()?)
+    let truncation = (total > CASES_MAX.try_into()?)
         .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));
-    render(&Page {
-        counts: Counts::of(&tally, hidden, &judge),
+    render(&VerdictsPage {
+        counts: VerdictCounts::new(&tally, hidden, &judge),
         findings,
-        cut,
+        truncation,
         as_of: view.snapshot.as_of(),
     })
 }

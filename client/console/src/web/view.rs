@@ -1,7 +1,7 @@
 //! The data that one page reads.
 
 use super::Console;
-use super::filter::Filter;
+use super::filter::PageFilter;
 use super::prices::Prices;
 use crate::replica::Snapshot;
 use crate::sql::Tables;
@@ -11,7 +11,7 @@ pub(super) struct View {
     pub(super) snapshot: Snapshot,
     pub(super) tables: Tables,
     /// The restriction that `tables` has. It does not apply to `snapshot`.
-    pub(super) filter: Filter,
+    pub(super) filter: PageFilter,
     /// The code of the currency of all amounts. It is empty until somebody has set it.
     pub(super) currency: String,
 }
@@ -19,10 +19,10 @@ pub(super) struct View {
 impl Console {
     /// Returns a view of the entries of the console's tenant.
     pub(super) async fn view(&self) -> anyhow::Result<View> {
-        self.filtered_view(Filter::default()).await
+        self.filtered_view(PageFilter::default()).await
     }
 
-    pub(super) async fn filtered_view(&self, filter: Filter) -> anyhow::Result<View> {
+    pub(super) async fn filtered_view(&self, filter: PageFilter) -> anyhow::Result<View> {
         let snapshot = self.replica.snapshot()?;
         let tenant = Some(self.replica.client.tenant());
         let tables = self.engine.tables(&snapshot, tenant, filter.scope());

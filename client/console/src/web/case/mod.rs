@@ -12,8 +12,8 @@ use candor_ledger::ids::Seq;
 use candor_records::view::Record;
 use serde::Deserialize;
 
-mod lead;
 pub(super) mod review;
+mod summary;
 mod timeline;
 
 use super::Shared;
@@ -23,11 +23,11 @@ use super::frame::url;
 use super::internal::is_internal;
 use super::queries::file;
 use super::session::User;
-use super::submission::{Done, Guard, Outcome};
+use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::trace::Tree;
 use crate::governance::approvers;
 use crate::replica::as_of;
-use lead::Lead;
+use summary::CaseSummary;
 use timeline::Timeline;
 
 #[derive(Template)]
@@ -36,7 +36,7 @@ struct CasePage {
     id: String,
     name: String,
     outcome: Option<Outcome>,
-    lead: Lead,
+    summary: CaseSummary,
     findings: CaseFindings,
     timeline: Timeline,
     tree: Option<Tree>,
@@ -44,7 +44,7 @@ struct CasePage {
     /// Whether the page has read the contents, and whether there are any.
     shows_contents: bool,
     has_contents: bool,
-    guard: Guard,
+    guard: HiddenFields,
     as_of: String,
 }
 
@@ -73,36 +73,37 @@ pub(super) async fn timeline(
     State(console): Shared,
     user: User,
     Query(params): Query<CaseParams>,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
 ) -> Result<Response, PageError> {
     let story = story(&user.client, &params).await?;
-    if let Some(page) = proper_page(&story) {
+    if let Some(page) = redirect_target(&story) {
         return Ok(Redirect::to(&page).into_response());
     }
 
     let trail = &story.trail;
     let entries = || trail.entries.iter().map(|event| &event.entry);
-    let tree = Tree::of_case(entries());
-    let timeline = Timeline::of(&story, tree.is_some());
+    let tree = Tree::for_case(entries());
+    let timeline = Timeline::from_story(&story, tree.is_some());
     let judgement = story.judge(&approvers(&console.folder)?);
     let mut records = entries().filter(|entry| Record::of(entry).is_some());
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
     let findings = match &trail.subject {
-        Subject::Decision(id) => console.findings_of_case(id).await,
+        Subject::Decision(id) => console.case_findings(id).await,
         _ => CaseFindings::default(),
     };
+
     let page = CasePage {
         findings,
         name: escaped(&params.id).to_string(),
         outcome: done.outcome(&console, &user),
-        lead: Lead::of(&story, &timeline, &judgement),
+        summary: CaseSummary::new(&story, &timeline, &judgement),
         timeline,
         tree,
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
         has_contents: records.any(|entry| !trail.remaining_contents(entry.seq).is_empty()),
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
         as_of: as_of.unwrap_or_default(),
         id: params.id,
     };
@@ -110,16 +111,17 @@ pub(super) async fn timeline(
 }
 
 /// Returns the page of a subject that is no case.
-fn proper_page(story: &Story) -> Option<String> {
+fn redirect_target(story: &Story) -> Option<String> {
     let subject = &story.trail.subject;
     if let Subject::Model(model) = subject {
         let params = [("name", &*model.name), ("version", &*model.version)];
         return Some(url("/model", &params));
     }
+
     let entries = story.trail.entries.iter().map(|event| &event.entry);
     let mut records = entries.filter(|entry| Record::of(entry).is_some());
-    let entries = url("/entries", &[("subject", &subject.to_string())]);
-    records.all(is_internal).then_some(entries)
+    let entries_url = url("/entries", &[("subject", &subject.to_string())]);
+    records.all(is_internal).then_some(entries_url)
 }
 
 /// Returns a case's evidence, with the heads and time stamps that the ledger has.

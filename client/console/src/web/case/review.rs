@@ -27,7 +27,8 @@ pub(in crate::web) async fn record(
 ) -> Result<Redirect, PageError> {
     let form = &submission.fields;
     let client = submission.user.client.clone();
-    let record = record_of(form)?;
+    let record = review_record(form)?;
+
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
@@ -35,12 +36,13 @@ pub(in crate::web) async fn record(
         let text = format!("The review is recorded in entry {seq}, under the actor {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
+
     let page = url("/case", &[("id", form.get("id"))]);
     submission.once(&console, &page, change).await
 }
 
 /// The reason is stored as erasable content.
-fn record_of(form: &Fields) -> anyhow::Result<NewRecord> {
+fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
     let action = form.get("action");
     let reason = form.optional("reason");
     if ACTIONS.iter().all(|(name, _)| *name != action) {

@@ -27,15 +27,18 @@ const TECHNICAL: [&str; 6] = [
 /// A run of this many hex digits is a hash.
 const HASH_DIGITS_MIN: usize = 32;
 
+/// Deeper steps are not indented further.
+const DEPTH_MAX: usize = 5;
+
 #[derive(Template)]
 #[template(path = "timeline.html")]
 pub(super) struct Timeline {
-    sections: Vec<Section>,
+    sections: Vec<TimelineSection>,
     /// What the proofs of the entries show, and what they do not.
     verification: String,
 }
 
-struct Section {
+struct TimelineSection {
     heading: &'static str,
     is_folded: bool,
     steps: Vec<Step>,
@@ -52,25 +55,26 @@ struct Step {
 
 impl Timeline {
     /// `has_tree` is whether the page also shows the processing steps as a tree.
-    pub(super) fn of(story: &Story, has_tree: bool) -> Self {
-        let mut all = timeline::Timeline::default();
-        let entries = story.trail.entries.iter().map(|one| &one.entry);
-        all.entries = entries.filter(|entry| !is_internal(entry)).collect();
-        all.models = story.models.iter().map(|one| &one.entry).collect();
-        all.results = story.results.iter().map(|one| &one.entry).collect();
+    pub(super) fn from_story(story: &Story, has_tree: bool) -> Self {
+        let mut timeline = timeline::Timeline::default();
+        let entries = story.trail.entries.iter().map(|event| &event.entry);
+        timeline.entries = entries.filter(|entry| !is_internal(entry)).collect();
+        timeline.models = story.models.iter().map(|event| &event.entry).collect();
+        timeline.results = story.results.iter().map(|event| &event.entry).collect();
         for ((seq, role), content) in &story.contents {
-            let read = (content.media_type.as_str(), &*content.value);
-            all.contents.insert((*seq, role.as_str()), read);
+            let typed_bytes = (content.media_type.as_str(), &*content.value);
+            timeline.contents.insert((*seq, role.as_str()), typed_bytes);
         }
 
-        let chapters = all.chapters_with_provenance();
+        let chapters = timeline.chapters_with_provenance();
         // The steps are all that some cases have, and they hold the prompts.
-        let leads = chapters.first().is_some_and(|first| first.heading == STEPS);
-        let shows_steps = (leads && !has_tree) || !story.contents.is_empty();
-        let section = |Chapter { heading, steps }| Section {
+        let starts_with_steps = chapters.first().is_some_and(|first| first.heading == STEPS);
+        let shows_steps = (starts_with_steps && !has_tree) || !story.contents.is_empty();
+
+        let section = |Chapter { heading, steps }| TimelineSection {
             heading,
             is_folded: BACKGROUND.contains(&heading) || (heading == STEPS && !shows_steps),
-            steps: steps.iter().map(Step::of).collect(),
+            steps: steps.iter().map(Step::new).collect(),
         };
         Self {
             sections: chapters.into_iter().map(section).collect(),
@@ -80,17 +84,18 @@ impl Timeline {
 
     /// Returns the entry, the headline and the time of each step of a chapter.
     pub(super) fn headlines(&self, heading: &str) -> Vec<(Seq, &str, &str)> {
-        let own = self.sections.iter().filter(|one| one.heading == heading);
-        let steps = own.flat_map(|section| &section.steps);
-        steps
+        self.sections
+            .iter()
+            .filter(|section| section.heading == heading)
+            .flat_map(|section| &section.steps)
             .map(|step| (step.seq, &*step.headline, &*step.time))
             .collect()
     }
 }
 
 impl Step {
-    fn of(step: &candor_client::Step) -> Self {
-        let shown = |(label, value): &(String, String)| {
+    fn new(step: &candor_client::Step) -> Self {
+        let escape_detail = |(label, value): &(String, String)| {
             let lines: Vec<_> = value
                 .lines()
                 .map(|line| escaped(line).to_string())
@@ -101,13 +106,14 @@ impl Step {
             };
             (escaped(label).to_string(), value)
         };
-        let details = step.details.iter().map(shown);
+        let details = step.details.iter().map(escape_detail);
         let (technical, facts) = details.partition(|(label, value)| is_technical(label, value));
+
         Self {
             headline: escaped(&step.headline).to_string(),
             time: with_plain_times(&step.time),
             seq: step.seq,
-            depth: step.depth.min(5),
+            depth: step.depth.min(DEPTH_MAX),
             facts,
             technical,
         }

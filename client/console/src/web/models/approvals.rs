@@ -9,7 +9,7 @@ use candor_records::json::from_canonical;
 use candor_records::mandate::{Document, Mandate, document_title};
 use candor_records::view::Record;
 
-use super::shown;
+use super::escape_text;
 use super::terms::Proposal;
 use crate::replica::{format_time, now};
 
@@ -28,15 +28,17 @@ pub(super) struct Approval {
 pub(super) fn current(lifecycle: &[Entry], accepted: &[String]) -> Vec<Approval> {
     let mut events = lifecycle.iter().filter_map(Record::of).collect::<Vec<_>>();
     events.sort_by_key(|event| (event.occurred(), event.entry.seq));
+
     let mut approvals: Vec<Approval> = Vec::new();
-    for (at, event) in events.iter().enumerate().rev() {
+    for (index, event) in events.iter().enumerate().rev() {
         if event.text("event") != Some("deployment_approved") {
             continue;
         }
-        let mut approval = Approval::of(*event);
+
+        let mut approval = Approval::from_event(*event);
         let covers = |later: &Approval| [None, approval.category()].contains(&later.category());
         if !approvals.iter().any(covers) {
-            approval.find_problems(&events, at, accepted);
+            approval.find_problems(&events, index, accepted);
             approvals.push(approval);
         }
     }
@@ -45,22 +47,27 @@ pub(super) fn current(lifecycle: &[Entry], accepted: &[String]) -> Vec<Approval>
 
 /// Names the state of a version by its best approval.
 pub(super) fn state(approvals: &[Approval]) -> &'static str {
-    let best = approvals.iter().min_by_key(|one| one.problems.len());
-    best.map_or("not approved", Approval::state)
+    approvals
+        .iter()
+        .min_by_key(|approval| approval.problems.len())
+        .map_or("not approved", Approval::state)
 }
 
 impl Approval {
-    fn of(event: Record<'_>) -> Self {
-        let terms = event.field("mandate").and_then(Value::as_object);
-        let terms = terms.map(from_canonical);
+    fn from_event(event: Record<'_>) -> Self {
+        let terms = event
+            .field("mandate")
+            .and_then(Value::as_object)
+            .map(from_canonical);
         let mandate = terms.clone().map(|terms| Mandate::parse(&terms.into()));
         let problem = match &mandate {
             Some(Ok(_)) => None,
-            Some(Err(error)) => Some(format!("Its mandate is invalid: {}.", shown(error))),
+            Some(Err(error)) => Some(format!("Its mandate is invalid: {}.", escape_text(error))),
             None => {
                 Some("It has no mandate, so no decision can be shown to keep to one.".to_owned())
             }
         };
+
         Self {
             seq: event.entry.seq,
             actor: event.entry.actor.clone(),
@@ -82,10 +89,10 @@ impl Approval {
         self.mandate.as_ref()?.category.as_deref()
     }
 
-    /// `events` are in the order in which they occurred, and this approval is the one `at`.
-    fn find_problems(&mut self, events: &[Record<'_>], at: usize, accepted: &[String]) {
+    /// `events` are in the order in which they occurred, and this approval is the one at `index`.
+    fn find_problems(&mut self, events: &[Record<'_>], index: usize, accepted: &[String]) {
         let mut problems = Vec::new();
-        for event in events.iter().skip(at) {
+        for event in events.iter().skip(index) {
             let name = match event.text("event") {
                 Some("retired") => "retired",
                 Some("rollback") => "rolled back",
@@ -99,8 +106,9 @@ impl Approval {
         if let Some(until) = until.filter(|until| *until < now()) {
             problems.push(("expired", format!("It ended on {}.", format_time(until))));
         }
+
         for metric in failed_metrics(events) {
-            let text = format!("The latest evaluation of {} failed.", shown(metric));
+            let text = format!("The latest evaluation of {} failed.", escape_text(metric));
             problems.push(("evaluation failed", text));
         }
 
@@ -108,7 +116,7 @@ impl Approval {
         let kinds: Vec<_> = documents.map(|document| document.kind).collect();
         let required = self.mandate.iter().flat_map(Mandate::required_documents);
         for kind in required.filter(|kind| !kinds.contains(&kind.as_str())) {
-            let title = shown(&document_title(kind));
+            let title = escape_text(&document_title(kind));
             let text = format!("A required document is not recorded: {title}.");
             problems.push(("document missing", text));
         }
@@ -117,6 +125,8 @@ impl Approval {
             let text = format!("{} is not in the console's list of approvers.", self.actor);
             problems.push(("approver not listed", text));
         }
+
+        // These go first, because the first problem names the approval's state.
         self.problems.splice(0..0, problems);
     }
 }
@@ -131,6 +141,9 @@ fn failed_metrics<'e>(events: &[Record<'e>]) -> Vec<&'e str> {
         Some((metric, item.get("passed")?.as_bool()?))
     });
     let latest: BTreeMap<_, _> = results.collect();
-    let failed = latest.into_iter().filter(|(_, passed)| !passed);
-    failed.map(|(metric, _)| metric).collect()
+    latest
+        .into_iter()
+        .filter(|(_, passed)| !passed)
+        .map(|(metric, _)| metric)
+        .collect()
 }

@@ -12,7 +12,7 @@ use candor_records::mandate::{
 };
 use serde::Deserialize;
 
-use super::{named_in, shown};
+use super::{escape_text, version_in_form};
 use crate::replica::format_time;
 use crate::web::Shared;
 use crate::web::error::PageError;
@@ -41,7 +41,7 @@ const TYPES: [(&str, &str); 9] = [
 ];
 
 /// A kind of document, with what is recorded of it.
-pub(super) struct Shelf {
+pub(super) struct DocumentGroup {
     pub(super) kind: String,
     pub(super) title: String,
     pub(super) is_required: bool,
@@ -65,7 +65,7 @@ pub(super) struct DownloadParams {
 }
 
 /// Lists the usual kinds, and any other that is recorded or required.
-pub(super) fn shelves(lifecycle: &[Entry], required: &[&str]) -> Vec<Shelf> {
+pub(super) fn document_groups(lifecycle: &[Entry], required: &[&str]) -> Vec<DocumentGroup> {
     let documents: Vec<_> = lifecycle.iter().rev().filter_map(Document::of).collect();
     let mut kinds = Vec::from(DOCUMENT_KINDS.map(|(kind, _)| kind));
     let others = documents.iter().map(|document| document.kind);
@@ -75,27 +75,30 @@ pub(super) fn shelves(lifecycle: &[Entry], required: &[&str]) -> Vec<Shelf> {
         }
     }
 
-    let shelf = |kind: &str| {
-        let own = documents.iter().filter(|document| document.kind == kind);
-        Shelf {
-            kind: shown(kind),
-            title: shown(&document_title(kind)),
+    let group = |kind: &str| {
+        let editions = documents.iter().filter(|document| document.kind == kind);
+        DocumentGroup {
+            kind: escape_text(kind),
+            title: escape_text(&document_title(kind)),
             is_required: required.contains(&kind),
-            editions: own.map(Edition::of).collect(),
+            editions: editions.map(Edition::from_document).collect(),
         }
     };
-    kinds.into_iter().map(shelf).collect()
+    kinds.into_iter().map(group).collect()
 }
 
 impl Edition {
-    fn of(document: &Document<'_>) -> Self {
+    fn from_document(document: &Document<'_>) -> Self {
         let entry = document.record.entry;
         Self {
             seq: entry.seq,
-            title: shown(document.title.unwrap_or_default()),
+            title: escape_text(document.title.unwrap_or_default()),
             recorded: format_time(entry.time),
             actor: entry.actor.clone(),
-            url: document.url.filter(|url| is_web_address(url)).map(shown),
+            url: document
+                .url
+                .filter(|url| is_web_address(url))
+                .map(escape_text),
             is_stored: document.is_stored,
         }
     }
@@ -110,9 +113,10 @@ pub(super) async fn add(
     State(console): Shared,
     mut submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let (subject, page) = named_in(&submission.fields)?;
-    let record = record_of(subject, &submission.fields, submission.upload.take())?;
+    let (subject, page) = version_in_form(&submission.fields)?;
+    let record = document_record(subject, &submission.fields, submission.upload.take())?;
     let client = submission.user.client.clone();
+
     let change = async move {
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
@@ -123,7 +127,11 @@ pub(super) async fn add(
     submission.once(&console, &page, change).await
 }
 
-fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow::Result<NewRecord> {
+fn document_record(
+    subject: Subject,
+    form: &Fields,
+    upload: Option<Upload>,
+) -> anyhow::Result<NewRecord> {
     let url = form.optional("url");
     if url.as_deref().is_some_and(|url| !is_web_address(url)) {
         return Err(invalid(
@@ -132,7 +140,7 @@ fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow:
         ));
     }
 
-    let file = upload.map(file_of).transpose()?;
+    let file = upload.map(validate_upload).transpose()?;
     let stated = form.optional("digest").map(|text| text.to_lowercase());
     let digest = match (&file, stated) {
         (Some((_, bytes)), stated) => {
@@ -142,10 +150,13 @@ fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow:
             }
             digest
         }
-        (None, Some(stated)) if hex::decode(&stated).is_ok_and(|it| it.len() == 32) => stated,
+        (None, Some(stated)) if hex::decode(&stated).is_ok_and(|digest| digest.len() == 32) => {
+            stated
+        }
         (None, Some(_)) => return Err(invalid("digest", "Enter 64 hex digits.")),
         (None, None) => return Err(invalid(FIELD, "Choose a file, or enter its SHA-256.")),
     };
+
     let fields = serde_json::json!({
         "event": DOCUMENT_EVENT, "document_kind": form.word("kind")?, "document_title": form.optional("title"),
         "document_digest": format!("sha-256:{digest}"), "document_url": url,
@@ -159,12 +170,16 @@ fn record_of(subject: Subject, form: &Fields, upload: Option<Upload>) -> anyhow:
 }
 
 /// Returns an upload's media type and bytes.
-fn file_of(upload: Upload) -> anyhow::Result<(&'static str, Vec<u8>)> {
+fn validate_upload(upload: Upload) -> anyhow::Result<(&'static str, Vec<u8>)> {
     let extension = upload.name.rsplit('.').next().unwrap_or_default();
-    let known = TYPES.iter().find(|it| it.0.eq_ignore_ascii_case(extension));
+    let media_type = TYPES
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(extension))
+        .map_or(UNKNOWN_TYPE, |(_, media_type)| media_type);
+
     let message = match upload.bytes {
         Some(bytes) if bytes.is_empty() => "The file is empty.".to_owned(),
-        Some(bytes) => return Ok((known.map_or(UNKNOWN_TYPE, |it| it.1), bytes)),
+        Some(bytes) => return Ok((media_type, bytes)),
         None => format!(
             "The file exceeds {FILE_MIB_MAX} MiB. Keep it elsewhere, and enter its address and its \
              SHA-256."
@@ -183,7 +198,11 @@ pub(super) async fn download(
     let document = Document::of(&recorded.entry);
     let document = document.with_context(|| format!("entry {seq} is not a model's document"))?;
     let content = user.client.read_content(seq, DOCUMENT_ROLE).await?;
-    let known = TYPES.iter().find(|it| content.media_type.starts_with(it.1));
-    let name = format!("{}-{seq}.{}", document.kind, known.map_or("bin", |it| it.0));
+
+    let extension = TYPES
+        .iter()
+        .find(|(_, media_type)| content.media_type.starts_with(media_type))
+        .map_or("bin", |(extension, _)| extension);
+    let name = format!("{}-{seq}.{extension}", document.kind);
     Ok(file(content.value.into(), UNKNOWN_TYPE, &name))
 }

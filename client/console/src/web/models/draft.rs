@@ -15,8 +15,8 @@ use candor_storage::file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::named_in;
 use super::terms::Proposal;
+use super::version_in_form;
 use crate::governance::approvers;
 use crate::replica::{format_time, now};
 use crate::web::Shared;
@@ -29,7 +29,7 @@ use crate::web::tasks::record_task;
 const DIRECTORY: &str = "drafts";
 
 #[derive(Deserialize, Serialize)]
-pub(super) struct Draft {
+pub(super) struct MandateDraft {
     /// The subject of the model version, for whoever reads the file.
     model: String,
     pub(super) proposal: Proposal,
@@ -37,7 +37,7 @@ pub(super) struct Draft {
     pub(super) drafted_at: String,
 }
 
-impl Draft {
+impl MandateDraft {
     pub(super) fn read(folder: &Path, subject: &Subject) -> anyhow::Result<Option<Self>> {
         let path = path(folder, subject);
         let read = || match std::fs::read(&path) {
@@ -75,16 +75,22 @@ pub(super) async fn save(
 ) -> Result<Redirect, PageError> {
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let ((subject, page), proposal) = (named_in(&form)?, Proposal::of(&form)?);
-    approval(&client, &subject, &proposal)?;
+    let (subject, page) = version_in_form(&form)?;
+    let proposal = Proposal::from_form(&form)?;
+    // Refuse a draft that could not be approved.
+    approval_record(&client, &subject, &proposal)?;
+
     let shared = Arc::clone(&console);
     let change = async move {
-        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
-        Draft::as_shown(folder, &subject, &form)?;
+        let folder = &shared.folder;
+        let _changing = shared.tasks.settings.lock().await;
+        MandateDraft::as_shown(folder, &subject, &form)?;
+
         // The nodes check the user's right, which they would not for a file alone.
         let fields = json!({ "draft_sha256": digest(&proposal) });
         let entry = record_task(&client, "mandate_drafted", fields).await?.entry;
-        let draft = Draft {
+
+        let draft = MandateDraft {
             model: subject.to_string(),
             proposal,
             drafted_by: entry.actor,
@@ -95,6 +101,7 @@ pub(super) async fn save(
         let written = std::fs::create_dir_all(folder.join(DIRECTORY))
             .and_then(|()| file::replace(&path, bytes));
         written.with_context(|| format!("cannot write `{}`", path.display()))?;
+
         let text = "The draft is saved. It has no effect until it is approved.";
         Ok(Outcome::new(Status::Ok, text.to_owned()))
     };
@@ -107,19 +114,22 @@ pub(super) async fn approve(
 ) -> Result<Redirect, PageError> {
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let (subject, page) = named_in(&form)?;
+    let (subject, page) = version_in_form(&form)?;
     if form.get("confirmed") != "yes" {
         return Err(invalid("confirmed", "Confirm that you approve these terms.").into());
     }
 
     let shared = Arc::clone(&console);
     let change = async move {
-        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
-        let draft = Draft::as_shown(folder, &subject, &form)?;
+        let folder = &shared.folder;
+        let _changing = shared.tasks.settings.lock().await;
+        let draft = MandateDraft::as_shown(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
         require_approver(&client, &approvers(folder)?).await?;
-        let record = approval(&client, &subject, &draft.proposal)?;
+
+        let record = approval_record(&client, &subject, &draft.proposal)?;
         let entry = client.add_record(record, ChangeOptions::default()).await?;
+
         let seq = entry.seq();
         let actor = &entry.entry.actor;
         let text = format!("The mandate is approved in entry {seq}, under the actor {actor}.");
@@ -140,11 +150,15 @@ pub(super) async fn discard(
 ) -> Result<Redirect, PageError> {
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let ((subject, page), shared) = (named_in(&form)?, Arc::clone(&console));
+    let (subject, page) = version_in_form(&form)?;
+
+    let shared = Arc::clone(&console);
     let change = async move {
-        let (folder, _changing) = (&shared.folder, shared.tasks.settings.lock().await);
-        let draft = Draft::as_shown(folder, &subject, &form)?;
+        let folder = &shared.folder;
+        let _changing = shared.tasks.settings.lock().await;
+        let draft = MandateDraft::as_shown(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
+
         let fields = json!({ "draft_sha256": digest(&draft.proposal) });
         record_task(&client, "mandate_draft_discarded", fields).await?;
         std::fs::remove_file(path(folder, &subject))?;
@@ -167,7 +181,11 @@ async fn require_approver(client: &Client, accepted: &[String]) -> anyhow::Resul
 }
 
 /// Returns the record that approves a proposal, if the ledger would store all of its terms.
-fn approval(client: &Client, subject: &Subject, proposal: &Proposal) -> anyhow::Result<NewRecord> {
+fn approval_record(
+    client: &Client,
+    subject: &Subject,
+    proposal: &Proposal,
+) -> anyhow::Result<NewRecord> {
     let terms = proposal.mandate.clone().into();
     let mandate = Mandate::parse(&terms).map_err(anyhow::Error::msg)?;
     if mandate.until.is_some_and(|until| until < now()) {

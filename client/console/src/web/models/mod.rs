@@ -22,10 +22,10 @@ mod version;
 use super::chart::Chart;
 use super::error::{PageResult, render};
 use super::figures::Figures;
-use super::filter::{Choices, Filter};
+use super::filter::{Choices, PageFilter};
 use super::form::{Fields, InField as _};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_ALONE};
+use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
 use super::view::View;
 use super::{Console, Shared};
@@ -47,12 +47,18 @@ const USES_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "models/list.html")]
-struct Page {
+struct ModelsPage {
     choices: Choices,
     versions: Table,
     chart: Chart,
     tables: Vec<Table>,
     as_of: String,
+}
+
+#[derive(Default)]
+struct UseCounts {
+    decisions: u64,
+    calls: u64,
 }
 
 /// The lifecycle records of each model version, in the ledger's order.
@@ -73,7 +79,9 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 
 async fn list(State(console): Shared, _: User) -> PageResult {
     let frame = Frame::current();
-    let view = console.filtered_view(Filter::of(&frame)).await?;
+    let view = console
+        .filtered_view(PageFilter::from_frame(&frame))
+        .await?;
     let accepted = approvers(&console.folder)?;
     let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
         versions(&view, &accepted),
@@ -82,7 +90,8 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         view.table("without-approval"),
         view.table("model-changes"),
     )?;
-    render(&Page {
+
+    render(&ModelsPage {
         choices,
         versions,
         chart: figures.models_chart(),
@@ -93,14 +102,21 @@ async fn list(State(console): Shared, _: User) -> PageResult {
 
 async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
     let lifecycles = lifecycles(&view.tables, &view.filter.model).await?;
-    let mut uses = BTreeMap::<_, [u64; 2]>::new();
+    let mut uses = BTreeMap::new();
     if view.filter.environment.is_empty() {
-        uses.extend(lifecycles.keys().map(|version| (version.clone(), [0, 0])));
+        uses.extend(
+            lifecycles
+                .keys()
+                .map(|version| (version.clone(), UseCounts::default())),
+        );
     }
 
     let add = |row: [Option<&str>; 4]| {
         let [model, version, decisions, calls] = row.map(Option::unwrap_or_default);
-        let counts = [decisions.parse()?, calls.parse()?];
+        let counts = UseCounts {
+            decisions: decisions.parse()?,
+            calls: calls.parse()?,
+        };
         uses.insert((model.to_owned(), version.to_owned()), counts);
         Ok(())
     };
@@ -114,20 +130,30 @@ async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
     let texts = |values: Vec<&str>| -> ArrayRef { Arc::new(StringArray::from(values)) };
     let counts = |values: Vec<u64>| -> ArrayRef { Arc::new(UInt64Array::from(values)) };
     let rows = RecordBatch::try_from_iter([
-        ("model", texts(uses.keys().map(|it| &*it.0).collect())),
+        (
+            "model",
+            texts(uses.keys().map(|(model, _)| model.as_str()).collect()),
+        ),
         (
             "model_version",
-            texts(uses.keys().map(|it| &*it.1).collect()),
+            texts(uses.keys().map(|(_, version)| version.as_str()).collect()),
         ),
         ("approval", texts(states.collect())),
-        ("decisions", counts(uses.values().map(|it| it[0]).collect())),
-        ("calls", counts(uses.values().map(|it| it[1]).collect())),
+        (
+            "decisions",
+            counts(uses.values().map(|count| count.decisions).collect()),
+        ),
+        (
+            "calls",
+            counts(uses.values().map(|count| count.calls).collect()),
+        ),
     ])?;
+
     let listing = Listing {
         id: "versions",
         title: "Model versions",
         source: Source::Rows(rows),
-        rows: ROWS_ALONE,
+        rows: ROWS_FULL_PAGE,
         empty: "No record names a model yet.",
     };
     view.list(listing).await
@@ -137,19 +163,19 @@ async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
 async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
     let sql = "SELECT line FROM lifecycle WHERE $model = '' OR model = $model ORDER BY seq";
     let params = vec![("model".to_owned(), name.to_owned())];
-    let mut all = Lifecycles::new();
+    let mut lifecycles = Lifecycles::new();
     let add = |entry: Entry| {
         if let Subject::Model(model) = &entry.subject {
             let version = (model.name.clone(), model.version.clone());
-            all.entry(version).or_default().push(entry);
+            lifecycles.entry(version).or_default().push(entry);
         }
     };
     tables.each_entry(sql, params, add).await?;
-    Ok(all)
+    Ok(lifecycles)
 }
 
 /// Returns the subject of a model version, if the ledger can have it.
-fn subject_of(name: &str, version: &str) -> anyhow::Result<Subject> {
+fn model_subject(name: &str, version: &str) -> anyhow::Result<Subject> {
     let name = name.to_owned();
     let version = version.to_owned();
     let subject = Subject::Model(Model { name, version });
@@ -157,17 +183,17 @@ fn subject_of(name: &str, version: &str) -> anyhow::Result<Subject> {
 }
 
 /// Returns the model version that a form names, and the URL of its page.
-fn named_in(form: &Fields) -> anyhow::Result<(Subject, String)> {
+fn version_in_form(form: &Fields) -> anyhow::Result<(Subject, String)> {
     let name = form.get("name");
     let version = form.get("version");
-    let subject = subject_of(name, version).in_field("version")?;
-    Ok((subject, page_of(name, version)))
+    let subject = model_subject(name, version).in_field("version")?;
+    Ok((subject, version_url(name, version)))
 }
 
-fn page_of(name: &str, version: &str) -> String {
+fn version_url(name: &str, version: &str) -> String {
     url("/model", &[("name", name), ("version", version)])
 }
 
-fn shown(text: &str) -> String {
+fn escape_text(text: &str) -> String {
     escaped(text).to_string()
 }

@@ -29,19 +29,20 @@ pub(super) struct Proposal {
 
 impl Proposal {
     /// Reads and validates a form.
-    pub(super) fn of(form: &Fields) -> anyhow::Result<Self> {
+    pub(super) fn from_form(form: &Fields) -> anyhow::Result<Self> {
         let mut terms = other_terms(form.get("other")).in_field("other")?;
         if let Some(category) = form.optional("category") {
             terms.insert("category".to_owned(), category.into());
         }
         if let Some(until) = form.optional("until") {
-            let end = Micros::parse_typed_end(&until);
-            end.map_err(|_| invalid("until", "Enter a date such as 2027-12-31."))?;
+            Micros::parse_typed_end(&until)
+                .map_err(|_| invalid("until", "Enter a date such as 2027-12-31."))?;
             terms.insert("until".to_owned(), until.into());
         }
 
         prepend(&mut terms, "bounds", bounds(form)?);
         prepend(&mut terms, "authorities", authorities(form));
+
         let outcome = hours(form, "outcome-hours")?;
         let outcome = outcome.map(|hours| json!({"kind": "outcome", "within_hours": hours}));
         let mut requires = take_object(&mut terms, "requires");
@@ -63,11 +64,12 @@ impl Proposal {
         })
     }
 
-    /// Returns the form from which [`Self::of`] reads the same terms.
+    /// Returns the form from which [`Self::from_form`] reads the same terms.
     pub(super) fn to_form(&self) -> Fields {
         let mut terms = self.mandate.clone();
         let mut form = Fields::default();
         let mut set = |name: &str, value: String| form.add(name.to_owned(), value);
+
         set("artifact", self.artifact.clone().unwrap_or_default());
         for name in ["category", "until"] {
             if let Some(value) = terms.get(name).and_then(plain) {
@@ -78,10 +80,10 @@ impl Proposal {
 
         let mut requires = take_object(&mut terms, "requires");
         let taken = [
-            take(&mut terms, "bounds", results_of),
-            take(&mut terms, "bounds", confidence_of),
-            take(&mut terms, "authorities", authority_of),
-            take(&mut requires, "records", outcome_of),
+            take(&mut terms, "bounds", results_inputs),
+            take(&mut terms, "bounds", confidence_inputs),
+            take(&mut terms, "authorities", authority_inputs),
+            take(&mut requires, "records", outcome_inputs),
         ];
         for (name, value) in taken.into_iter().flatten().flatten() {
             set(name, value);
@@ -92,7 +94,8 @@ impl Proposal {
             set("fields", fields);
         }
         for (kind, _) in DOCUMENT_KINDS {
-            if take(&mut requires, "documents", |it| (it == kind).then_some(())).is_some() {
+            let is_kind = |item: &Value| (item == kind).then_some(kind);
+            if let Some(kind) = take(&mut requires, "documents", is_kind) {
                 set("document", kind.to_owned());
             }
         }
@@ -129,14 +132,18 @@ fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
 
     let review = hours(form, "review-hours")?;
     let Some(confidence) = form.optional("confidence") else {
-        let message = "Enter the confidence below which a review is required.";
-        return review.map_or(Ok(bounds), |_| Err(invalid("confidence", message)));
+        if review.is_some() {
+            let message = "Enter the confidence below which a review is required.";
+            return Err(invalid("confidence", message));
+        }
+        return Ok(bounds);
     };
 
-    let min = confidence.parse::<f64>().ok();
-    let min = min.filter(|min| (0.0..=1.0).contains(min));
-    let min =
-        min.ok_or_else(|| invalid("confidence", "Enter a number from 0 to 1, such as 0.7."))?;
+    let min = confidence
+        .parse::<f64>()
+        .ok()
+        .filter(|min| (0.0..=1.0).contains(min))
+        .ok_or_else(|| invalid("confidence", "Enter a number from 0 to 1, such as 0.7."))?;
     bounds.push(match review {
         Some(hours) => json!({"field": "confidence", "min": min, "review_within_hours": hours}),
         None => json!({"field": "confidence", "min": min}),
@@ -148,9 +155,12 @@ fn authorities(form: &Fields) -> Option<Value> {
     let decide = list(form.get("decide"));
     let review = list(form.get("review"));
     let name = form.optional("authority");
-    let is_stated = name.is_some() || !decide.is_empty() || !review.is_empty();
+    if name.is_none() && decide.is_empty() && review.is_empty() {
+        return None;
+    }
+
     let name = name.as_deref().unwrap_or(AUTHORITY);
-    is_stated.then(|| json!({"name": name, "decide": decide, "review": review}))
+    Some(json!({"name": name, "decide": decide, "review": review}))
 }
 
 fn hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
@@ -159,20 +169,23 @@ fn hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
 }
 
 fn list(text: &str) -> Vec<String> {
-    let items = text.split(',').map(str::trim).filter(|it| !it.is_empty());
-    items.map(str::to_owned).collect()
+    text.split(',')
+        .map(str::trim)
+        .filter(|text| !text.is_empty())
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Inputs and their values.
 type Inputs = Vec<(&'static str, String)>;
 
-fn results_of(bound: &Value) -> Option<Inputs> {
-    let results = joined(bound.get("one_of")?).filter(|it| !it.is_empty())?;
+fn results_inputs(bound: &Value) -> Option<Inputs> {
+    let results = joined(bound.get("one_of")?).filter(|text| !text.is_empty())?;
     let is_exact = has_only(bound, &["field", "one_of"]) && bound.get("field")? == "prediction";
     is_exact.then(|| vec![("results", results)])
 }
 
-fn confidence_of(bound: &Value) -> Option<Inputs> {
+fn confidence_inputs(bound: &Value) -> Option<Inputs> {
     // The ledger stores a fraction as a string.
     let min = bound.get("min")?;
     let min = plain(min).unwrap_or_else(|| min.to_string());
@@ -182,11 +195,12 @@ fn confidence_of(bound: &Value) -> Option<Inputs> {
         && min
             .parse::<f64>()
             .is_ok_and(|min| (0.0..=1.0).contains(&min));
+
     let hours = hours.map(|hours| hours.to_string()).unwrap_or_default();
     is_exact.then(|| vec![("confidence", min), ("review-hours", hours)])
 }
 
-fn authority_of(authority: &Value) -> Option<Inputs> {
+fn authority_inputs(authority: &Value) -> Option<Inputs> {
     let actors = |name: &str| authority.get(name).map_or(Some(String::new()), joined);
     Some(vec![
         ("authority", plain(authority.get("name")?)?),
@@ -195,14 +209,17 @@ fn authority_of(authority: &Value) -> Option<Inputs> {
     ])
 }
 
-fn outcome_of(record: &Value) -> Option<Inputs> {
+fn outcome_inputs(record: &Value) -> Option<Inputs> {
     let hours = record.get("within_hours")?.as_u64()?;
     (record.get("kind")? == "outcome").then(|| vec![("outcome-hours", hours.to_string())])
 }
 
 fn has_only(value: &Value, members: &[&str]) -> bool {
-    let mut names = value.as_object().into_iter().flat_map(Map::keys);
-    names.all(|name| members.contains(&name.as_str()))
+    value
+        .as_object()
+        .into_iter()
+        .flat_map(Map::keys)
+        .all(|name| members.contains(&name.as_str()))
 }
 
 /// Returns a string that an input gives back unchanged.
@@ -222,9 +239,11 @@ fn joined(value: &Value) -> Option<String> {
 /// Removes the first item of a list that `read` accepts, and the list if it is then empty.
 fn take<T>(object: &mut Object, name: &str, read: impl Fn(&Value) -> Option<T>) -> Option<T> {
     let items = object.get_mut(name)?.as_array_mut()?;
-    let mut found = items.iter().enumerate();
-    let (at, value) = found.find_map(|(at, item)| Some((at, read(item)?)))?;
-    items.remove(at);
+    let (index, value) = items
+        .iter()
+        .enumerate()
+        .find_map(|(index, item)| Some((index, read(item)?)))?;
+    items.remove(index);
     if items.is_empty() {
         object.remove(name);
     }

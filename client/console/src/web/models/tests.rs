@@ -37,7 +37,7 @@ fn a_revision_keeps_every_term_whether_or_not_the_form_has_an_input_for_it() {
         };
         let form = proposal.to_form();
         assert_eq!(form.has("other"), needs_json);
-        let revised = Proposal::of(&form).unwrap();
+        let revised = Proposal::from_form(&form).unwrap();
         assert_eq!(revised.mandate, proposal.mandate);
         assert_eq!(revised.artifact, proposal.artifact);
     }

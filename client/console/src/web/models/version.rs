@@ -9,10 +9,10 @@ use candor_ledger::entry::Entry;
 use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
 
 use super::approvals::{self, Approval};
-use super::documents::{Shelf, shelves};
-use super::draft::{self, Draft};
+use super::documents::{DocumentGroup, document_groups};
+use super::draft::{self, MandateDraft};
 use super::terms::Proposal;
-use super::{lifecycles, page_of, shown, subject_of};
+use super::{escape_text, lifecycles, model_subject, version_url};
 use crate::governance::approvers;
 use crate::reports::table::Table;
 use crate::sql::Tables;
@@ -21,9 +21,9 @@ use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::form::Fields;
 use crate::web::frame::{Frame, url};
-use crate::web::listing::{Listing, ROWS_BESIDE, badge};
+use crate::web::listing::{Listing, ROWS_COMPACT, badge};
 use crate::web::session::User;
-use crate::web::submission::{Done, Guard, Outcome};
+use crate::web::submission::{HiddenFields, Outcome, OutcomeParams};
 use crate::web::upload::FILE_MIB_MAX;
 use crate::web::view::View;
 
@@ -43,7 +43,7 @@ const RESULTS_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "models/version.html")]
-struct Page {
+struct VersionPage {
     name: String,
     /// It is empty if no record of the model names one.
     version: String,
@@ -51,21 +51,21 @@ struct Page {
     versions: BTreeMap<String, String>,
     outcome: Option<Outcome>,
     approvals: Vec<Approval>,
-    draft: Option<Draft>,
+    draft: Option<MandateDraft>,
     /// The actors whose approvals count.
     accepted: Vec<String>,
     /// The initial values of the form for a draft.
     terms: Fields,
-    shelves: Vec<Shelf>,
+    document_groups: Vec<DocumentGroup>,
     tables: Vec<Table>,
-    guard: Guard,
+    guard: HiddenFields,
     as_of: String,
 }
 
 /// The terms of a proposal in sentences.
 #[derive(Template)]
 #[template(path = "models/mandate.html")]
-struct Words {
+struct MandateText {
     terms: Vec<(&'static str, Vec<String>)>,
     artifact: Option<String>,
     json: String,
@@ -74,7 +74,7 @@ struct Words {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
 ) -> PageResult {
     let frame = Frame::current();
     let view = console.view().await?;
@@ -89,30 +89,33 @@ pub(super) async fn page(
         "" => versions.first().cloned().unwrap_or_default(),
         version => version.to_owned(),
     };
+
     let mut lifecycles = lifecycles(&view.tables, &name).await?;
-    let lifecycle = lifecycles.remove(&(name.clone(), version.clone()));
-    let lifecycle = lifecycle.unwrap_or_default();
+    let lifecycle = lifecycles
+        .remove(&(name.clone(), version.clone()))
+        .unwrap_or_default();
     let accepted = approvers(&console.folder)?;
     let approvals = approvals::current(&lifecycle, &accepted);
-    let draft = match subject_of(&name, &version) {
-        Ok(subject) => Draft::read(&console.folder, &subject)?,
+    let draft = match model_subject(&name, &version) {
+        Ok(subject) => MandateDraft::read(&console.folder, &subject)?,
         Err(_) => None,
     };
+
     let latest = approvals.first().map(|approval| &approval.proposal);
-    let start = draft.as_ref().map(|draft| &draft.proposal).or(latest);
-    let link = |version: String| (shown(&version), page_of(&name, &version));
-    render(&Page {
+    let initial = draft.as_ref().map(|draft| &draft.proposal).or(latest);
+    let link = |version: String| (escape_text(&version), version_url(&name, &version));
+    render(&VersionPage {
         versions: versions.into_iter().map(link).collect(),
         outcome: done.outcome(&console, &user),
-        terms: start.map(Proposal::to_form).unwrap_or_default(),
-        shelves: documents(&lifecycle, &approvals),
+        terms: initial.map(Proposal::to_form).unwrap_or_default(),
+        document_groups: documents(&lifecycle, &approvals),
         tables: tables(&view, &name, &version).await?,
         approvals,
         draft,
         accepted,
         name,
         version,
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     })
 }
@@ -120,25 +123,28 @@ pub(super) async fn page(
 /// Returns a model's versions, beginning with the one that has the newest record.
 async fn versions(tables: &Tables, name: &str) -> anyhow::Result<Vec<String>> {
     let params = vec![("name".to_owned(), name.to_owned())];
-    let mut all = Vec::new();
+    let mut versions = Vec::new();
     let add = |[version]: [Option<&str>; 1]| {
-        all.extend(version.map(str::to_owned));
+        versions.extend(version.map(str::to_owned));
         Ok(())
     };
     tables.each_row(VERSIONS_SQL, params, add).await?;
-    Ok(all)
+    Ok(versions)
 }
 
-fn documents(lifecycle: &[Entry], approvals: &[Approval]) -> Vec<Shelf> {
-    let mandates = approvals.iter().filter_map(|one| one.mandate.as_ref());
+fn documents(lifecycle: &[Entry], approvals: &[Approval]) -> Vec<DocumentGroup> {
+    let mandates = approvals
+        .iter()
+        .filter_map(|approval| approval.mandate.as_ref());
     let required = mandates.flat_map(Mandate::required_documents);
-    shelves(lifecycle, &required.map(String::as_str).collect::<Vec<_>>())
+    document_groups(lifecycle, &required.map(String::as_str).collect::<Vec<_>>())
 }
 
 /// Returns the version's results and its history, unless it has none.
 async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Table>> {
     let params = [("name", name), ("version", version)];
     let params = params.map(|(name, value)| (name.to_owned(), value.to_owned()));
+
     let mut tables = Vec::new();
     for (id, title, sql) in [
         ("results", "Results of its decisions", RESULTS_SQL),
@@ -148,7 +154,7 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
             id,
             title,
             source: Source::Sql(sql, params.to_vec()),
-            rows: ROWS_BESIDE,
+            rows: ROWS_COMPACT,
             empty: "",
         };
         let table = view.list(listing).await?;
@@ -161,9 +167,9 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
     Ok(tables)
 }
 
-impl Page {
+impl VersionPage {
     fn has_version(&self) -> bool {
-        subject_of(&self.name, &self.version).is_ok()
+        model_subject(&self.name, &self.version).is_ok()
     }
 
     /// Returns the URL of another page about this version.
@@ -173,16 +179,23 @@ impl Page {
 
     fn may_approve(&self, actor: &str) -> bool {
         // Nodes of 0.1.0 name no actor.
-        self.accepted.is_empty() || actor.is_empty() || self.accepted.iter().any(|it| it == actor)
+        self.accepted.is_empty()
+            || actor.is_empty()
+            || self.accepted.iter().any(|approver| approver == actor)
     }
 
     fn draft_digest(&self) -> String {
-        let digest = self.draft.as_ref().map(|it| draft::digest(&it.proposal));
-        digest.unwrap_or_default()
+        self.draft
+            .as_ref()
+            .map(|draft| draft::digest(&draft.proposal))
+            .unwrap_or_default()
     }
 
     fn requires(&self, kind: &str) -> bool {
-        self.terms.all("document").iter().any(|one| one == kind)
+        self.terms
+            .all("document")
+            .iter()
+            .any(|required| required == kind)
     }
 }
 
@@ -190,17 +203,20 @@ fn class(state: &str) -> &'static str {
     badge("approval", state).unwrap_or("neutral")
 }
 
-fn words(proposal: &Proposal) -> Words {
+fn words(proposal: &Proposal) -> MandateText {
     let json = serde_json::Value::from(proposal.mandate.clone());
-    let terms = Mandate::parse(&json).map(|mandate| mandate.in_words());
-    let terms = terms.unwrap_or_default().into_iter().map(|term| {
-        let sentences = term.sentences.iter().map(|sentence| shown(sentence));
-        (term.heading, sentences.collect())
-    });
-    let lines: Vec<_> = format!("{json:#}").lines().map(shown).collect();
-    Words {
+    let terms = Mandate::parse(&json)
+        .map(|mandate| mandate.in_words())
+        .unwrap_or_default()
+        .into_iter()
+        .map(|term| {
+            let sentences = term.sentences.iter().map(|sentence| escape_text(sentence));
+            (term.heading, sentences.collect())
+        });
+    let lines: Vec<_> = format!("{json:#}").lines().map(escape_text).collect();
+    MandateText {
         terms: terms.collect(),
-        artifact: proposal.artifact.as_deref().map(shown),
+        artifact: proposal.artifact.as_deref().map(escape_text),
         json: lines.join("\n"),
     }
 }

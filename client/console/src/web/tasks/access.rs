@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 use candor_records::view::Record;
 use serde::Deserialize;
 
-use super::{count, counted, grouped, shown, time};
+use super::{count, counted, escape_text, grouped, time};
 use crate::replica::{format_time, now};
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
@@ -23,13 +23,15 @@ use crate::web::form::invalid;
 use crate::web::frame::Frame;
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Done, Guard, Outcome, Submission};
+use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";
 
 /// The number of cases and of answered requests that are listed.
 const LISTED_MAX: usize = 100;
+
+const DAY_MILLIS: u64 = 86_400_000;
 
 const CASES_SQL: &str = "
     SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
@@ -44,19 +46,19 @@ const CASES_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "tasks/access.html")]
-struct Page {
+struct AccessPage {
     outcome: Option<Outcome>,
     person: String,
-    held: Option<Held>,
+    held: Option<PersonData>,
     answered: Vec<ClosedRequest>,
     today: String,
-    guard: Guard,
+    guard: HiddenFields,
     as_of: String,
 }
 
 /// The data about one person.
 #[derive(Default)]
-struct Held {
+struct PersonData {
     cases: Vec<Case>,
     case_count: u64,
     records: u64,
@@ -97,31 +99,33 @@ pub(super) struct PersonForm {
 impl PersonForm {
     /// Returns the person who was looked up, also if the form of the next step was refused.
     pub(super) fn or_refused(&self, action: &str) -> String {
-        let frame = Frame::current();
-        frame.form(action).value_or("person", self.person.trim())
+        Frame::current()
+            .form(action)
+            .value_or("person", self.person.trim())
     }
 }
 
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
     Form(form): Form<PersonForm>,
 ) -> PageResult {
     let person = form.or_refused("/access-request/answered");
     let person = Some(person.as_str()).filter(|person| !person.is_empty());
     let view = console.view().await?;
     let held = match person {
-        Some(person) => Some(Held::of(&view.tables, &user.client, person).await?),
+        Some(person) => Some(PersonData::load(&view.tables, &user.client, person).await?),
         None => None,
     };
-    render(&Page {
+
+    render(&AccessPage {
         outcome: done.outcome(&console, &user),
         person: person.unwrap_or_default().to_owned(),
         held,
         answered: closed_requests(&user.client, person).await?,
         today: day(now()),
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     })
 }
@@ -131,11 +135,12 @@ pub(super) async fn close_request(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
-    let record = record_of(&submission)?;
+    let record = access_record(&submission)?;
     let form = &submission.fields;
     let client = submission.user.client.clone();
     if form.get("what") == "nothing-held" {
-        let held = Held::of(&console.view().await?.tables, &client, form.get("person")).await?;
+        let held =
+            PersonData::load(&console.view().await?.tables, &client, form.get("person")).await?;
         if held.has_data {
             let error = "Records name this person, so that answer is wrong. Nothing was changed.";
             return Err(invalid("what", error).into());
@@ -153,7 +158,7 @@ pub(super) async fn close_request(
     submission.once(&console, "/access-request", change).await
 }
 
-fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
+fn access_record(submission: &Submission) -> anyhow::Result<NewRecord> {
     let form = &submission.fields;
     let person = form.get("person");
     let what = form.get("what");
@@ -165,7 +170,7 @@ fn record_of(submission: &Submission) -> anyhow::Result<NewRecord> {
     let received = Micros::parse_typed(form.get("received"));
     let received = received.map_err(|_| invalid("received", "Enter a date such as 2026-05-14."))?;
     // The officer's day may be ahead of UTC.
-    if received > now().plus_millis(86_400_000) {
+    if received > now().plus_millis(DAY_MILLIS) {
         let message = "The request cannot have been received in the future.";
         return Err(invalid("received", message));
     }
@@ -192,28 +197,30 @@ async fn closed_requests(
         person: person.map(str::to_owned),
         ..Search::default()
     };
-    let found = client.find_records(&search).await?.entries;
-    let records = found.iter().filter_map(|item| Record::of(&item.entry));
-    let answers = records.filter(|record| record.text("reason_code") == Some(REASON));
-    let answers = answers.filter_map(|record| {
-        let Subject::Decision(id) = &record.entry.subject else {
-            return None;
-        };
+    let entries = client.find_records(&search).await?.entries;
 
-        Some(ClosedRequest {
-            id: id.clone(),
-            time: format_time(record.entry.time),
-            received: shown(record.text("received")),
-            what: shown(record.text("what")).replace('-', " "),
-            approver: shown(record.text("approver")),
-            actor: record.entry.actor.clone(),
-        })
-    });
+    let records = entries.iter().filter_map(|item| Record::of(&item.entry));
+    let answers = records
+        .filter(|record| record.text("reason_code") == Some(REASON))
+        .filter_map(|record| {
+            let Subject::Decision(id) = &record.entry.subject else {
+                return None;
+            };
+
+            Some(ClosedRequest {
+                id: id.clone(),
+                time: format_time(record.entry.time),
+                received: escape_text(record.text("received")),
+                what: escape_text(record.text("what")).replace('-', " "),
+                approver: escape_text(record.text("approver")),
+                actor: record.entry.actor.clone(),
+            })
+        });
     Ok(answers.take(LISTED_MAX).collect())
 }
 
-impl Held {
-    async fn of(tables: &Tables, client: &Client, person: &str) -> anyhow::Result<Self> {
+impl PersonData {
+    async fn load(tables: &Tables, client: &Client, person: &str) -> anyhow::Result<Self> {
         let mut held = Self::default();
         let params = vec![
             ("person".to_owned(), pseudonyms(client, person).await?),
@@ -227,17 +234,25 @@ impl Held {
             person: Some(person.to_owned()),
             ..Search::default()
         };
-        let found = client.find_records(&search).await?;
-        let entries = found.entries.iter().map(|item| &item.entry);
+        let results = client.find_records(&search).await?;
+        let entries = results.entries.iter().map(|item| &item.entry);
         let writes = entries.filter(|entry| matches!(entry.body, Body::Write(_)));
         let answers: BTreeSet<_> = writes.map(|entry| &entry.subject).collect();
-        let more = if found.next.is_some() { " or more" } else { "" };
+        let more = if results.next.is_some() {
+            " or more"
+        } else {
+            ""
+        };
 
         // The replica can lag behind the ledger, or be pruned.
-        let is_answer = |it: Record<'_>| it.is("access") && it.text("reason_code") == Some(REASON);
-        let mut records = found.entries.iter().filter_map(|it| Record::of(&it.entry));
+        let is_answer =
+            |record: Record<'_>| record.is("access") && record.text("reason_code") == Some(REASON);
+        let mut records = results
+            .entries
+            .iter()
+            .filter_map(|item| Record::of(&item.entry));
         held.is_partial = tables.is_pruned();
-        held.has_data |= !answers.is_empty() || found.next.is_some() || !records.all(is_answer);
+        held.has_data |= !answers.is_empty() || results.next.is_some() || !records.all(is_answer);
         held.cached_answers = format!("{}{more}", answers.len());
         Ok(held)
     }
@@ -257,18 +272,20 @@ impl Held {
         let records = count(records)?;
         let stored = count(stored)?;
         let erased = count(erased)?;
+
         self.has_data |= count(answers)? < records;
         self.case_count += 1;
         self.records += records;
         self.stored += stored;
         self.erased += erased;
+
         if self.cases.len() < LISTED_MAX {
             self.cases.push(Case {
                 id: id.unwrap_or_default().to_owned(),
                 occurred: format_time(time(occurred)?),
                 recorded: format_time(time(recorded)?),
-                model: shown(model),
-                prediction: shown(prediction),
+                model: escape_text(model),
+                prediction: escape_text(prediction),
                 records,
                 contents: match (stored, erased) {
                     (0, 0) => "None",

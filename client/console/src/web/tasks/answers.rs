@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, bail, ensure};
 use askama::Template;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
@@ -15,7 +15,7 @@ use candor_records::view::Record;
 use futures::future::try_join_all;
 use serde::Deserialize;
 
-use super::{count, grouped, shown, time};
+use super::{count, escape_text, grouped, time};
 use crate::replica::{format_time, now};
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;
@@ -26,10 +26,15 @@ use crate::web::form::invalid;
 use crate::web::queries::{file, spreadsheet};
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Done, Guard, Outcome, Submission};
+use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
+
+const QUERY_BYTES_MAX: usize = 500;
+
+/// A shorter prefix of a fingerprint would match by chance.
+const FINGERPRINT_DIGITS_MIN: usize = 8;
 
 /// The reasons for a revocation. There is no free text, because a reason is permanent.
 const REASONS: [(&str, &str); 5] = [
@@ -60,7 +65,7 @@ const SERVED_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "tasks/answers.html")]
-pub(super) struct Answers {
+pub(super) struct CachedAnswers {
     query: String,
     outputs: Vec<CachedOutput>,
     has_more: bool,
@@ -73,8 +78,8 @@ struct AnswerPage {
     outcome: Option<Outcome>,
     answer: CachedOutput,
     served: Table,
-    history: Vec<Event>,
-    guard: Guard,
+    history: Vec<AnswerEvent>,
+    guard: HiddenFields,
     as_of: String,
 }
 
@@ -92,7 +97,15 @@ struct CachedOutput {
     state: &'static str,
 }
 
-struct Event {
+/// The use of a cached answer, according to the replica.
+struct Usage {
+    hits: u64,
+    last_hit: Option<String>,
+    /// The state that a later entry gave it, if any did.
+    changed_state: Option<&'static str>,
+}
+
+struct AnswerEvent {
     seq: Seq,
     time: String,
     what: &'static str,
@@ -101,26 +114,28 @@ struct Event {
 }
 
 #[derive(Deserialize)]
-pub(super) struct Params {
+pub(super) struct AnswerParams {
     #[serde(default)]
     pub(super) q: String,
     format: Option<String>,
 }
 
-impl Answers {
+impl CachedAnswers {
     /// Lists the answers that a search finds, or the newest if it is empty. That needs the cluster,
     /// and the rest of the page does not, so a failure stays in this section.
     pub(super) async fn find(tables: &Tables, client: &Client, query: &str) -> Self {
-        let found = async {
+        let lookup = async {
             let condition = match query {
                 "" => "TRUE".to_owned(),
                 query => search(client, query).await?,
             };
             CachedOutput::find(tables, client, &condition).await
         };
-        let found = found.await;
-        let error = found.as_ref().err().map(|error| format!("{error:#}"));
-        let mut outputs = found.unwrap_or_default();
+        let (mut outputs, error) = match lookup.await {
+            Ok(outputs) => (outputs, None),
+            Err(error) => (Vec::new(), Some(format!("{error:#}"))),
+        };
+
         let has_more = outputs.len() > LISTED_MAX;
         outputs.truncate(LISTED_MAX);
         Self {
@@ -136,24 +151,26 @@ pub(super) async fn page(
     State(console): Shared,
     user: User,
     Path(fingerprint): Path<String>,
-    Query(done): Query<Done>,
-    Query(params): Query<Params>,
+    Query(done): Query<OutcomeParams>,
+    Query(params): Query<AnswerParams>,
 ) -> Result<Response, PageError> {
     let not_found = || {
         let error = "No cached answer has this fingerprint.".to_owned();
         PageError::Status(StatusCode::NOT_FOUND, error)
     };
     let fingerprint = Fingerprint::parse(&fingerprint).map_err(|_| not_found())?;
+
     let view = console.view().await?;
     let client = &user.client;
     let tables = &view.tables;
     let hex = fingerprint.to_hex();
-    let bound = vec![
+    let sql_params = vec![
         ("subject".to_owned(), fingerprint.to_string()),
         ("pattern".to_owned(), format!("%{hex}%")),
     ];
+
     if let Some(format) = params.format {
-        let served = tables.query(SERVED_SQL, bound, None).await?;
+        let served = tables.query(SERVED_SQL, sql_params, None).await?;
         let name = format!("served-{hex:.12}");
         if format == "excel" {
             return Ok(spreadsheet(&served, &name)?);
@@ -166,9 +183,9 @@ pub(super) async fn page(
     let (mut answers, history, served) = tokio::try_join!(
         CachedOutput::find(tables, client, &condition),
         history(tables, client, &condition),
-        tables.query(SERVED_SQL, bound, Some(COUNTED_MAX)),
+        tables.query(SERVED_SQL, sql_params, Some(COUNTED_MAX)),
     )?;
-    let mut served = Table::of("Who was served this answer", &served)?;
+    let mut served = Table::from_batches("Who was served this answer", &served)?;
     served.csv_url = Some(format!("/cached-answers/{hex}?format=excel"));
 
     let page = AnswerPage {
@@ -176,7 +193,7 @@ pub(super) async fn page(
         answer: answers.pop().ok_or_else(not_found)?,
         served,
         history,
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
@@ -198,16 +215,18 @@ pub(super) async fn revoke(
         Some(_) => format!("{code} ({})", form.word("ticket")?),
         None => (*code).to_owned(),
     };
+
     let change = async move {
         let options = ChangeOptions::default();
         let revoked = client.revoke(fingerprint, output, &reason, options).await;
         let entry = match revoked {
-            Err(error @ candor_client::Error::Refused { .. }) => Err(anyhow!(
+            Err(error @ candor_client::Error::Refused { .. }) => bail!(
                 "The answer was not revoked, because its state has changed. Reload its page. \
                  The cause: {error}"
-            ))?,
+            ),
             revoked => revoked?.recorded.entry,
         };
+
         let seq = entry.seq;
         let actor = entry.actor;
         let text = format!(
@@ -223,43 +242,53 @@ pub(super) async fn revoke(
 /// Returns an SQL condition for the answers that a text may mean. It contains only hex digits of
 /// that text.
 async fn search(client: &Client, query: &str) -> anyhow::Result<String> {
-    ensure!(query.len() <= 500, "The search is longer than 500 bytes.");
+    ensure!(
+        query.len() <= QUERY_BYTES_MAX,
+        "The search is longer than {QUERY_BYTES_MAX} bytes."
+    );
+
     let text = Some(query.to_owned());
-    let all = Search::default;
     let mut searches = vec![Search {
         person: text.clone(),
-        ..all()
+        ..Search::default()
     }];
     if name_problem(query).is_none() {
         searches.extend([
             Search {
                 decision: text.clone(),
-                ..all()
+                ..Search::default()
             },
             Search {
                 trace_id: text,
-                ..all()
+                ..Search::default()
             },
         ]);
     }
 
     let pages = try_join_all(searches.iter().map(|search| client.find_records(search))).await?;
-    let found = pages.iter().flat_map(|page| &page.entries);
-    let found: BTreeSet<_> = found.filter_map(|it| fingerprint_of(&it.entry)).collect();
-    let subjects: Vec<_> = found.iter().map(|it| format!("'{it}'")).collect();
+    let fingerprints: BTreeSet<_> = pages
+        .iter()
+        .flat_map(|page| &page.entries)
+        .filter_map(|item| entry_fingerprint(&item.entry))
+        .collect();
+    let subjects: Vec<_> = fingerprints
+        .iter()
+        .map(|fingerprint| format!("'{fingerprint}'"))
+        .collect();
     let mut conditions = vec!["FALSE".to_owned()];
     if !subjects.is_empty() {
         conditions.push(format!("subject IN ({})", subjects.join(", ")));
     }
 
     let digits = query.rsplit(':').next().unwrap_or(query).to_lowercase();
-    if digits.len() >= 8 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+    if digits.len() >= FINGERPRINT_DIGITS_MIN && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    {
         conditions.push(format!("subject LIKE 'fingerprint:sha3-256:{digits}%'"));
     }
     Ok(conditions.join(" OR "))
 }
 
-fn fingerprint_of(entry: &Entry) -> Option<Fingerprint> {
+fn entry_fingerprint(entry: &Entry) -> Option<Fingerprint> {
     match &entry.subject {
         Subject::Fingerprint(fingerprint) => Some(*fingerprint),
         _ => Fingerprint::parse(Record::of(entry)?.text("fingerprint")?).ok(),
@@ -268,18 +297,29 @@ fn fingerprint_of(entry: &Entry) -> Option<Fingerprint> {
 
 /// Reads entries from the nodes, which is quicker than scanning the replica's largest column.
 async fn entries(client: &Client, seqs: Vec<u64>) -> anyhow::Result<Vec<Entry>> {
-    let read = try_join_all(seqs.into_iter().map(|seq| client.entry(Seq(seq)))).await?;
-    Ok(read.into_iter().map(|recorded| recorded.entry).collect())
+    let responses = try_join_all(seqs.into_iter().map(|seq| client.entry(Seq(seq)))).await?;
+    Ok(responses
+        .into_iter()
+        .map(|recorded| recorded.entry)
+        .collect())
 }
 
-async fn history(tables: &Tables, client: &Client, condition: &str) -> anyhow::Result<Vec<Event>> {
+async fn history(
+    tables: &Tables,
+    client: &Client,
+    condition: &str,
+) -> anyhow::Result<Vec<AnswerEvent>> {
     let sql = format!(
         "SELECT seq FROM entries WHERE {condition} AND (op IN {CHANGES} OR op IN ('value.erase', 'cache.read_as_of'))
          ORDER BY seq DESC LIMIT {LISTED_MAX}"
     );
     let mut seqs = Vec::new();
-    let add = |[seq]: [Option<&str>; 1]| count(seq).map(|seq| seqs.push(seq));
+    let add = |[seq]: [Option<&str>; 1]| {
+        seqs.push(count(seq)?);
+        Ok(())
+    };
     tables.each_row(&sql, Vec::new(), add).await?;
+
     let event = |entry: Entry| {
         let (what, reason) = match &entry.body {
             Body::Write(_) => ("Stored", None),
@@ -290,11 +330,11 @@ async fn history(tables: &Tables, client: &Client, condition: &str) -> anyhow::R
             Body::Expire(_) => ("Expired", None),
             _ => ("Looked up by an auditor", None),
         };
-        Event {
+        AnswerEvent {
             seq: entry.seq,
             time: format_time(entry.time),
             what,
-            reason: shown(reason),
+            reason: escape_text(reason),
             actor: entry.actor,
         }
     };
@@ -319,6 +359,7 @@ impl CachedOutput {
              GROUP BY subject HAVING written IS NOT NULL ORDER BY written DESC LIMIT {}",
             LISTED_MAX + 1
         );
+
         let mut seqs = Vec::new();
         let mut rows = Vec::new();
         let add = |row: [Option<&str>; 6]| {
@@ -327,32 +368,40 @@ impl CachedOutput {
             let revoked = count(revoked)?;
             let change = if revoked > written.max(count(reinstated)?) {
                 Some("Revoked")
+            } else if count(superseded)? > written {
+                Some("Superseded")
             } else {
-                (count(superseded)? > written).then_some("Superseded")
+                None
             };
             seqs.push(written);
 
-            let last_hit = last_hit.map(|at| time(Some(at)).map(format_time));
-            rows.push((count(hits)?, last_hit.transpose()?, change));
+            let last_hit = last_hit.map(|text| time(Some(text)).map(format_time));
+            rows.push(Usage {
+                hits: count(hits)?,
+                last_hit: last_hit.transpose()?,
+                changed_state: change,
+            });
             Ok(())
         };
         tables.each_row(&sql, Vec::new(), add).await?;
 
         let mut answers = Vec::new();
-        for (entry, (hits, last_hit, change)) in entries(client, seqs).await?.iter().zip(rows) {
-            let answer = Self::of(entry).context("the replica names a write that is none")?;
+        for (entry, usage) in entries(client, seqs).await?.iter().zip(rows) {
+            let answer =
+                Self::from_entry(entry).context("the replica names a write that is none")?;
             answers.push(Self {
-                hits,
-                last_hit: last_hit.unwrap_or_default(),
-                state: change.unwrap_or(answer.state),
+                hits: usage.hits,
+                last_hit: usage.last_hit.unwrap_or_default(),
+                state: usage.changed_state.unwrap_or(answer.state),
                 ..answer
             });
         }
+
         Self::apply_shared_changes(tables, &mut answers).await?;
         Ok(answers)
     }
 
-    fn of(entry: &Entry) -> Option<Self> {
+    fn from_entry(entry: &Entry) -> Option<Self> {
         let (Subject::Fingerprint(fingerprint), Body::Write(write)) = (&entry.subject, &entry.body)
         else {
             return None;
@@ -361,8 +410,9 @@ impl CachedOutput {
         let fields = write.fields.fields();
         let field = |names: &[&str]| {
             let found = fields.iter().find(|(name, _)| names.contains(name));
-            shown(found.map(|(_, value)| *value))
+            escape_text(found.map(|(_, value)| *value))
         };
+
         let expires = entry.time.plus_millis(write.ttl_ms);
         Some(Self {
             fingerprint: fingerprint.to_hex(),
@@ -390,13 +440,14 @@ impl CachedOutput {
 
         let outputs: Vec<_> = answers
             .iter()
-            .map(|it| format!("'{}'", it.output))
+            .map(|answer| format!("'{}'", answer.output))
             .collect();
         let sql = format!(
             "SELECT subject, content FROM entries
              WHERE op = 'model.supersede' OR (op = 'value.erase' AND content IN ({}))",
             outputs.join(", ")
         );
+
         let apply = |[subject, erased]: [Option<&str>; 2]| {
             for answer in &mut *answers {
                 let model = Subject::Model(answer.model.clone()).to_string();

@@ -6,32 +6,32 @@ use axum::extract::{Query, State};
 use futures::FutureExt as _;
 use futures::future::try_join_all;
 
-use super::answers::{Answers, Params};
+use super::answers::{AnswerParams, CachedAnswers};
 use super::savings::Savings;
 use crate::reports::table::Table;
 use crate::web::Shared;
 use crate::web::chart::Chart;
 use crate::web::error::{PageResult, render};
 use crate::web::figures::Figures;
-use crate::web::filter::{Choices, Filter};
+use crate::web::filter::{Choices, PageFilter};
 use crate::web::frame::Frame;
 use crate::web::panels::Tile;
 use crate::web::session::User;
-use crate::web::submission::{Done, Outcome};
+use crate::web::submission::{Outcome, OutcomeParams};
 use crate::web::view::View;
 
 const SEMANTIC_QUERIES: [&str; 3] = ["semantic-savings", "semantic-checks", "semantic-blocks"];
 
 #[derive(Template)]
 #[template(path = "tasks/cache.html")]
-struct Page {
+struct CachePage {
     outcome: Option<Outcome>,
     choices: Choices,
     tiles: Vec<Tile>,
     charts: Vec<Chart>,
     savings: Savings,
     semantic: Vec<Table>,
-    answers: Answers,
+    answers: CachedAnswers,
     as_of: String,
 }
 
@@ -39,23 +39,26 @@ struct Page {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
-    Form(search): Form<Params>,
+    Query(done): Query<OutcomeParams>,
+    Form(search): Form<AnswerParams>,
 ) -> PageResult {
     let frame = Frame::current();
-    let view = console.filtered_view(Filter::of(&frame)).await?;
+    let view = console
+        .filtered_view(PageFilter::from_frame(&frame))
+        .await?;
     // An answer can be revoked whatever its model, and whenever it was stored.
-    let all = console.view().await?;
-    let answers = Answers::find(&all.tables, &user.client, search.q.trim());
+    let unfiltered = console.view().await?;
+    let answers = CachedAnswers::find(&unfiltered.tables, &user.client, search.q.trim());
     let (figures, choices, savings, answers) = tokio::try_join!(
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
         Savings::load(&console, &view, &user),
         answers.map(anyhow::Ok),
     )?;
+
     let mut tiles = vec![figures.calls_tile(), figures.hit_rate_tile()];
     tiles.extend(savings.tiles());
-    render(&Page {
+    render(&CachePage {
         outcome: done.outcome(&console, &user),
         choices,
         tiles,
@@ -75,8 +78,14 @@ async fn semantic_tables(view: &View, figures: &Figures) -> anyhow::Result<Vec<T
     if !is_used && figures.total("semantic").is_none() {
         return Ok(Vec::new());
     }
+
     let mut tables = try_join_all(SEMANTIC_QUERIES.map(|name| view.table(name))).await?;
-    let is_filtered = |table: &Table| table.controls.iter().any(|it| !it.filter.is_empty());
+    let is_filtered = |table: &Table| {
+        table
+            .controls
+            .iter()
+            .any(|controls| !controls.filter.is_empty())
+    };
     tables.retain(|table| !table.rows.is_empty() || is_filtered(table));
     Ok(tables)
 }

@@ -1,9 +1,10 @@
 //! Figures that can take longer to compute than a page may take to load.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
+use parking_lot::Mutex;
 
 use crate::replica::now;
 
@@ -45,13 +46,13 @@ impl<T: Send + Sync + 'static> Cached<T> {
         key: String,
         compute: impl Future<Output = anyhow::Result<T>> + Send + 'static,
     ) -> anyhow::Result<Dated<T>> {
-        let asked = now();
+        let requested_at = now();
         let slot = Arc::clone(&self.0);
-        let own_key = key.clone();
+        let task_key = key.clone();
         let mut task = tokio::spawn(async move {
             let _computing = slot.computing.lock().await;
             // Requests that waited together share one computation.
-            if let Some(shared) = slot.since(&own_key, asked, false) {
+            if let Some(shared) = slot.since(&task_key, requested_at, false) {
                 return Ok(shared);
             }
 
@@ -63,15 +64,15 @@ impl<T: Send + Sync + 'static> Cached<T> {
                 is_earlier: false,
             };
             let stored = result.as_ref().ok().cloned();
-            *slot.last.lock().unwrap_or_else(PoisonError::into_inner) =
-                stored.map(|value| (own_key, dated(value)));
+            *slot.last.lock() = stored.map(|value| (task_key, dated(value)));
             result.map(dated)
         });
+
         if let Ok(result) = tokio::time::timeout(WAIT, &mut task).await {
             return result?;
         }
 
-        let oldest = Micros(asked.0.saturating_sub(AGE_MAX_MICROS));
+        let oldest = Micros(requested_at.0.saturating_sub(AGE_MAX_MICROS));
         match self.0.since(&key, oldest, true) {
             Some(earlier) => Ok(earlier),
             None => task.await?,
@@ -81,9 +82,13 @@ impl<T: Send + Sync + 'static> Cached<T> {
 
 impl<T> Slot<T> {
     fn since(&self, key: &str, time: Micros, is_earlier: bool) -> Option<Dated<T>> {
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.last.lock();
         let (last_key, last) = last.as_ref()?;
-        (last_key == key && last.time >= time).then(|| Dated {
+        if last_key != key || last.time < time {
+            return None;
+        }
+
+        Some(Dated {
             value: Arc::clone(&last.value),
             time: last.time,
             is_earlier,

@@ -17,7 +17,7 @@ use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Done, Guard, Outcome, Submission};
+use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;
@@ -28,16 +28,16 @@ const NOT_FOUND: &str = "Check that the identifier is the one that was recorded.
 
 #[derive(Template)]
 #[template(path = "tasks/erase.html")]
-struct Page {
+struct ErasePage {
     outcome: Option<Outcome>,
     person: String,
     preview: Option<Preview>,
     permanent: Vec<String>,
-    guard: Guard,
+    guard: HiddenFields,
 }
 
 struct Preview {
-    rows: Vec<Row>,
+    rows: Vec<PreviewRow>,
     subjects: usize,
     contents: usize,
     cached_answers: usize,
@@ -47,7 +47,7 @@ struct Preview {
 
 /// The effect on one case or cached answer.
 #[derive(Default)]
-struct Row {
+struct PreviewRow {
     name: String,
     url: String,
     erased: Vec<String>,
@@ -58,24 +58,25 @@ struct Row {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
     Form(form): Form<PersonForm>,
 ) -> PageResult {
     let person = &form.or_refused("/erase/confirm");
     let mut preview = None;
     if !person.is_empty() {
-        let found = user.client.preview_person_erasure(person);
-        let found = tokio::time::timeout(PREVIEW_TIMEOUT, found).await;
-        let found = found.context("This identifier has too many cases for a preview")?;
-        preview = Some(Preview::of(found?)?);
+        let request = user.client.preview_person_erasure(person);
+        let response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
+            .await
+            .context("This identifier has too many cases for a preview")??;
+        preview = Some(Preview::new(response)?);
     }
 
-    render(&Page {
+    render(&ErasePage {
         outcome: done.outcome(&console, &user),
         person: person.clone(),
         preview,
         permanent: permanent(&user.client),
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
     })
 }
 
@@ -90,6 +91,7 @@ pub(super) async fn confirm(
     form.require_confirmation()?;
     let reason = form.word_without("reason", &person)?;
     let approver = form.word_without("approver", &person)?;
+
     let change = async move {
         match client.erase_person(&person, &reason, &approver).await {
             Ok(erasure) => Ok(outcome(&erasure, &client)),
@@ -129,10 +131,14 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
         (None, true) => (Status::Attention, format!("Nothing was found. {NOT_FOUND}")),
         (None, false) => (Status::Attention, "Nothing was left to erase.".to_owned()),
     };
+
     let remaining = |reason| {
-        let items = erasure.remaining.iter().filter(|it| it.reason == reason);
-        let line = |it: &Remaining| format!("{}: {}", name(&it.subject), it.description);
-        cut(items.map(line).collect())
+        let items = erasure
+            .remaining
+            .iter()
+            .filter(|item| item.reason == reason);
+        let line = |item: &Remaining| format!("{}: {}", name(&item.subject), item.description);
+        truncate_list(items.map(line).collect())
     };
     let erased = erasure.erased.iter().map(|value| {
         let entry = &value.recorded.entry;
@@ -141,13 +147,14 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
         let seq = entry.seq;
         format!("{name}: {what}, erased in entry {seq}")
     });
+
     let details = vec![
-        ("Not searched", described(&erasure.not_covered)),
+        ("Not searched", describe_gaps(&erasure.not_covered)),
         (
             "Kept under a legal hold",
             remaining(RemainingReason::LegalHold),
         ),
-        ("Erased", cut(erased.collect())),
+        ("Erased", truncate_list(erased.collect())),
         (
             "Kept for other people",
             remaining(RemainingReason::OtherPerson),
@@ -157,6 +164,7 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
             [permanent(client), remaining(RemainingReason::Permanent)].concat(),
         ),
     ];
+
     Outcome {
         status,
         text: format!(
@@ -176,6 +184,7 @@ fn permanent(client: &Client) -> Vec<String> {
         "The person's pseudonym is permanent. This tenant has no key, so anyone who can read the \
          ledger can test likely names against it."
     };
+
     [
         "Ledger entries and their proofs are permanent, with fields such as the case ID, the \
          model and the result.",
@@ -187,11 +196,11 @@ fn permanent(client: &Client) -> Vec<String> {
     .into()
 }
 
-fn described(gaps: &[Gap]) -> Vec<String> {
+fn describe_gaps(gaps: &[Gap]) -> Vec<String> {
     gaps.iter().map(Gap::to_string).collect()
 }
 
-fn cut(mut lines: Vec<String>) -> Vec<String> {
+fn truncate_list(mut lines: Vec<String>) -> Vec<String> {
     if lines.len() > LISTED_MAX {
         let more = lines.split_off(LISTED_MAX).len();
         lines.push(format!("and {more} more"));
@@ -208,12 +217,13 @@ fn name(subject: &Subject) -> String {
 }
 
 impl Preview {
-    fn of(found: ErasurePreview) -> anyhow::Result<Self> {
+    fn new(preview: ErasurePreview) -> anyhow::Result<Self> {
         let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
-        let cached_answers = found.erasable.iter().filter(is_cached).count();
-        let contents = found.erasable.len() - cached_answers;
-        let mut subjects = BTreeMap::<Subject, Row>::new();
-        for (subject, description) in found.erasable {
+        let cached_answers = preview.erasable.iter().filter(is_cached).count();
+        let contents = preview.erasable.len() - cached_answers;
+
+        let mut subjects = BTreeMap::<Subject, PreviewRow>::new();
+        for (subject, description) in preview.erasable {
             subjects
                 .entry(subject)
                 .or_default()
@@ -221,7 +231,7 @@ impl Preview {
                 .push(description);
         }
 
-        for item in found.remaining {
+        for item in preview.remaining {
             let row = subjects.entry(item.subject).or_default();
             match item.reason {
                 RemainingReason::LegalHold => row.hold = Some(item.description),
@@ -232,7 +242,9 @@ impl Preview {
         let mut rows = Vec::new();
         for (subject, row) in subjects {
             let url = match &subject {
-                Subject::Fingerprint(it) => format!("/cached-answers/{}", it.to_hex()),
+                Subject::Fingerprint(fingerprint) => {
+                    format!("/cached-answers/{}", fingerprint.to_hex())
+                }
                 Subject::Decision(id) => {
                     format!("/case?id={}", askama::filters::urlencode_strict(id)?)
                 }
@@ -242,20 +254,22 @@ impl Preview {
                 }
             };
             let name = name(&subject);
-            rows.push(Row { name, url, ..row });
+            rows.push(PreviewRow { name, url, ..row });
         }
 
+        // Held cases go first, so that the truncation does not hide them.
         rows.sort_by_key(|row| row.hold.is_none());
         let held = rows.iter().filter(|row| row.hold.is_some()).count();
         let subjects = rows.len();
         rows.truncate(LISTED_MAX);
+
         Ok(Self {
             rows,
             subjects,
             contents,
             cached_answers,
             held,
-            not_covered: described(&found.not_covered),
+            not_covered: describe_gaps(&preview.not_covered),
         })
     }
 }

@@ -6,24 +6,24 @@ use askama::Template;
 use axum::extract::State;
 
 use super::readiness::replica_item;
-use super::witnesses::{self, Outside};
+use super::witnesses::{self, OutsideEvidence};
 use crate::replica::{Snapshot, format_time};
 use crate::web::Shared;
 use crate::web::drill::Drill;
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
-use crate::web::status::Item;
+use crate::web::status::ChecklistItem;
 use crate::web::storage::Storage;
 use crate::web::unit::grouped;
 
 #[derive(Template)]
 #[template(path = "tasks/integrity.html")]
-struct Page {
-    replica: Item,
+struct IntegrityPage {
+    replica: ChecklistItem,
     origin: String,
     /// `None` if the replica is damaged, which `replica` then says.
     checkpoint: Option<Checkpoint>,
-    outside: Result<Arc<Outside>, String>,
+    outside: Result<Arc<OutsideEvidence>, String>,
     earlier: Option<String>,
     storage: Option<Storage>,
     drill: Drill,
@@ -41,21 +41,22 @@ struct Checkpoint {
 
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let snapshot = console.replica.snapshot().ok();
-    let storage = async { Some(Storage::of(snapshot.as_ref()?, &user.client).await) };
+    let storage = async { Some(Storage::load(snapshot.as_ref()?, &user.client).await) };
     let (outside, storage, drill) = tokio::join!(
         witnesses::check(&console),
         storage,
         Drill::run(&console, &user)
     );
+
     let earlier = outside
         .as_ref()
         .ok()
         .and_then(super::cached::Dated::earlier);
     let outside = outside.map(|outside| outside.value);
-    render(&Page {
+    render(&IntegrityPage {
         replica: replica_item(&console),
         origin: user.client.origin().to_owned(),
-        checkpoint: snapshot.as_ref().map(Checkpoint::of),
+        checkpoint: snapshot.as_ref().map(Checkpoint::from_snapshot),
         outside: outside.map_err(|error| format!("{error:#}")),
         earlier: earlier.map(format_time),
         storage,
@@ -65,7 +66,7 @@ pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
 }
 
 impl Checkpoint {
-    fn of(snapshot: &Snapshot) -> Self {
+    fn from_snapshot(snapshot: &Snapshot) -> Self {
         let checkpoint = &snapshot.checkpoint;
         let nodes: Vec<_> = checkpoint
             .vouched()

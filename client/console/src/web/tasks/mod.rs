@@ -28,7 +28,7 @@ mod savings;
 mod witnesses;
 
 use super::Console;
-use super::status::Item;
+use super::status::ChecklistItem;
 use super::submission::TASKS_CASE;
 use super::unit::counted;
 use crate::replica::{format_time, now};
@@ -57,8 +57,8 @@ pub(super) struct Tasks {
     /// Serializes changes of the rules, the schedule, the prices and the drafts.
     pub(super) settings: tokio::sync::Mutex<()>,
     forecast: Cached<crate::retention::forecast::Forecast>,
-    outside: Cached<witnesses::Outside>,
-    records: Cached<Vec<Item>>,
+    outside: Cached<witnesses::OutsideEvidence>,
+    records: Cached<Vec<ChecklistItem>>,
 }
 
 impl OutsideArgs {
@@ -66,6 +66,7 @@ impl OutsideArgs {
         let Some(path) = &self.auditor_policy else {
             return Ok(client.policy().clone());
         };
+
         let read = || {
             let text = candor_ledger::text::read(&std::fs::read(path)?)?;
             anyhow::Ok(Policy::parse(&text)?)
@@ -76,6 +77,7 @@ impl OutsideArgs {
 
 impl Tasks {
     pub(super) fn new(outside_args: OutsideArgs, client: &Client) -> anyhow::Result<Self> {
+        // Fail at the start if the policy cannot be read.
         outside_args.policy(client)?;
         Ok(Self {
             outside_args,
@@ -128,6 +130,7 @@ pub(super) async fn record_task(
         fields.insert("task".to_owned(), task.into());
         names.extend(fields.keys().cloned());
     }
+
     let subject = Subject::Decision(TASKS_CASE.to_owned());
     let schema = candor_records::schema_of(KIND);
     let record = NewRecord::new(subject, KIND, &schema, &fields.to_string())?;
@@ -136,7 +139,7 @@ pub(super) async fn record_task(
 }
 
 /// Prepares recorded text for display.
-fn shown(text: Option<&str>) -> String {
+fn escape_text(text: Option<&str>) -> String {
     escaped(text.unwrap_or_default()).to_string()
 }
 
@@ -157,11 +160,15 @@ fn grouped(number: impl Borrow<u64>) -> String {
 
 /// Formats a past time with its age.
 fn with_age(time: Micros) -> String {
+    const MINUTE: u64 = 60;
+    const HOUR: u64 = 60 * MINUTE;
+    const DAY: u64 = 24 * HOUR;
+
     let age = match now().as_seconds().saturating_sub(time.as_seconds()) {
-        ..60 => "less than a minute".to_owned(),
-        seconds @ ..7_200 => counted(seconds / 60, "minute"),
-        seconds @ ..172_800 => counted(seconds / 3_600, "hour"),
-        seconds => counted(seconds / 86_400, "day"),
+        ..MINUTE => "less than a minute".to_owned(),
+        seconds if seconds < 2 * HOUR => counted(seconds / MINUTE, "minute"),
+        seconds if seconds < 2 * DAY => counted(seconds / HOUR, "hour"),
+        seconds => counted(seconds / DAY, "day"),
     };
     format!("{age} ago ({})", format_time(time))
 }

@@ -11,7 +11,7 @@ use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
 use tokio::task::block_in_place;
 
 use super::cached::Dated;
-use super::{count, counted, grouped, retention, shown, time, with_age, witnesses};
+use super::{count, counted, escape_text, grouped, retention, time, with_age, witnesses};
 use crate::governance::{Judge, Tally, Verdicts, approvers};
 use crate::replica::{format_time, now};
 use crate::reports::verdict::Verdict;
@@ -19,7 +19,7 @@ use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number, saved};
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
-use crate::web::status::{Item, Status};
+use crate::web::status::{Check, ChecklistItem, Status};
 use crate::web::{Console, Shared, overview};
 
 /// The days after which a review is overdue, if no mandate sets a deadline.
@@ -59,33 +59,33 @@ const SELF_REVIEWED_SQL: &str = "
 
 #[derive(Template)]
 #[template(path = "tasks/readiness.html")]
-struct Page {
+struct ReadinessPage {
     counts: [(Status, usize); 4],
-    groups: Groups,
+    groups: ChecklistGroups,
     earlier: Option<String>,
     as_of: String,
 }
 
 /// The items, under their headings.
-type Groups = [(&'static str, Vec<Item>); 3];
-
-type Check = (Status, String);
+type ChecklistGroups = [(&'static str, Vec<ChecklistItem>); 3];
 
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let (groups, earlier) = Box::pin(groups(&console)).await;
     let items = || groups.iter().flat_map(|(_, items)| items);
     let count = |status| items().filter(|item| item.status == status).count();
     let snapshot = console.replica.snapshot();
-    render(&Page {
+    render(&ReadinessPage {
         counts: Status::ALL.map(|status| (status, count(status))),
         groups,
         earlier: earlier.map(format_time),
-        as_of: snapshot.map(|it| it.as_of()).unwrap_or_default(),
+        as_of: snapshot
+            .map(|snapshot| snapshot.as_of())
+            .unwrap_or_default(),
     })
 }
 
 /// Returns the checklist, and the time of its oldest result if some are not current.
-async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
+async fn groups(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
     let rules = Rules::read(&console.folder);
     let forecast = async {
         let rules = rules
@@ -96,11 +96,13 @@ async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
     let records = record_items(Arc::clone(console));
     let records = console.tasks.records.get(String::new(), records);
     let (outside, records, forecast) = tokio::join!(witnesses::check(console), records, forecast);
+
     let earlier = [
         outside.as_ref().ok().and_then(Dated::earlier),
         records.as_ref().ok().and_then(Dated::earlier),
         forecast.as_ref().ok().and_then(Dated::earlier),
     ];
+
     let mut integrity = vec![
         replica_item(console).link("/integrity", "Integrity"),
         pinned_policy(console),
@@ -112,22 +114,30 @@ async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
                 .clone()
                 .link("/integrity#witnesses", "Details")
         })),
-        Err(error) => integrity.push(Item::of("Witnesses and anchors", Err(error))),
+        Err(error) => integrity.push(ChecklistItem::from_result(
+            "Witnesses and anchors",
+            Err(error),
+        )),
     }
 
     let records = match records {
         Ok(records) => records.value.to_vec(),
-        Err(error) => vec![Item::of("The records can be judged", Err(error))],
+        Err(error) => vec![ChecklistItem::from_result(
+            "The records can be judged",
+            Err(error),
+        )],
     };
+
     let has_rules = rules.is_ok_and(|rules| !rules.rule.is_empty());
-    let rules = forecast.map(|it| retention_rules(has_rules, &it.value));
+    let rules = forecast.map(|forecast| retention_rules(has_rules, &forecast.value));
     let privacy = vec![
-        Item::of("A tenant key protects pseudonyms", tenant_key(console).await)
+        ChecklistItem::from_result("A tenant key protects pseudonyms", tenant_key(console).await)
             .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor keys tenant set --strict true`."),
-        Item::of("Retention rules are set and followed", rules).link("/retention", "Retention"),
-        Item::of("Retention runs on a schedule", retention_schedule(console))
+        ChecklistItem::from_result("Retention rules are set and followed", rules).link("/retention", "Retention"),
+        ChecklistItem::from_result("Retention runs on a schedule", retention_schedule(console))
             .link("/retention#schedule", "Schedule"),
     ];
+
     let groups = [
         ("Integrity", integrity),
         ("Records and governance", records),
@@ -137,55 +147,61 @@ async fn groups(console: &Arc<Console>) -> (Groups, Option<Micros>) {
 }
 
 /// Returns the items that need queries over all records.
-pub(in crate::web) async fn record_items(console: Arc<Console>) -> anyhow::Result<Vec<Item>> {
-    let select = |all: &Verdicts<'_>| {
-        let beyond = all.newest(None, Some(Question::WithinBounds), Rating::No, CASES_MAX)?;
-        Ok((all.tally(None)?, beyond))
+pub(in crate::web) async fn record_items(
+    console: Arc<Console>,
+) -> anyhow::Result<Vec<ChecklistItem>> {
+    let select = |verdicts: &Verdicts<'_>| {
+        let beyond = verdicts.newest(None, Some(Question::WithinBounds), Rating::No, CASES_MAX)?;
+        Ok((verdicts.tally(None)?, beyond))
     };
     let (view, judge, (tally, beyond)) = console.judged(select).await?;
+
     let tables = &view.tables;
     let complete = overview::completeness(&view);
     Ok(vec![
-        Item::of("No records are missing", complete.map(|it| of_verdict(&it)))
-            .next_step(
-                "Record through the gateway or an SDK's buffered mode, which number their records.",
-            )
-            .link("/queries/completeness", "Gaps by source"),
-        Item::of("Approvers are named", approver_list(&console)).next_step(
+        ChecklistItem::from_result(
+            "No records are missing",
+            complete.map(|verdict| verdict_check(&verdict)),
+        )
+        .next_step(
+            "Record through the gateway or an SDK's buffered mode, which number their records.",
+        )
+        .link("/queries/completeness", "Gaps by source"),
+        ChecklistItem::from_result("Approvers are named", approver_list(&console)).next_step(
             "An operator lists their actors in `approvers`, in the console's directory.",
         ),
-        Item::of(
+        ChecklistItem::from_result(
             "Deciding models have mandates",
             mandates(tables, &judge).await,
         )
         .next_step("Draft and approve one on the model's page.")
         .link("/models", "Models"),
-        Item::new(
+        ChecklistItem::new(
             "Cases are within what was approved",
             findings(&tally, tables),
         )
         .link("/findings", "Findings"),
-        Item::of(
+        ChecklistItem::from_result(
             "No review is overdue",
             reviews(tables, &judge, &beyond, &tally).await,
         )
         .link("/dashboards/reviews", "Reviews"),
-        Item::of(
+        ChecklistItem::from_result(
             "An old case can be retrieved",
             drill(&console, tables).await,
         )
         .link("/integrity#drill", "Retrieval drill"),
-        Item::of("A backup was started recently", backup(&console).await)
+        ChecklistItem::from_result("A backup was started recently", backup(&console).await)
             .next_step("Ask an operator for the result of the latest `candor backup verify`."),
     ])
 }
 
-pub(super) fn replica_item(console: &Console) -> Item {
-    let check = of_verdict(&overview::unaltered(console));
-    Item::new("The replica matches the ledger", check)
+pub(super) fn replica_item(console: &Console) -> ChecklistItem {
+    let check = verdict_check(&overview::unaltered(console));
+    ChecklistItem::new("The replica matches the ledger", check)
 }
 
-fn of_verdict(verdict: &Verdict) -> Check {
+fn verdict_check(verdict: &Verdict) -> Check {
     let status = match verdict.passed {
         Some(true) => Status::Ok,
         Some(false) => Status::Failed,
@@ -198,26 +214,32 @@ fn of_verdict(verdict: &Verdict) -> Check {
 
 fn findings(tally: &Tally, tables: &Tables) -> Check {
     let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(None, answer));
-    let status = match (no, stated + unevidenced, yes) {
-        (1.., _, _) => Status::Failed,
-        (0, 0, 1..) if !tables.is_pruned() => Status::Ok,
-        _ => Status::Unknown,
+    let status = if no > 0 {
+        Status::Failed
+    } else if yes > 0 && stated + unevidenced == 0 && !tables.is_pruned() {
+        Status::Ok
+    } else {
+        Status::Unknown
     };
+
     let pruned = if tables.is_pruned() {
         " Pruned cases were not judged."
     } else {
         ""
     };
-    let all = counted(yes + stated + unevidenced + no, "case");
-    let [yes, stated, unevidenced, no] = [yes, stated, unevidenced, no].map(grouped);
+    let total = counted(yes + stated + unevidenced + no, "case");
+    let yes = grouped(yes);
+    let stated = grouped(stated);
+    let unevidenced = grouped(unevidenced);
+    let no = grouped(no);
     let text = format!(
-        "Of {all} with a decision or model call, {no} had a violation, {unevidenced} lacked \
+        "Of {total} with a decision or model call, {no} had a violation, {unevidenced} lacked \
          evidence, {stated} passed only as stated afterwards, and {yes} passed.{pruned}"
     );
     (status, text)
 }
 
-fn pinned_policy(console: &Console) -> Item {
+fn pinned_policy(console: &Console) -> ChecklistItem {
     let client = &console.replica.client;
     let check = match client.policy().genesis(client.origin()) {
         Some(leaf) => {
@@ -234,7 +256,7 @@ fn pinned_policy(console: &Console) -> Item {
                 .to_owned(),
         ),
     };
-    Item::new("The trust policy pins this ledger", check)
+    ChecklistItem::new("The trust policy pins this ledger", check)
         .next_step("An operator gives the console a policy from `candor cluster policy`.")
 }
 
@@ -246,8 +268,9 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
         return Ok((Status::Attention, text.to_owned()));
     };
 
-    let register = tokio::time::timeout(REGISTER_TIMEOUT, client.register()).await??;
-    let register = register.unwrap_or_default();
+    let register = tokio::time::timeout(REGISTER_TIMEOUT, client.register())
+        .await??
+        .unwrap_or_default();
     if let Some(key) = register.keys().iter().find(|key| !ring.holds(key)) {
         let text = format!(
             "The console lacks the key {}, so it cannot search for persons.",
@@ -286,6 +309,7 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
         total.overdue,
         total.held
     );
+
     match forecast.warnings.first() {
         _ if !has_rules => (
             Status::Attention,
@@ -303,15 +327,16 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
 }
 
 fn retention_schedule(console: &Console) -> anyhow::Result<Check> {
-    let state = schedule::State::read(&console.folder)?;
+    let state = schedule::ScheduleState::read(&console.folder)?;
     let Some(schedule) = &state.schedule else {
         let text = "The console's schedule is off. It cannot see jobs that run elsewhere.";
         return Ok((Status::Attention, text.to_owned()));
     };
 
-    let by = &schedule.enabled_by;
+    let enabled_by = &schedule.enabled_by;
     let next = format_time(schedule.next);
-    let on = format!("Switched on by {by}; the next run is at {next}.");
+    let summary = format!("Switched on by {enabled_by}; the next run is at {next}.");
+
     let rows = console.tasks.runs.rows(&state);
     Ok(match rows.iter().find(|row| row.is_scheduled) {
         Some(last) => {
@@ -319,10 +344,10 @@ fn retention_schedule(console: &Console) -> anyhow::Result<Check> {
             let result = &last.result;
             (
                 last.status,
-                format!("{on} The last one started at {started}. {result}"),
+                format!("{summary} The last one started at {started}. {result}"),
             )
         }
-        None => (Status::Unknown, format!("{on} It has not run yet.")),
+        None => (Status::Unknown, format!("{summary} It has not run yet.")),
     })
 }
 
@@ -332,40 +357,43 @@ fn approver_list(console: &Console) -> anyhow::Result<Check> {
         let text = "None is listed, so no approval counts as authorised.";
         return Ok((Status::Attention, text.to_owned()));
     }
-    let names = shown(Some(&approvers.join(", ")));
+    let names = escape_text(Some(&approvers.join(", ")));
     Ok((Status::Ok, format!("Approvals are accepted from {names}.")))
 }
 
 async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     let mut versions = 0_usize;
-    let mut without = Vec::new();
+    let mut without_mandate = Vec::new();
     let add = |[model, version, actor, mandate]: [Option<&str>; 4]| {
         versions += 1;
-        let is_accepted = judge.approvers.iter().any(|it| Some(it.as_str()) == actor);
+        let is_accepted = judge
+            .approvers
+            .iter()
+            .any(|approver| Some(approver.as_str()) == actor);
         let mandate = mandate.and_then(|text| serde_json::from_str(text).ok());
         if !is_accepted || mandate.is_none_or(|json| Mandate::parse(&json).is_err()) {
             let name = [model.or(Some("(no model named)")), version]
-                .map(shown)
+                .map(escape_text)
                 .join(" ");
-            without.push(name.trim_end().to_owned());
+            without_mandate.push(name.trim_end().to_owned());
         }
         Ok(())
     };
     tables.each_row(MANDATES_SQL, Vec::new(), add).await?;
 
-    let all = counted(versions, "model version");
-    Ok(match without.len() {
+    let total = counted(versions, "model version");
+    Ok(match without_mandate.len() {
         _ if versions == 0 => (Status::Unknown, "No decision is recorded.".to_owned()),
         0 => (
             Status::Ok,
-            format!("{all} made decisions, and an approver gave each its latest mandate."),
+            format!("{total} made decisions, and an approver gave each its latest mandate."),
         ),
         missing => {
             let more = if missing > NAMED_MAX { " and more" } else { "" };
-            without.truncate(NAMED_MAX);
-            let names = without.join(", ");
+            without_mandate.truncate(NAMED_MAX);
+            let names = without_mandate.join(", ");
             let text = format!(
-                "{all} made decisions, {missing} without an approver's mandate: {names}{more}."
+                "{total} made decisions, {missing} without an approver's mandate: {names}{more}."
             );
             (Status::Attention, text)
         }
@@ -385,8 +413,11 @@ async fn reviews(
             && finding.reason.contains("a review is required by")
             && !finding.reason.contains(" later")
     };
-    let missed = judge.findings(tables, (beyond, Vec::new()), is_missed);
-    let missed = missed.await?.num_rows();
+    let missed = judge
+        .findings(tables, (beyond, Vec::new()), is_missed)
+        .await?
+        .num_rows();
+
     let limit = Micros(now().0.saturating_sub(REVIEW_DAYS_MAX * DAY_MICROS));
     let sql = format!(
         "SELECT COUNT(*) AS waiting, COUNT(CASE WHEN occurred < CAST('{limit}' AS TIMESTAMPTZ) THEN 1 END) AS old
@@ -395,8 +426,9 @@ async fn reviews(
     );
     let mut waiting = 0;
     let mut old = 0;
-    let set = |[all, overdue]: [Option<&str>; 2]| {
-        (waiting, old) = (count(all)?, count(overdue)?);
+    let set = |[total, overdue]: [Option<&str>; 2]| {
+        waiting = count(total)?;
+        old = count(overdue)?;
         Ok(())
     };
     tables.each_row(&sql, Vec::new(), set).await?;
@@ -419,24 +451,28 @@ async fn reviews(
 /// Returns the reasons why a review could be overdue although none was found to be.
 async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
     let result = tables.query(SELF_REVIEWED_SQL, Vec::new(), None).await?;
-    let own = number(&result, "own")?;
+    let self_reviewed = number(&result, "own")?;
     let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
+
     let mut caveats = Vec::new();
     if first_decision(tables)?.is_none() {
         caveats.push("No decision is recorded.".to_owned());
     }
-    if let Some(own @ 1..) = own {
+    if let Some(self_reviewed @ 1..) = self_reviewed {
         caveats.push(format!(
-            "Reviewed only according to the actor that decided: {own}."
+            "Reviewed only according to the actor that decided: {self_reviewed}."
         ));
     }
 
-    if let stated @ 1.. = cases(Rating::AsStated) {
+    let stated = cases(Rating::AsStated);
+    if stated > 0 {
         caveats.push(format!(
             "Within bounds only as stated afterwards: {stated}."
         ));
     }
-    if let open @ 1.. = cases(Rating::NotEvidenced) {
+
+    let open = cases(Rating::NotEvidenced);
+    if open > 0 {
         caveats.push(format!(
             "Not known to be within bounds, so a review may be needed: {open}."
         ));
@@ -477,8 +513,9 @@ async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
 
     let subject = Subject::Decision(id.clone());
     let started = Instant::now();
-    let id = shown(Some(&id));
+    let id = escape_text(Some(&id));
     let recorded = with_age(recorded);
+
     Ok(match console.replica.client.story(&subject, false).await {
         Ok(_) => {
             let millis = started.elapsed().as_millis();
@@ -502,14 +539,19 @@ async fn backup(console: &Console) -> anyhow::Result<Check> {
         .engine
         .tables(&snapshot, Some("_cluster"), None)
         .await?;
+
     let sql = "SELECT COUNT(*) AS events, MAX(CASE WHEN event = 'backup' THEN time END) AS last FROM entries";
     let mut events = 0;
     let mut last = None;
-    let set = |[all, newest]: [Option<&str>; 2]| {
-        (events, last) = (count(all)?, newest.map(|it| time(Some(it))).transpose()?);
+    let set = |[total, newest]: [Option<&str>; 2]| {
+        events = count(total)?;
+        if newest.is_some() {
+            last = Some(time(newest)?);
+        }
         Ok(())
     };
     trail.each_row(sql, Vec::new(), set).await?;
+
     Ok(match last {
         None if events == 0 => (
             Status::Unknown,

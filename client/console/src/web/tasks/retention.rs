@@ -9,7 +9,7 @@ use candor_client::Client;
 
 use super::cached::Dated;
 use super::runs::RunRow;
-use super::{counted, grouped, shown};
+use super::{counted, escape_text, grouped};
 use crate::replica::format_time;
 use crate::reports::table::Table;
 use crate::retention::Rules;
@@ -20,12 +20,12 @@ use crate::web::form::{Fields, InField as _, invalid};
 use crate::web::frame::url;
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Done, Guard, Outcome, Submission};
+use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use crate::web::{Console, Shared};
 
 #[derive(Template)]
 #[template(path = "tasks/retention.html")]
-struct Page {
+struct RetentionPage {
     outcome: Option<Outcome>,
     /// The problems with the stored rules and schedule. Holds work regardless.
     errors: Vec<String>,
@@ -33,7 +33,7 @@ struct Page {
     schedule: Option<Schedule>,
     runs: Vec<RunRow>,
     tables: Vec<Table>,
-    guard: Guard,
+    guard: HiddenFields,
     as_of: String,
 }
 
@@ -53,10 +53,10 @@ pub(super) struct Plan {
 pub(super) async fn page(
     State(console): Shared,
     user: User,
-    Query(done): Query<Done>,
+    Query(done): Query<OutcomeParams>,
 ) -> PageResult {
     let view = console.view().await?;
-    let plan = async { Plan::of(&console, &Rules::read(&console.folder)?).await };
+    let plan = async { Plan::compute(&console, &Rules::read(&console.folder)?).await };
     let tables = async {
         anyhow::Ok(vec![
             view.table("holds").await?,
@@ -64,19 +64,24 @@ pub(super) async fn page(
         ])
     };
     let (plan, tables) = tokio::join!(plan, tables);
-    let state = schedule::State::read(&console.folder);
+
+    let state = schedule::ScheduleState::read(&console.folder);
     let errors = [plan.as_ref().err(), state.as_ref().err()];
-    let errors = errors.iter().flatten().map(|error| format!("{error:#}"));
-    let errors = errors.collect();
+    let errors = errors
+        .iter()
+        .flatten()
+        .map(|error| format!("{error:#}"))
+        .collect();
     let state = state.unwrap_or_default();
-    render(&Page {
+
+    render(&RetentionPage {
         outcome: done.outcome(&console, &user),
         errors,
         plan: plan.ok(),
         runs: console.tasks.runs.rows(&state),
         schedule: state.schedule,
         tables: tables?,
-        guard: Guard::new(&user),
+        guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     })
 }
@@ -102,10 +107,13 @@ pub(super) async fn hold_case(
 
 async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     let subject = candor_records::parse_subject(form.get("id")).in_field("id")?;
-    let id = shown(Some(form.get("id")));
+    let id = escape_text(Some(form.get("id")));
     let approver = form.word("approver")?;
-    let reason = form.optional("reason").map(|_| form.word("reason"));
-    let reason = reason.transpose()?;
+    let reason = if form.get("reason").is_empty() {
+        None
+    } else {
+        Some(form.word("reason")?)
+    };
 
     // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
     let trail = match client.auditlog(&subject.to_string()).await {
@@ -115,6 +123,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
         }
         trail => trail?,
     };
+
     let (change, status, text) = match form.get("action") {
         "set" => {
             let change = client.set_hold(&subject, &approver, reason.as_deref());
@@ -146,6 +155,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
             ));
         }
     };
+
     let seq = change.recorded.seq();
     let actor = &change.recorded.entry.actor;
     let waiting = change.waiting.iter().map(ToString::to_string).collect();
@@ -164,29 +174,38 @@ pub(super) async fn forecast(
     rules: &Rules,
 ) -> anyhow::Result<Dated<Forecast>> {
     let shared = Arc::clone(console);
-    let own_rules = rules.clone();
-    let compute = async move { Forecast::of(&own_rules, &shared.view().await?.tables).await };
+    let task_rules = rules.clone();
+    let compute = async move { Forecast::compute(&task_rules, &shared.view().await?.tables).await };
     console.tasks.forecast.get(rules.digest()?, compute).await
 }
 
 impl Plan {
-    pub(super) async fn of(console: &Arc<Console>, rules: &Rules) -> anyhow::Result<Self> {
+    pub(super) async fn compute(console: &Arc<Console>, rules: &Rules) -> anyhow::Result<Self> {
         let forecast = forecast(console, rules).await?;
         let mut rows = Vec::new();
         for rule in &rules.rule {
             let (name, days) = rule.days()?;
             let bound = if rule.at_most { "At most" } else { "At least" };
             let period = format!("{bound} {}", counted(days, "day"));
-            rows.push([name.to_owned(), period, shown(rule.condition.as_deref())]);
+            rows.push([
+                name.to_owned(),
+                period,
+                escape_text(rule.condition.as_deref()),
+            ]);
         }
 
         let records = &forecast.value.records;
-        let table = || Table::of("Due now or within 90 days", records);
+        let table = if records.is_empty() {
+            None
+        } else {
+            Some(Table::from_batches("Due now or within 90 days", records)?)
+        };
+
         Ok(Self {
             rules: rows,
             replica_days: rules.replica_days,
             digest: rules.digest()?,
-            records: (!records.is_empty()).then(table).transpose()?,
+            records: table,
             earlier: forecast.earlier().map(format_time),
             forecast: forecast.value,
         })

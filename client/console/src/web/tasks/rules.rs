@@ -17,10 +17,10 @@ use super::record_task;
 use super::retention::Plan;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::web::error::{PageError, PageResult, render};
-use crate::web::form::{Fields, InField as _, Invalid};
+use crate::web::form::{Fields, InField as _, InvalidInput};
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Guard, Outcome, Submission, require_erase_right};
+use crate::web::submission::{HiddenFields, Outcome, Submission, require_erase_right};
 use crate::web::{Console, Shared};
 
 const RULES_MAX: usize = 50;
@@ -33,22 +33,22 @@ const HISTORY: &str = "retention-history";
 
 #[derive(Template)]
 #[template(path = "tasks/rules.html")]
-struct Page {
-    rows: Vec<Row>,
+struct RulesPage {
+    rows: Vec<RuleInput>,
     replica_days: String,
     /// The digest of the file that the user started from.
     base: String,
     error: Option<String>,
     /// The part of the form that has the error, such as `rule-1`.
-    culprit: String,
+    invalid_part: String,
     preview: Option<Plan>,
     is_scheduled: bool,
-    guard: Guard,
+    guard: HiddenFields,
 }
 
 /// A rule as it was typed.
 #[derive(Clone, Default, PartialEq)]
-struct Row {
+struct RuleInput {
     preset: String,
     name: String,
     days: String,
@@ -59,13 +59,16 @@ struct Row {
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let base = digest(&stored(&console.folder)?);
     let rules = Rules::read(&console.folder);
-    let error = rules.as_ref().err();
-    let error = error.map(|error| format!("The stored rules are invalid: {error:#}"));
+    let error = rules
+        .as_ref()
+        .err()
+        .map(|error| format!("The stored rules are invalid: {error:#}"));
+
     let rules = rules.unwrap_or_default();
-    let rows = rules.rule.iter().map(Row::of).collect();
+    let rows = rules.rule.iter().map(RuleInput::from_rule).collect();
     let days = rules.replica_days.map(|days| days.to_string());
-    let page = Page::new(&console, &user, rows, days.unwrap_or_default(), base);
-    render(&Page { error, ..page })
+    let page = RulesPage::new(&console, &user, rows, days.unwrap_or_default(), base);
+    render(&RulesPage { error, ..page })
 }
 
 /// Shows the effect of the posted rules, or saves them if that was shown.
@@ -74,7 +77,7 @@ pub(super) async fn change(
     submission: Submission,
 ) -> Result<Response, PageError> {
     let form = &submission.fields;
-    let rows = Row::all_of(form);
+    let rows = RuleInput::from_form(form);
     let base = form.get("base").to_owned();
     let rules = parse(&rows, form.get("replica-days"));
     if let Ok(rules) = &rules
@@ -87,12 +90,18 @@ pub(super) async fn change(
     }
 
     let days = form.get("replica-days").to_owned();
-    let mut page = Page::new(&console, &submission.user, rows, days, base);
-    match async { Plan::of(&console, &rules?).await }.await {
+    let mut page = RulesPage::new(&console, &submission.user, rows, days, base);
+    let plan = match rules {
+        Ok(rules) => Plan::compute(&console, &rules).await,
+        Err(error) => Err(error),
+    };
+    match plan {
         Ok(plan) => page.preview = Some(plan),
         Err(error) => {
-            let invalid = error.downcast_ref::<Invalid>();
-            page.culprit = invalid.map(|it| it.field.clone()).unwrap_or_default();
+            let invalid = error.downcast_ref::<InvalidInput>();
+            page.invalid_part = invalid
+                .map(|invalid| invalid.field.clone())
+                .unwrap_or_default();
             page.error = Some(format!("{error:#}"));
         }
     }
@@ -113,7 +122,9 @@ async fn save(
     require_erase_right(&client).await?;
     // A posted digest does not prove that the conditions were ever checked.
     super::retention::forecast(&console, &rules).await?;
-    let (folder, _changing) = (&console.folder, console.tasks.settings.lock().await);
+
+    let folder = &console.folder;
+    let _changing = console.tasks.settings.lock().await;
     let former = stored(folder)?;
     let text = rules.to_toml()?;
     ensure!(
@@ -135,7 +146,8 @@ async fn save(
     // Conditions stay out of the ledger, because they may name a person.
     let mut periods = Vec::new();
     for rule in &rules.rule {
-        let ((name, days), bound) = (rule.days()?, if rule.at_most { "<=" } else { ">=" });
+        let (name, days) = rule.days()?;
+        let bound = if rule.at_most { "<=" } else { ">=" };
         periods.push(format!("{name}{bound}{days}d"));
     }
 
@@ -146,6 +158,7 @@ async fn save(
     // In this order, no rule ever takes effect without its record.
     let entry = record_task(&client, "retention_rules_saved", fields).await?;
     file::replace(&folder.join(FILE), text.as_bytes()).with_context(unwritable)?;
+
     let seq = entry.seq();
     let actor = &entry.entry.actor;
     let text = format!("The rules are saved. Recorded in entry {seq}, under the actor {actor}.");
@@ -164,15 +177,15 @@ fn digest(bytes: &[u8]) -> String {
     hex::encode(sha256_parts(&[bytes]))
 }
 
-fn parse(rows: &[Row], replica_days: &str) -> anyhow::Result<Rules> {
+fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Rules> {
     ensure!(
         rows.len() <= RULES_MAX,
         "The editor takes at most {RULES_MAX} rules."
     );
-    let rules = (1..).zip(rows);
-    let rules = rules.map(|(at, row): (usize, _)| {
-        let rule = row.parse().with_context(|| format!("Rule {at}"));
-        rule.in_field(&format!("rule-{at}"))
+
+    let rules = (1..).zip(rows).map(|(number, row): (usize, _)| {
+        let rule = row.parse().with_context(|| format!("Rule {number}"));
+        rule.in_field(&format!("rule-{number}"))
     });
     Ok(Rules {
         rule: rules.collect::<anyhow::Result<_>>()?,
@@ -195,35 +208,39 @@ fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
     days.map(Some).ok_or_else(invalid)
 }
 
-impl Page {
+impl RulesPage {
     fn new(
         console: &Console,
         user: &User,
-        mut rows: Vec<Row>,
+        mut rows: Vec<RuleInput>,
         replica_days: String,
         base: String,
     ) -> Self {
-        rows.push(Row::default());
-        let state = schedule::State::read(&console.folder);
+        rows.push(RuleInput::default());
+        let state = schedule::ScheduleState::read(&console.folder);
         Self {
             rows,
             replica_days,
             base,
             error: None,
-            culprit: String::new(),
+            invalid_part: String::new(),
             preview: None,
             is_scheduled: state.is_ok_and(|state| state.schedule.is_some()),
-            guard: Guard::new(user),
+            guard: HiddenFields::new(user),
         }
     }
 
     fn error_in(&self, part: &str) -> Option<&str> {
-        self.error.as_deref().filter(|_| self.culprit == part)
+        if self.invalid_part == part {
+            self.error.as_deref()
+        } else {
+            None
+        }
     }
 }
 
-impl Row {
-    fn of(rule: &Rule) -> Self {
+impl RuleInput {
+    fn from_rule(rule: &Rule) -> Self {
         Self {
             preset: rule.preset.clone().unwrap_or_default(),
             name: rule.name.clone().unwrap_or_default(),
@@ -234,11 +251,11 @@ impl Row {
     }
 
     /// Returns the rows of a form that are neither empty nor removed.
-    fn all_of(form: &Fields) -> Vec<Self> {
-        let numbers = (1_usize..).take_while(|at| form.has(&format!("name-{at}")));
-        let kept = numbers.filter(|at| !form.has(&format!("remove-{at}")));
-        let rows = kept.map(|at| {
-            let field = |name| form.get(&format!("{name}-{at}")).to_owned();
+    fn from_form(form: &Fields) -> Vec<Self> {
+        let numbers = (1_usize..).take_while(|number| form.has(&format!("name-{number}")));
+        let remaining = numbers.filter(|number| !form.has(&format!("remove-{number}")));
+        let rows = remaining.map(|number| {
+            let field = |name| form.get(&format!("{name}-{number}")).to_owned();
             Self {
                 preset: field("preset"),
                 name: field("name"),

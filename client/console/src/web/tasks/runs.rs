@@ -1,12 +1,13 @@
 //! Retention runs: started by a user with their own token, or by the schedule with the console's.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
@@ -75,10 +76,12 @@ pub(super) async fn run_now(
     form.require_confirmation()?;
     let approver = form.word("approver")?;
     let rules = form.get("rules").to_owned();
+
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
         require_same_rules(&Rules::read(&shared.folder)?, &rules)?;
+
         let running = Arc::clone(&shared.tasks.runs.running).try_lock_owned();
         let job = Job {
             _running: running.map_err(|_| anyhow!("A run is in progress. Wait until it ends."))?,
@@ -92,7 +95,7 @@ pub(super) async fn run_now(
             return Ok(Outcome::new(Status::Attention, text.to_owned()));
         };
 
-        let row = RunRow::of(&run??, None);
+        let row = RunRow::new(&run??, None);
         let text = format!("{}. {}", row.state, row.result);
         Ok(Outcome::new(row.status, text))
     };
@@ -122,26 +125,31 @@ pub(super) async fn switch(
 async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow::Result<Outcome> {
     form.require_confirmation()?;
     let approver = form.word("approver")?;
-    let every_days = form.get("every").parse().ok();
-    let every_days = every_days.filter(|days: &u8| [1, 7].contains(days));
-    let every_days = every_days.context("Choose a daily or a weekly schedule.")?;
+    let every_days = form
+        .get("every")
+        .parse()
+        .ok()
+        .filter(|days: &u8| [1, 7].contains(days))
+        .context("Choose a daily or a weekly schedule.")?;
     let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
     let hour = hour.context("Choose an hour from 0 to 23.")?;
     require_same_rules(&Rules::read(&console.folder)?, form.get("rules"))?;
 
-    let own = &console.replica.client;
-    require_erase_right(own).await.map_err(|error| {
+    let console_client = &console.replica.client;
+    require_erase_right(console_client).await.map_err(|error| {
         anyhow!(
             "The schedule stays off. It erases with the console's own token, which needs the right \
              `write`: ask an operator to add it. The cause: {error:#}"
         )
     })?;
+
     let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
     let enabled = record_task(client, "retention_schedule_on", fields).await?;
 
     // This record shows whose token will erase.
     let fields = json!({ "enabled_in": enabled.seq().0 });
-    let accepted = record_task(own, "retention_schedule_accepted", fields).await?;
+    let accepted = record_task(console_client, "retention_schedule_accepted", fields).await?;
+
     let seq = enabled.seq();
     let next = next_hour(now(), hour);
     let schedule = Schedule {
@@ -164,9 +172,10 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
 async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcome> {
     // Erasures must stop even if the record fails.
     update(console, |state| state.schedule = None)?;
-    let entry = record_task(client, "retention_schedule_off", json!({})).await;
-    let entry =
-        entry.map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
+    let entry = record_task(client, "retention_schedule_off", json!({}))
+        .await
+        .map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
+
     let seq = entry.seq();
     let actor = &entry.entry.actor;
     let text = format!("The schedule is off. Recorded in entry {seq}, under the actor {actor}.");
@@ -185,23 +194,18 @@ fn require_same_rules(rules: &Rules, digest: &str) -> anyhow::Result<()> {
 /// Starts each scheduled run when it is due. A run that fell into an outage starts at once.
 pub(super) async fn follow_schedule(console: Arc<Console>) {
     loop {
-        let error = run_if_due(&console).await.err();
-        let error = error.map(|error| format!("{error:#}"));
-        if let Ok(mut last) = console.tasks.runs.error.lock()
-            && *last != error
-        {
-            if let Some(error) = &error {
-                eprintln!("cannot follow the retention schedule: {error}");
-            }
-            *last = error;
-        }
+        let error = run_if_due(&console)
+            .await
+            .err()
+            .map(|error| format!("{error:#}"));
+        console.tasks.runs.set_error(error);
         tokio::time::sleep(TICK).await;
     }
 }
 
 async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
     let due = || {
-        let schedule = schedule::State::read(&console.folder)?.schedule;
+        let schedule = schedule::ScheduleState::read(&console.folder)?.schedule;
         anyhow::Ok(schedule.filter(|schedule| schedule.next <= now()))
     };
     if due()?.is_none() {
@@ -227,10 +231,12 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn update(console: &Console, change: impl FnOnce(&mut schedule::State)) -> anyhow::Result<()> {
-    let file = console.tasks.runs.file.lock();
-    let _file = file.unwrap_or_else(PoisonError::into_inner);
-    let mut state = schedule::State::read(&console.folder)?;
+fn update(
+    console: &Console,
+    change: impl FnOnce(&mut schedule::ScheduleState),
+) -> anyhow::Result<()> {
+    let _file = console.tasks.runs.file.lock();
+    let mut state = schedule::ScheduleState::read(&console.folder)?;
     change(&mut state);
     state.write(&console.folder)
 }
@@ -245,6 +251,7 @@ impl Job {
         };
         self.console.tasks.runs.set_progress(None);
         update(&self.console, |state| state.start(&run))?;
+
         let result = self.erase(&mut run).await;
         run.error = result.err().map(|error| format!("{error:#}"));
         run.is_finished = true;
@@ -276,6 +283,7 @@ impl Job {
         let replicated = replicate(Arc::clone(console), client.clone());
         let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, replicated).await;
         replicated.context("the replica is behind the ledger")??;
+
         let snapshot = console.replica.snapshot()?;
         let engine = Engine::new(LIMITS)?;
         let tables = engine
@@ -285,31 +293,48 @@ impl Job {
 
         let progress = |done, total| console.tasks.runs.set_progress(Some((done, total)));
         let outcome = rules.erase(&tables, client, approver, progress).await?;
-        (run.erased, run.held) = (outcome.records, outcome.held);
+        run.erased = outcome.records;
+        run.held = outcome.held;
         if let Some(error) = outcome.error {
             bail!(
                 "{} failed, first the {error}",
                 counted(outcome.failed, "record")
             );
         }
-        let pruned = rules.prune_replica(&console.replica, &tables, client, approver);
-        pruned.await.map(drop)
+
+        rules
+            .prune_replica(&console.replica, &tables, client, approver)
+            .await?;
+        Ok(())
     }
 }
 
 impl Runs {
     fn set_progress(&self, progress: Option<(usize, usize)>) {
-        *self.progress.lock().unwrap_or_else(PoisonError::into_inner) = progress;
+        *self.progress.lock() = progress;
+    }
+
+    /// Stores the error of the schedule, and logs it unless it is the same as before.
+    fn set_error(&self, error: Option<String>) {
+        let mut last = self.error.lock();
+        if *last != error
+            && let Some(error) = &error
+        {
+            eprintln!("cannot follow the retention schedule: {error}");
+        }
+        *last = error;
     }
 
     /// Returns the runs, newest first.
-    pub(super) fn rows(&self, state: &schedule::State) -> Vec<RunRow> {
-        let progress = *self.progress.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut running = self.running.try_lock().is_err().then(|| match progress {
+    pub(super) fn rows(&self, state: &schedule::ScheduleState) -> Vec<RunRow> {
+        let progress = *self.progress.lock();
+        let is_running = self.running.try_lock().is_err();
+        let mut running = is_running.then(|| match progress {
             Some((done, total)) => format!("Processed {done} of {}.", counted(total, "record")),
             None => "Finding the records that are due.".to_owned(),
         });
-        let error = self.error.lock().ok().and_then(|error| error.clone());
+
+        let error = self.error.lock().clone();
         let unstored = error.map(|error| Run {
             started: now(),
             is_scheduled: true,
@@ -317,14 +342,17 @@ impl Runs {
             error: Some(error),
             ..Run::default()
         });
-        let runs = unstored.iter().chain(&state.runs);
-        runs.map(|run| RunRow::of(run, running.take())).collect()
+        unstored
+            .iter()
+            .chain(&state.runs)
+            .map(|run| RunRow::new(run, running.take()))
+            .collect()
     }
 }
 
 impl RunRow {
     /// `progress` describes the run if it is the one in progress.
-    fn of(run: &Run, progress: Option<String>) -> Self {
+    fn new(run: &Run, progress: Option<String>) -> Self {
         let counts = format!(
             "Erased the contents of {}; skipped {} under a legal hold.",
             counted(run.erased, "record"),
@@ -344,6 +372,7 @@ impl RunRow {
                 "The console stopped during this run. The next one erases the rest.".to_owned(),
             ),
         };
+
         Self {
             started: format_time(run.started),
             is_scheduled: run.is_scheduled,

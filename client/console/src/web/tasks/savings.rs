@@ -8,7 +8,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 
-use super::{count, counted, grouped, record_task, shown};
+use super::{count, counted, escape_text, grouped, record_task};
 use crate::web::error::PageError;
 use crate::web::frame::Frame;
 use crate::web::panels::{Tile, change};
@@ -16,7 +16,7 @@ use crate::web::prices::{Price, Prices};
 use crate::web::range::Range;
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{Guard, Outcome, Submission};
+use crate::web::submission::{HiddenFields, Outcome, Submission};
 use crate::web::unit::{Unit, money};
 use crate::web::view::View;
 use crate::web::{Console, Shared};
@@ -46,17 +46,17 @@ const READS_SQL: &str = "SELECT COUNT(CASE WHEN op = 'cache.read_hit' THEN 1 END
 #[template(path = "tasks/savings.html")]
 pub(super) struct Savings {
     currency: String,
-    rows: Vec<Row>,
-    total: Total,
+    rows: Vec<ModelUsage>,
+    total: SavingsTotal,
     /// The total of the period before, if the page has a time range.
-    previous: Option<Total>,
+    previous: Option<SavingsTotal>,
     /// The models of the price form, each with its two prices.
     prices: Vec<[String; 3]>,
     base: String,
-    guard: Guard,
+    guard: HiddenFields,
 }
 
-struct Row {
+struct ModelUsage {
     model: Option<String>,
     calls: u64,
     hits: u64,
@@ -71,7 +71,7 @@ struct Row {
 }
 
 #[derive(Default)]
-struct Total {
+struct SavingsTotal {
     /// The amounts of the models that have a price, if any has.
     paid: Option<f64>,
     saved: Option<f64>,
@@ -87,7 +87,8 @@ impl Savings {
         let prices = Prices::read(&console.folder)?;
         let range = Frame::current().range.clone();
         let mut rows = usage(view, &range, &prices).await?;
-        let mut total = Total::of(&rows);
+        let mut total = SavingsTotal::from_rows(&rows);
+
         let set_reads = |[reads, calls]: [Option<&str>; 2]| {
             total.unrecorded = count(reads)?.saturating_sub(count(calls)?);
             Ok(())
@@ -97,17 +98,25 @@ impl Savings {
 
         let mut previous = None;
         if let Some(range) = range.previous() {
-            previous = Some(Total::of(&usage(view, &range, &prices).await?));
+            previous = Some(SavingsTotal::from_rows(
+                &usage(view, &range, &prices).await?,
+            ));
         }
+
         rows.truncate(LISTED_MAX);
         let called = rows.iter().filter_map(|row| row.model.as_ref());
         let models: BTreeSet<_> = called.chain(prices.model.keys()).collect();
-        let inputs = models.into_iter().map(|model| {
-            let price = prices.model.get(model);
-            let text =
-                |of: fn(&Price) -> f64| price.map(|it| of(it).to_string()).unwrap_or_default();
-            [model.clone(), text(|it| it.input), text(|it| it.output)]
-        });
+        let inputs = models
+            .into_iter()
+            .map(|model| match prices.model.get(model) {
+                Some(price) => [
+                    model.clone(),
+                    price.input.to_string(),
+                    price.output.to_string(),
+                ],
+                None => [model.clone(), String::new(), String::new()],
+            });
+
         Ok(Self {
             currency: prices.currency.clone(),
             prices: inputs.collect(),
@@ -115,7 +124,7 @@ impl Savings {
             total,
             previous,
             base: prices.digest()?,
-            guard: Guard::new(user),
+            guard: HiddenFields::new(user),
         })
     }
 
@@ -130,18 +139,22 @@ impl Savings {
         } else {
             "at the recorded prices"
         };
-        let tile = |label, of: fn(&Total) -> Option<f64>| {
-            let amount = of(&self.total);
-            let compare = |before| change(Unit::Money, &self.currency, amount, of(before));
+
+        let tile = |label, select: fn(&SavingsTotal) -> Option<f64>| {
+            let amount = select(&self.total);
+            let compare = |before| change(Unit::Money, &self.currency, amount, select(before));
             Tile {
                 label,
-                value: amount.map_or_else(|| "Unknown".to_owned(), |it| self.money(it)),
+                value: amount.map_or_else(|| "Unknown".to_owned(), |amount| self.money(amount)),
                 note: note.to_owned(),
                 change: self.previous.as_ref().map(compare),
                 path: "/cache",
             }
         };
-        [tile("Paid", |it| it.paid), tile("Saved", |it| it.saved)]
+        [
+            tile("Paid", |total| total.paid),
+            tile("Saved", |total| total.saved),
+        ]
     }
 
     fn money(&self, amount: f64) -> String {
@@ -149,15 +162,16 @@ impl Savings {
     }
 }
 
-async fn usage(view: &View, range: &Range, prices: &Prices) -> anyhow::Result<Vec<Row>> {
+async fn usage(view: &View, range: &Range, prices: &Prices) -> anyhow::Result<Vec<ModelUsage>> {
     let mut rows = Vec::new();
     let add = |row: [Option<&str>; 11]| {
         let [model, calls, hits, without_tokens, rest @ ..] = row;
         let [bought_in, bought_out, saved_in, saved_out, rest @ ..] = rest;
         let [cost, cost_saved, without_cost] = rest;
+
         let tokens = |text: Option<&str>| text.unwrap_or("0").parse::<f64>();
         let price = model.and_then(|model| prices.model.get(model).copied());
-        rows.push(Row {
+        rows.push(ModelUsage {
             model: model.map(str::to_owned),
             calls: count(calls)?,
             hits: count(hits)?,
@@ -165,7 +179,11 @@ async fn usage(view: &View, range: &Range, prices: &Prices) -> anyhow::Result<Ve
             avoided: [tokens(saved_in)?, tokens(saved_out)?],
             price,
             recorded: [cost, cost_saved].map(|sum| sum.and_then(|sum| sum.parse().ok())),
-            uncounted: count(price.map_or(without_cost, |_| without_tokens))?,
+            uncounted: count(if price.is_some() {
+                without_tokens
+            } else {
+                without_cost
+            })?,
         });
         Ok(())
     };
@@ -198,6 +216,7 @@ pub(super) async fn save(
         });
         let entry = record_task(&client, "prices_saved", fields).await?;
         prices.write(&shared.folder)?;
+
         let seq = entry.seq();
         let actor = &entry.entry.actor;
         let text =
@@ -207,15 +226,15 @@ pub(super) async fn save(
     submission.once(&console, "/cache", change).await
 }
 
-impl Row {
+impl ModelUsage {
     fn name(&self) -> String {
-        shown(Some(self.model.as_deref().unwrap_or("(no model named)")))
+        escape_text(Some(self.model.as_deref().unwrap_or("(no model named)")))
     }
 
     /// Returns what was paid and what was saved, unless the model has no price at all.
     fn amounts(&self) -> Option<[f64; 2]> {
         match (self.price, self.recorded) {
-            (Some(price), _) => Some([price.of(self.bought), price.of(self.avoided)]),
+            (Some(price), _) => Some([price.cost(self.bought), price.cost(self.avoided)]),
             (None, [None, None]) => None,
             (None, recorded) => Some(recorded.map(Option::unwrap_or_default)),
         }
@@ -231,8 +250,8 @@ impl Row {
     }
 }
 
-impl Total {
-    fn of(rows: &[Row]) -> Self {
+impl SavingsTotal {
+    fn from_rows(rows: &[ModelUsage]) -> Self {
         let mut total = Self::default();
         for row in rows {
             if let Some([paid, saved]) = row.amounts() {
@@ -249,6 +268,10 @@ impl Total {
 }
 
 fn percent(part: u64, whole: u64) -> String {
-    let tenths = (part * 1_000 + whole / 2).checked_div(whole);
-    tenths.map_or("None".to_owned(), |it| format!("{}.{}%", it / 10, it % 10))
+    if whole == 0 {
+        return "None".to_owned();
+    }
+
+    let tenths = (part * 1_000 + whole / 2) / whole;
+    format!("{}.{}%", tenths / 10, tenths % 10)
 }

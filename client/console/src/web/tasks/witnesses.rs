@@ -18,10 +18,10 @@ use candor_ledger::verify::Fault;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::cached::Dated;
-use super::{counted, grouped, shown, time, with_age};
+use super::{counted, escape_text, grouped, time, with_age};
 use crate::replica::{format_time, now};
 use crate::web::Console;
-use crate::web::status::{Item, Status};
+use crate::web::status::{Check, ChecklistItem, Status};
 
 /// Twice the default interval of heads on an idle ledger, and of time stamps.
 const AGE_MAX_MILLIS: u64 = 2 * 3_600_000;
@@ -40,16 +40,14 @@ const INVESTIGATE: &str = "Tell your auditor, and have them run `candor-audit le
 const FORKED: &str = "is not part of this ledger's history";
 
 /// Witnesses, time stamps and daily anchors, in this order.
-pub(super) struct Outside(pub(super) [Section; 3]);
+pub(super) struct OutsideEvidence(pub(super) [Section; 3]);
 
 pub(super) struct Section {
-    pub(super) summary: Item,
+    pub(super) summary: ChecklistItem,
     pub(super) purpose: &'static str,
     /// One item for each party or problem.
-    pub(super) items: Vec<Item>,
+    pub(super) items: Vec<ChecklistItem>,
 }
-
-type Check = (Status, String);
 
 struct Checker<'c> {
     console: &'c Console,
@@ -57,7 +55,7 @@ struct Checker<'c> {
     policy: Policy,
 }
 
-pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outside>> {
+pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<OutsideEvidence>> {
     let shared = Arc::clone(console);
     let compute = async move {
         let client = &shared.replica.client;
@@ -72,7 +70,7 @@ pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<Outsid
 }
 
 impl Checker<'_> {
-    async fn run(&self) -> Outside {
+    async fn run(&self) -> OutsideEvidence {
         let mut witnesses = Vec::new();
         let mut stamps = Vec::new();
         let mut anchors = Vec::new();
@@ -81,9 +79,10 @@ impl Checker<'_> {
             self.timestamps(&mut stamps),
             self.anchors(&mut anchors),
         );
+
         let mut sections = [
             Section {
-                summary: Item::of("Witnesses", cosigned).next_step(
+                summary: ChecklistItem::from_result("Witnesses", cosigned).next_step(
                     "An operator runs `candor anchor` with witnesses, and gives the console the \
                      auditors' policy with `--auditor-policy`.",
                 ),
@@ -92,7 +91,7 @@ impl Checker<'_> {
                 items: witnesses,
             },
             Section {
-                summary: Item::of("Time stamps", stamped).next_step(
+                summary: ChecklistItem::from_result("Time stamps", stamped).next_step(
                     "An operator runs `candor anchor` with a time-stamp authority, and adds it to \
                      the auditors' policy.",
                 ),
@@ -100,7 +99,7 @@ impl Checker<'_> {
                 items: stamps,
             },
             Section {
-                summary: Item::of("Daily anchors", anchored).next_step(
+                summary: ChecklistItem::from_result("Daily anchors", anchored).next_step(
                     "An operator has `candor anchor` write to the auditor's bucket each day, and \
                      names it to the console with `--anchors`.",
                 ),
@@ -109,12 +108,13 @@ impl Checker<'_> {
                 items: anchors,
             },
         ];
+
         for Section { summary, .. } in &mut sections {
             if summary.status == Status::Failed {
                 summary.next_step = INVESTIGATE;
             }
         }
-        Outside(sections)
+        OutsideEvidence(sections)
     }
 
     /// Returns the ledger's tree. Call it after reading a claim, which may be of a very recent tree.
@@ -132,12 +132,12 @@ impl Checker<'_> {
         Ok(verify_consistency(tree.size, &tree.root, newest.size, &newest.root, &path).is_ok())
     }
 
-    async fn witnesses(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+    async fn witnesses(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let listed = self.policy.witnesses();
         let mut heads = Vec::new();
         for limit in HEAD_PAGES {
             heads = self.client.stored_heads(limit).await?;
-            let is_found = |witness| newest_of(&heads, witness).is_some();
+            let is_found = |witness| newest_cosigned(&heads, witness).is_some();
             if heads.len() < limit || listed.iter().all(is_found) {
                 break;
             }
@@ -146,25 +146,26 @@ impl Checker<'_> {
         let newest = self.newest().await?;
         let mut recent = Observations::default();
         for witness in &listed {
-            let check = match newest_of(&heads, witness) {
+            let check = match newest_cosigned(&heads, witness) {
                 Some(stored) => self.witness(witness, stored, &newest, &mut recent).await?,
                 None => (
                     Status::Attention,
                     "None of the latest 1,000 stored heads has its cosignature.".to_owned(),
                 ),
             };
-            items.push(Item::new(&shown(Some(&witness.name)), check));
+            items.push(ChecklistItem::new(&escape_text(Some(&witness.name)), check));
         }
 
         let worst = items.iter().map(|item| item.status).max();
+
         let lines = heads.iter().flat_map(|stored| &stored.note.signatures);
         let others = lines.filter(|line| {
             line.name != newest.origin && !listed.iter().any(|witness| witness.key.names(line))
         });
         for name in others.map(|line| &line.name).collect::<BTreeSet<_>>() {
             let text = "A stored head names it, but the policy has no key to verify that.";
-            items.push(Item::new(
-                &shown(Some(name)),
+            items.push(ChecklistItem::new(
+                &escape_text(Some(name)),
                 (Status::Unknown, text.to_owned()),
             ));
         }
@@ -207,8 +208,10 @@ impl Checker<'_> {
             Ok(verified) => verified,
             Err(error) => return Ok((Status::Failed, format!("Its head is invalid: {error}."))),
         };
+
         let mut cosignatures = verified.cosignatures.into_iter();
-        let Some(own) = cosignatures.find(|one| one.name == witness.name) else {
+        let Some(cosignature) = cosignatures.find(|candidate| candidate.name == witness.name)
+        else {
             return Ok((Status::Failed, "Its cosignature is invalid.".to_owned()));
         };
 
@@ -226,9 +229,9 @@ impl Checker<'_> {
         } else {
             "Cosigned"
         };
-        let time = Micros::from_millis(own.time_unix_s.saturating_mul(1_000));
+        let time = Micros::from_millis(cosignature.time_unix_s.saturating_mul(1_000));
         let now = now();
-        if own.time_unix_s == 0 || time > now.plus_millis(SKEW_MAX_MILLIS) {
+        if cosignature.time_unix_s == 0 || time > now.plus_millis(SKEW_MAX_MILLIS) {
             let text = format!("{role} {entries} entries, but states no time or a future one.");
             return Ok((Status::Attention, text));
         }
@@ -239,14 +242,14 @@ impl Checker<'_> {
         }
 
         // An operator could have an old head cosigned again and again.
-        let check = self.pass_if_covered(head, text).await?;
-        if check.0.is_ok() {
-            recent.add_head(head.size, &[own]);
+        let (status, evidence) = self.pass_if_covered(head, text).await?;
+        if status.is_ok() {
+            recent.add_head(head.size, &[cosignature]);
         }
-        Ok(check)
+        Ok((status, evidence))
     }
 
-    async fn timestamps(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+    async fn timestamps(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let (_, Some(stamp)) = self.client.last_timestamp().await? else {
             let text = "No time stamp is stored. Only the operator's clock dates the entries.";
             return Ok((Status::Attention, text.to_owned()));
@@ -254,17 +257,18 @@ impl Checker<'_> {
 
         let names: Vec<_> = stamp.authorities().collect();
         for name in names {
-            items.push(Item::new(
-                &shown(Some(name)),
+            items.push(ChecklistItem::new(
+                &escape_text(Some(name)),
                 self.token(&stamp, name).await?,
             ));
         }
 
-        let has = |status| items.iter().find(|item| item.status == status);
-        let found = has(Status::Failed)
-            .or(has(Status::Ok))
-            .or(has(Status::Attention));
-        Ok(match found {
+        // One valid token is enough, unless another one has failed.
+        let first_with = |status| items.iter().find(|item| item.status == status);
+        let decisive = first_with(Status::Failed)
+            .or(first_with(Status::Ok))
+            .or(first_with(Status::Attention));
+        Ok(match decisive {
             Some(item) => (item.status, format!("{}: {}", item.title, item.evidence)),
             None => (
                 Status::Unknown,
@@ -283,6 +287,7 @@ impl Checker<'_> {
             }
             Err(other) => return Ok((Status::Unknown, format!("Not verified: {other}."))),
         };
+
         let tree = Head::parse_prefix(&Note::parse(note.as_bytes())?.text)?;
         let entries = grouped(tree.size.0);
         if !self.extends(&self.newest().await?, &tree).await? {
@@ -305,6 +310,7 @@ impl Checker<'_> {
             Ok(())
         };
         view.tables.each_row(&sql, Vec::new(), set).await?;
+
         Ok(match waiting {
             Some(since) if since.plus_millis(AGE_MAX_MILLIS) < now() => {
                 let since = format_time(since);
@@ -315,7 +321,7 @@ impl Checker<'_> {
         })
     }
 
-    async fn anchors(&self, items: &mut Vec<Item>) -> anyhow::Result<Check> {
+    async fn anchors(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let Some(location) = self.console.tasks.outside_args.anchors.clone() else {
             let text = "The console was given no location, so it cannot tell whether any exist.";
             return Ok((Status::Unknown, text.to_owned()));
@@ -323,21 +329,27 @@ impl Checker<'_> {
 
         let authorities = self.policy.timestamp_authorities().to_vec();
         let read = move || Anchors::inspect(&location, &authorities, now());
-        let anchors = tokio::task::spawn_blocking(read).await?;
-        let anchors = anchors.map_err(anyhow::Error::msg)?;
+        let anchors = tokio::task::spawn_blocking(read)
+            .await?
+            .map_err(anyhow::Error::msg)?;
         for finding in &anchors.findings {
             let status = match finding.fault {
                 Fault::Tampered => Status::Failed,
                 _ => Status::Attention,
             };
-            let text = format!("{}: {}.", finding.place, shown(Some(&finding.problem)));
-            items.push(Item::new(finding.code, (status, text)));
+            let text = format!(
+                "{}: {}.",
+                finding.place,
+                escape_text(Some(&finding.problem))
+            );
+            items.push(ChecklistItem::new(finding.code, (status, text)));
         }
 
         let newest = &self.newest().await?;
-        let trees = anchors.checkpoints.iter();
-        let trees: Vec<_> = trees
-            .map(|(place, it)| (place.clone(), Head::of(it)))
+        let trees: Vec<_> = anchors
+            .checkpoints
+            .iter()
+            .map(|(place, checkpoint)| (place.clone(), Head::of(checkpoint)))
             .collect();
         let proofs = futures::stream::iter(trees).map(|(place, tree)| async move {
             anyhow::Ok((!self.extends(newest, &tree).await?).then_some(place))
@@ -345,12 +357,13 @@ impl Checker<'_> {
         let forked: Vec<_> = proofs.buffered(CONCURRENT_PROOFS).try_collect().await?;
         for place in forked.into_iter().flatten() {
             let check = (Status::Failed, format!("{place} {FORKED}."));
-            items.push(Item::new("anchor-inconsistent", check));
+            items.push(ChecklistItem::new("anchor-inconsistent", check));
         }
 
         let Some((_, last)) = anchors.checkpoints.last() else {
             return Ok((Status::Attention, "The location has no anchor.".to_owned()));
         };
+
         let status = items.iter().map(|item| item.status).max();
         let verdict = match status {
             None => "The ledger is consistent with each, and no day is missing since the first"
@@ -375,9 +388,12 @@ impl Checker<'_> {
 }
 
 /// Returns the newest head that claims to have a witness's cosignature.
-fn newest_of<'h>(heads: &'h [StoredHead], witness: &Witness) -> Option<&'h StoredHead> {
+fn newest_cosigned<'h>(heads: &'h [StoredHead], witness: &Witness) -> Option<&'h StoredHead> {
     heads.iter().find(|stored| {
-        let mut lines = stored.note.signatures.iter();
-        lines.any(|line| witness.key.names(line))
+        stored
+            .note
+            .signatures
+            .iter()
+            .any(|line| witness.key.names(line))
     })
 }

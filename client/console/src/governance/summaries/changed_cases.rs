@@ -1,7 +1,7 @@
-//! Finds the cases whose violations or deadlines have changed since they were last looked at.
+//! Finds the cases whose violations or deadlines have changed since the last scan.
 //!
-//! A segment's rows only grow, until they are computed anew. So a mark of how many were seen, with
-//! their digest, tells which are new.
+//! A segment's rows only grow, until they are computed anew. So the number of rows that were seen,
+//! with their digest, identifies the new ones.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,23 +11,23 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_records::mandate::{Judgement, Rating};
 use serde::{Deserialize, Serialize};
 
-use super::{Head, Row, Verdicts};
-use crate::governance::{Judge, entries_of, next_round};
+use super::{SegmentHeader, VerdictRow, Verdicts};
+use crate::governance::{Judge, next_batch, parse_entries};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 
-/// What has been looked at.
+/// The position of the last scan. It is stored as JSON.
 #[derive(Clone, Default, Deserialize, Serialize)]
-pub(crate) struct Marks {
+pub(crate) struct ScanCursor {
     /// How long before its deadline a case is of interest, in microseconds.
     notice: u64,
     as_of: u64,
     /// By the segment's first entry.
-    parts: BTreeMap<u64, Mark>,
+    parts: BTreeMap<u64, SegmentCursor>,
 }
 
 #[derive(Clone, Deserialize, Serialize)]
-struct Mark {
+struct SegmentCursor {
     head: u64,
     /// The number of rows with a violation or a deadline, and their digest.
     rows: usize,
@@ -38,7 +38,7 @@ struct Mark {
 
 /// The cases to judge again.
 #[derive(Default)]
-pub(crate) struct Leads {
+pub(crate) struct ChangedCases {
     /// An entry of each, newest first.
     pub(crate) entries: Vec<u64>,
     /// The segments that were judged anew. Any earlier finding in them may be gone.
@@ -46,79 +46,105 @@ pub(crate) struct Leads {
 }
 
 impl Verdicts<'_> {
-    /// Returns what has changed since `marks`, and moves them on.
-    pub(crate) fn leads(&self, marks: &mut Marks, notice: u64) -> anyhow::Result<Leads> {
-        if marks.notice != notice {
-            marks.parts.clear();
+    /// Returns the cases that have changed since `cursor`, and advances it.
+    pub(crate) fn changed_cases(
+        &self,
+        cursor: &mut ScanCursor,
+        notice: u64,
+    ) -> anyhow::Result<ChangedCases> {
+        if cursor.notice != notice {
+            cursor.parts.clear();
         }
 
         let as_of = self.judge.as_of.0;
-        let mut leads = Leads::default();
+        let mut changed_cases = ChangedCases::default();
         for part in self.snapshot.parts() {
             let Some(head) = self.summaries.heads.get(&part.seqs.start) else {
                 continue;
             };
 
-            let mark = marks.parts.get(&part.seqs.start);
-            if mark.is_some_and(|it| it.head == head.id && it.wake.is_none_or(|at| as_of < at)) {
+            let segment_cursor = cursor.parts.get(&part.seqs.start);
+            if segment_cursor.is_some_and(|previous| {
+                previous.head == head.id && previous.wake.is_none_or(|wake| as_of < wake)
+            }) {
                 continue;
             }
+
             let rows = self.notable_rows(part, head)?;
-            let is_prefix = |it: &&Mark| {
-                rows.get(..it.rows)
-                    .is_some_and(|own| digest(own) == it.digest)
+            let is_prefix = |previous: &&SegmentCursor| {
+                rows.get(..previous.rows)
+                    .is_some_and(|prefix| digest(prefix) == previous.digest)
             };
-            let seen = mark.filter(is_prefix).map(|it| it.rows);
-            leads
-                .renewed
-                .extend(seen.is_none().then(|| part.seqs.clone()));
+            let seen = segment_cursor
+                .filter(is_prefix)
+                .map(|previous| previous.rows);
+            if seen.is_none() {
+                changed_cases.renewed.push(part.seqs.clone());
+            }
 
             let mut wake = None;
-            for (at, row) in rows.iter().enumerate() {
-                let is_new = at >= seen.unwrap_or(0);
+            for (index, row) in rows.iter().enumerate() {
+                let is_new = index >= seen.unwrap_or(0);
                 for time in times_of_interest(*row, notice) {
-                    if time <= as_of && (is_new || (time > marks.as_of && !row.is_retracted)) {
-                        leads.entries.push(row.last_entry);
+                    if time <= as_of && (is_new || (time > cursor.as_of && !row.is_retracted)) {
+                        changed_cases.entries.push(row.last_entry);
                     } else if time > as_of && !row.is_retracted {
                         wake = Some(time.min(wake.unwrap_or(time)));
                     }
                 }
             }
 
-            let mark = Mark {
+            let segment_cursor = SegmentCursor {
                 head: head.id,
                 rows: rows.len(),
                 digest: digest(&rows),
                 wake,
             };
-            marks.parts.insert(part.seqs.start, mark);
+            cursor.parts.insert(part.seqs.start, segment_cursor);
         }
 
-        marks
+        cursor
             .parts
             .retain(|first, _| *first >= self.snapshot.first.0);
-        (marks.notice, marks.as_of) = (notice, as_of);
-        leads.entries.sort_unstable_by(|one, other| other.cmp(one));
-        leads.entries.dedup();
-        Ok(leads)
+        cursor.notice = notice;
+        cursor.as_of = as_of;
+
+        changed_cases
+            .entries
+            .sort_unstable_by(|left, right| right.cmp(left));
+        changed_cases.entries.dedup();
+        Ok(changed_cases)
     }
 
     /// Returns the rows with a violation or a deadline, whatever time they apply to.
-    fn notable_rows(&self, part: &Segment, head: &Head) -> anyhow::Result<Vec<Row>> {
-        if head.last_deadline.is_none() && !head.changes.keys().any(|it| it.has(None, Rating::No)) {
+    fn notable_rows(
+        &self,
+        part: &Segment,
+        head: &SegmentHeader,
+    ) -> anyhow::Result<Vec<VerdictRow>> {
+        if head.last_deadline.is_none()
+            && !head
+                .changes
+                .keys()
+                .any(|answers| answers.has(None, Rating::No))
+        {
             return Ok(Vec::new());
         }
+
         let first = part.seqs.start;
-        let rebuild = || Head::at(first).extend(self.judge, self.snapshot, part, head.end);
-        let stored = self.summaries.stored_rows(self.snapshot, first, head);
-        let mut rows = stored.map_or_else(rebuild, Ok)?;
+        let mut rows = match self.summaries.stored_rows(self.snapshot, first, head) {
+            Some(rows) => rows,
+            None => {
+                SegmentHeader::empty_at(first).extend(self.judge, self.snapshot, part, head.end)?
+            }
+        };
         rows.retain(|row| times_of_interest(*row, 0).next().is_some());
         Ok(rows)
     }
 }
 
 /// Returns when a row's violation begins, and when its deadline comes near.
-fn times_of_interest(row: Row, notice: u64) -> impl Iterator<Item = u64> {
+fn times_of_interest(row: VerdictRow, notice: u64) -> impl Iterator<Item = u64> {
     let violation = row.answers.has(None, Rating::No).then_some(row.since);
     let near = row
         .deadline
@@ -126,17 +152,17 @@ fn times_of_interest(row: Row, notice: u64) -> impl Iterator<Item = u64> {
     violation.into_iter().chain(near)
 }
 
-fn digest(rows: &[Row]) -> String {
+fn digest(rows: &[VerdictRow]) -> String {
     let bytes = postcard::to_extend(rows, Vec::new());
     hex::encode(sha256_parts(&[
         &bytes.expect("invariant: a slice has a known length")
     ]))
 }
 
-impl Leads {
+impl ChangedCases {
     /// Returns the cases that these entries belong to.
     pub(crate) fn cases_at(snapshot: &Snapshot, seqs: &[u64]) -> anyhow::Result<Vec<String>> {
-        let entries = entries_of(seqs, &snapshot.lines_at(seqs.to_vec())?)?;
+        let entries = parse_entries(seqs, &snapshot.lines_at(seqs.to_vec())?)?;
         let ids = entries.into_iter().filter_map(|entry| match entry.subject {
             Subject::Decision(id) => Some(id),
             _ => None,
@@ -147,20 +173,21 @@ impl Leads {
 
 impl Judge {
     /// Judges these cases, the newest first. One with nothing to judge gets an empty judgement.
-    pub(crate) fn each_of(
+    pub(crate) fn judge_each(
         &self,
         snapshot: &Snapshot,
         ids: Vec<String>,
         mut visit: impl FnMut(&str, &[&Entry], &Judgement),
     ) -> anyhow::Result<()> {
         let mut cases = Vec::from_iter(snapshot.cases(ids, u64::MAX)?);
-        cases.sort_unstable_by(|one, other| other.1.last().cmp(&one.1.last()));
+        cases.sort_unstable_by(|(_, left), (_, right)| right.last().cmp(&left.last()));
+
         let mut remaining = cases.as_slice();
         while !remaining.is_empty() {
-            let (round, seqs) = next_round(&mut remaining);
+            let (batch, seqs) = next_batch(&mut remaining);
             let lines = snapshot.lines_at(seqs)?;
-            for (id, seqs) in round {
-                let entries = entries_of(seqs, &lines)?;
+            for (id, seqs) in batch {
+                let entries = parse_entries(seqs, &lines)?;
                 let entries = Vec::from_iter(&entries);
                 visit(
                     id,

@@ -1,4 +1,4 @@
-//! What a case page says first: what was decided, and whether that was within what was approved.
+//! The summary at the top of a case page: the decision, and whether it was within the approval.
 
 use std::borrow::Borrow;
 use std::collections::BTreeSet;
@@ -20,8 +20,8 @@ use crate::web::unit::{counted, sentence};
 const SENTENCES_MAX: usize = 4;
 
 #[derive(Template)]
-#[template(path = "lead.html")]
-pub(super) struct Lead {
+#[template(path = "case-summary.html")]
+pub(super) struct CaseSummary {
     headline: String,
     sentences: Vec<String>,
     /// The number of imported records that were withdrawn, and that the sentences leave out.
@@ -29,21 +29,21 @@ pub(super) struct Lead {
     /// The names of the model versions, each with the URL of its page.
     models: BTreeSet<(String, String)>,
     /// `None` if the case has nothing to judge.
-    verdict: Option<Verdict>,
+    verdict: Option<CaseVerdict>,
 }
 
-struct Verdict {
+struct CaseVerdict {
     rating: Rating,
     /// The reasons that decided it, unless it is a yes.
-    reasons: Vec<Reason>,
-    answers: Vec<(Question, Rating, Vec<Reason>)>,
+    reasons: Vec<CitedReason>,
+    answers: Vec<(Question, Rating, Vec<CitedReason>)>,
 }
 
 /// A sentence, and the first entry that it is about.
-type Reason = (String, Seq);
+type CitedReason = (String, Seq);
 
-impl Lead {
-    pub(super) fn of(story: &Story, timeline: &Timeline, judgement: &Judgement) -> Self {
+impl CaseSummary {
+    pub(super) fn new(story: &Story, timeline: &Timeline, judgement: &Judgement) -> Self {
         let entries: Vec<_> = story
             .trail
             .entries
@@ -54,34 +54,42 @@ impl Lead {
             .into_iter()
             .filter_map(Record::of)
             .collect();
-        let of_kind =
-            |kind| -> Vec<_> { records.iter().copied().filter(|it| it.is(kind)).collect() };
+        let of_kind = |kind| -> Vec<_> {
+            records
+                .iter()
+                .copied()
+                .filter(|record| record.is(kind))
+                .collect()
+        };
         let decisions = of_kind("decision");
         let calls = of_kind("inference");
-        let mut sentences = last(decisions.iter().copied().map(decided).collect());
-        sentences.extend(called(&calls, of_kind("tool").len()));
-        for (heading, before) in [("Human review", "Review"), ("Outcome", "Outcome")] {
+
+        let mut sentences = keep_last(decisions.iter().copied().map(describe_decision).collect());
+        sentences.extend(describe_calls(&calls, of_kind("tool").len()));
+        for (heading, label) in [("Human review", "Review"), ("Outcome", "Outcome")] {
             let mut steps = timeline.headlines(heading);
             steps.retain(|(seq, _, _)| records.iter().any(|record| record.entry.seq == *seq));
-            let steps = steps.into_iter();
-            let steps = steps.map(|(_, what, time)| format!("{before} on {time}: {what}."));
-            sentences.extend(last(steps.collect()));
+            let steps = steps
+                .into_iter()
+                .map(|(_, headline, time)| format!("{label} on {time}: {headline}."));
+            sentences.extend(keep_last(steps.collect()));
         }
 
         if !decisions.is_empty() && of_kind("review").is_empty() {
             sentences.push("No human review is recorded.".to_owned());
         }
+
         Self {
             headline: headline(&decisions, of_kind("review").last().copied(), calls.len()),
             sentences,
             retracted: retracted(&entries).len(),
             models: decisions.iter().chain(&calls).filter_map(model).collect(),
-            verdict: Verdict::of(judgement),
+            verdict: CaseVerdict::from_judgement(judgement),
         }
     }
 }
 
-fn last(mut sentences: Vec<String>) -> Vec<String> {
+fn keep_last(mut sentences: Vec<String>) -> Vec<String> {
     sentences.split_off(sentences.len().saturating_sub(SENTENCES_MAX))
 }
 
@@ -99,26 +107,26 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
 
     let review = review.filter(|review| review.entry.seq > decision.entry.seq);
     let result = text(*decision, "prediction");
-    let instead = review.and_then(|review| text(review, "prediction"));
-    let change = match (review.and_then(|review| review.text("action")), instead) {
-        (_, Some(instead)) if Some(&instead) != result.as_ref() => {
-            format!(", changed to “{instead}” by a reviewer")
+    let replacement = review.and_then(|review| text(review, "prediction"));
+    let change = match (review.and_then(|review| review.text("action")), replacement) {
+        (_, Some(replacement)) if Some(&replacement) != result.as_ref() => {
+            format!(", changed to “{replacement}” by a reviewer")
         }
         (Some("override" | "reverse" | "stop" | "not_use"), _) => {
             ", set aside by a reviewer".to_owned()
         }
         _ => String::new(),
     };
+
     match result {
         Some(result) => format!("Decided: “{result}”{change}"),
         None => format!("A decision without a recorded result{change}"),
     }
 }
 
-fn decided(decision: Record<'_>) -> String {
-    let with = |before: &str, field, after: &str| {
-        let value = text(decision, field);
-        value.map_or_else(String::new, |value| format!("{before}{value}{after}"))
+fn describe_decision(decision: Record<'_>) -> String {
+    let clause = |before: &str, field, after: &str| {
+        text(decision, field).map_or_else(String::new, |value| format!("{before}{value}{after}"))
     };
     let who = match model(&decision) {
         Some((name, _)) => format!("The model {name}"),
@@ -130,16 +138,17 @@ fn decided(decision: Record<'_>) -> String {
     } else {
         String::new()
     };
+
     format!(
         "{who} decided{} on {}{}{}.{late}",
-        with(" “", "prediction", "”"),
+        clause(" “", "prediction", "”"),
         format_time(decision.occurred()),
-        with(", in the category ", "category", ""),
-        with(", with a confidence of ", "confidence", ""),
+        clause(", in the category ", "category", ""),
+        clause(", with a confidence of ", "confidence", ""),
     )
 }
 
-fn called(calls: &[Record<'_>], tools: usize) -> Option<String> {
+fn describe_calls(calls: &[Record<'_>], tools: usize) -> Option<String> {
     let first = format_time(calls.iter().map(|call| call.occurred()).min()?);
     let statuses = calls.iter().filter_map(|call| call.text("status"));
     let failed = match statuses.filter(|status| *status != "ok").count() {
@@ -150,6 +159,7 @@ fn called(calls: &[Record<'_>], tools: usize) -> Option<String> {
         0 => String::new(),
         tools => format!(" and {}", counted(tools, "tool call")),
     };
+
     let calls = counted(calls.len(), "model call");
     Some(format!(
         "The case has {calls}{tools}, starting on {first}.{failed}"
@@ -168,23 +178,32 @@ fn model(record: &Record<'_>) -> Option<(String, String)> {
     Some((name, url("/model", &params)))
 }
 
-impl Verdict {
-    fn of(judgement: &Judgement) -> Option<Self> {
+impl CaseVerdict {
+    fn from_judgement(judgement: &Judgement) -> Option<Self> {
+        if judgement.findings.is_empty() {
+            return None;
+        }
+
         let rating = judgement.rating();
         let findings = || judgement.findings.iter();
         let answer = |question| {
-            let own = findings().filter(|one| one.question == question);
-            (question, judgement.rating_of(question), reasons(own))
+            let relevant = findings().filter(|finding| finding.question == question);
+            (question, judgement.rating_of(question), reasons(relevant))
         };
-        let deciding = findings().filter(|one| {
-            one.question.is_binding() && one.rating() == rating && rating != Rating::Yes
+
+        let deciding = findings().filter(|finding| {
+            finding.question.is_binding() && finding.rating() == rating && rating != Rating::Yes
         });
         let mut reasons = reasons(deciding);
 
         // One late approval gives such a reason to every question.
-        let is_alike = rating.is_as_stated();
-        reasons.truncate(if is_alike { 1 } else { SENTENCES_MAX });
-        (!judgement.findings.is_empty()).then(|| Self {
+        reasons.truncate(if rating.is_as_stated() {
+            1
+        } else {
+            SENTENCES_MAX
+        });
+
+        Some(Self {
             rating,
             reasons,
             answers: Question::ALL.map(answer).into(),
@@ -217,7 +236,7 @@ fn class(rating: impl Borrow<Rating>, is_binding: bool) -> &'static str {
 }
 
 /// Turns reasons into sentences, worst first. The calls of one case often share a reason.
-fn reasons<'f>(findings: impl Iterator<Item = &'f Finding>) -> Vec<Reason> {
+fn reasons<'f>(findings: impl Iterator<Item = &'f Finding>) -> Vec<CitedReason> {
     let mut findings = findings.collect::<Vec<_>>();
     let mut seen = BTreeSet::new();
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.rating()));

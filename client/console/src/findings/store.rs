@@ -1,6 +1,6 @@
-//! The findings that the console has raised, and where each stands.
+//! Stores the findings that the console has raised, and derives the state of each.
 //!
-//! Each announcement gets a number, so the board is also the queue of every webhook. A finding and
+//! Each announcement gets a number, so the store is also the queue of every webhook. A finding and
 //! its number are stored in one atomic write: whatever a crash loses is found and announced again.
 
 use std::collections::{BTreeMap, HashMap};
@@ -13,13 +13,16 @@ use candor_records::findings::{Action, Kind, Life, Step};
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
-use crate::governance::Marks;
+use crate::governance::ScanCursor;
 use crate::replica::now;
 
 /// The number of findings that are kept after their cause is gone.
 const CLEARED_MAX: usize = 2_000;
 
-/// What a finding says.
+/// The number of hex digits in the ID of a finding or a message.
+const SHORT_DIGEST_LEN: usize = 20;
+
+/// The description of a finding.
 #[derive(Clone, Deserialize, PartialEq, Serialize)]
 pub(crate) struct Facts {
     #[serde(with = "kind_name")]
@@ -36,12 +39,12 @@ pub(crate) struct Facts {
     pub(crate) month: Option<String>,
     /// The record that was judged, and its actor.
     pub(crate) entry: Option<(u64, String)>,
-    /// Changes when there is more to it than somebody has closed.
+    /// A fingerprint of the cause. If it changes after the finding was closed, the finding reopens.
     pub(crate) basis: String,
 }
 
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Finding {
+pub(crate) struct StoredFinding {
     pub(crate) facts: Facts,
     /// When the console first found it.
     pub(crate) found: u64,
@@ -57,7 +60,7 @@ pub(crate) struct Finding {
 #[derive(Clone, Deserialize, Serialize)]
 pub(super) struct Announcement {
     /// The time in microseconds, raised above every earlier number. So the numbers of a rebuilt
-    /// board are still ahead of the webhooks' cursors.
+    /// store are still ahead of the webhooks' cursors.
     pub(super) number: u64,
     pub(super) basis: String,
     /// The closing step that newer facts have overtaken.
@@ -66,11 +69,12 @@ pub(super) struct Announcement {
 }
 
 #[derive(Default, Deserialize, Serialize)]
-pub(crate) struct Board {
-    /// By [`key_of`].
-    findings: BTreeMap<String, Finding>,
+pub(crate) struct FindingStore {
+    /// By [`finding_key`].
+    findings: BTreeMap<String, StoredFinding>,
     pub(super) last_number: u64,
-    pub(super) marks: Marks,
+    #[serde(rename = "marks")]
+    pub(super) scan_cursor: ScanCursor,
     /// By the finding's ID. They are read from the replica at each start.
     #[serde(skip)]
     pub(super) steps: HashMap<String, Vec<Step>>,
@@ -82,7 +86,7 @@ pub(crate) struct Board {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum FindingState {
     Open,
     Resolved,
     Accepted,
@@ -90,33 +94,35 @@ pub(crate) enum State {
     Cleared,
 }
 
-/// A finding with its life.
+/// A finding with the steps that people recorded for it, and the lifecycle that they amount to.
 #[derive(Clone, Copy)]
-pub(crate) struct Standing<'b> {
-    pub(crate) finding: &'b Finding,
+pub(crate) struct FindingStatus<'b> {
+    pub(crate) finding: &'b StoredFinding,
     pub(crate) steps: &'b [Step],
     pub(crate) life: Life<'b>,
 }
 
 /// Returns a short digest of some texts.
-pub(super) fn digest_of(texts: &[&str]) -> String {
-    // No text in UTF-8 has this byte.
+pub(super) fn short_digest(texts: &[&str]) -> String {
+    // 0xff separates the texts unambiguously, because it never occurs in UTF-8.
     let parts = texts.iter().flat_map(|text| [text.as_bytes(), &[0xff]]);
-    let digest = hex::encode(sha256_parts(&parts.collect::<Vec<_>>()));
-    digest.chars().take(20).collect()
+    hex::encode(sha256_parts(&parts.collect::<Vec<_>>()))
+        .chars()
+        .take(SHORT_DIGEST_LEN)
+        .collect()
 }
 
 /// A case has one finding of each kind.
-fn key_of(kind: Kind, case_or_id: &str) -> String {
+fn finding_key(kind: Kind, case_or_id: &str) -> String {
     format!("{} {case_or_id}", kind.name())
 }
 
 impl Facts {
-    /// `names` tells the finding from the others of its kind.
+    /// `names` distinguishes the finding from the others of its kind.
     pub(super) fn new(kind: Kind, names: &[&str], summary: String) -> Self {
         Self {
             kind,
-            id: format!("f{}", digest_of(&[&[kind.name()], names].concat())),
+            id: format!("f{}", short_digest(&[&[kind.name()], names].concat())),
             summary,
             details: Vec::new(),
             case: None,
@@ -139,8 +145,8 @@ impl Facts {
     }
 }
 
-impl Board {
-    /// Reads the stored board. A damaged one is built again from the replica.
+impl FindingStore {
+    /// Reads the stored findings. If the file is damaged, they are derived again from the replica.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let bytes = match std::fs::read(path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -148,6 +154,7 @@ impl Board {
             }
             bytes => bytes.with_context(|| format!("cannot read `{}`", path.display()))?,
         };
+
         Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
             let path = path.display();
             eprintln!("warning: `{path}` is damaged, so all findings are raised again: {error}");
@@ -162,60 +169,63 @@ impl Board {
         Ok(())
     }
 
-    pub(crate) fn all(&self) -> impl Iterator<Item = Standing<'_>> {
-        self.findings.values().map(|finding| self.standing(finding))
+    pub(crate) fn all(&self) -> impl Iterator<Item = FindingStatus<'_>> {
+        self.findings.values().map(|finding| self.status(finding))
     }
 
     /// Returns the findings that were announced after this number.
-    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = Standing<'_>> {
-        let later = self
+    pub(super) fn after(&self, number: u64) -> impl Iterator<Item = FindingStatus<'_>> {
+        self.findings
+            .values()
+            .filter(move |finding| finding.announcement.number > number)
+            .map(|finding| self.status(finding))
+    }
+
+    pub(crate) fn find(&self, id: &str) -> Option<FindingStatus<'_>> {
+        let finding = self
             .findings
             .values()
-            .filter(move |it| it.announcement.number > number);
-        later.map(|finding| self.standing(finding))
+            .find(|finding| finding.facts.id == id)?;
+        Some(self.status(finding))
     }
 
-    pub(crate) fn find(&self, id: &str) -> Option<Standing<'_>> {
-        let finding = self.findings.values().find(|it| it.facts.id == id)?;
-        Some(self.standing(finding))
-    }
-
-    pub(crate) fn of_case(&self, kind: Kind, case: &str) -> Option<Standing<'_>> {
-        let finding = self.findings.get(&key_of(kind, case));
-        Some(self.standing(finding.filter(|it| it.facts.case.is_some())?))
+    pub(crate) fn find_by_case(&self, kind: Kind, case: &str) -> Option<FindingStatus<'_>> {
+        let finding = self.findings.get(&finding_key(kind, case));
+        Some(self.status(finding.filter(|finding| finding.facts.case.is_some())?))
     }
 
     /// Returns whether this actor's resolutions and accepted risks count.
     pub(crate) fn may_close(&self, actor: &str) -> bool {
-        self.resolvers.is_empty() || self.resolvers.iter().any(|it| it == actor)
+        self.resolvers.is_empty() || self.resolvers.iter().any(|resolver| resolver == actor)
     }
 
-    fn standing<'b>(&'b self, finding: &'b Finding) -> Standing<'b> {
+    fn status<'b>(&'b self, finding: &'b StoredFinding) -> FindingStatus<'b> {
         let steps = self
             .steps
             .get(&finding.facts.id)
             .map_or(&[][..], Vec::as_slice);
-        let counted = steps
+        let valid_steps = steps
             .iter()
-            .filter(|it| !it.action.closes() || self.may_close(&it.actor));
-        Standing {
+            .filter(|step| !step.action.closes() || self.may_close(&step.actor));
+
+        FindingStatus {
             finding,
             steps,
-            life: Life::of(counted, &finding.facts.basis),
+            life: Life::of(valid_steps, &finding.facts.basis),
         }
     }
 
     /// Raises a finding, or updates it. `position` is the newest entry of its case.
     pub(super) fn raise(&mut self, mut facts: Facts, position: Option<u64>) {
-        let key = key_of(facts.kind, facts.case.as_deref().unwrap_or(&facts.id));
-        let Some(known) = self.findings.get_mut(&key) else {
+        let key = finding_key(facts.kind, facts.case.as_deref().unwrap_or(&facts.id));
+        let Some(existing) = self.findings.get_mut(&key) else {
             let announcement = Announcement {
                 number: next_number(&mut self.last_number),
                 basis: facts.basis.clone(),
                 after: None,
                 is_first: true,
             };
-            let finding = Finding {
+            let finding = StoredFinding {
                 facts,
                 found: now().0,
                 cleared: None,
@@ -227,39 +237,42 @@ impl Board {
             return;
         };
 
-        facts.id.clone_from(&known.facts.id);
+        facts.id.clone_from(&existing.facts.id);
         // A measure that wavers around its threshold is not announced each time.
-        if known.cleared.is_some() && known.announcement.basis != facts.basis {
-            let after = known.announcement.after;
-            known.announce(next_number(&mut self.last_number), &facts.basis, after);
+        if existing.cleared.is_some() && existing.announcement.basis != facts.basis {
+            let after = existing.announcement.after;
+            existing.announce(next_number(&mut self.last_number), &facts.basis, after);
         }
-        self.is_changed |= known.cleared.take().is_some() || known.facts != facts;
-        (known.facts, known.position) = (facts, position.or(known.position));
+
+        self.is_changed |= existing.cleared.take().is_some() || existing.facts != facts;
+        existing.facts = facts;
+        existing.position = position.or(existing.position);
     }
 
-    /// Notes that the cause of a finding is gone, if there is such a finding.
+    /// Records that the cause of a finding is gone, if there is such a finding.
     pub(super) fn clear(&mut self, kind: Kind, case_or_id: &str, remark: Option<&str>) {
-        let finding = self.findings.get_mut(&key_of(kind, case_or_id));
-        if let Some(finding) = finding.filter(|it| it.cleared.is_none()) {
+        let finding = self.findings.get_mut(&finding_key(kind, case_or_id));
+        if let Some(finding) = finding.filter(|finding| finding.cleared.is_none()) {
             finding.cleared = Some(now().0);
             finding.facts.details.extend(remark.map(str::to_owned));
             self.is_changed = true;
         }
     }
 
-    /// Announces the findings that have outgrown the step that closed them.
+    /// Announces the findings whose cause has changed since the step that closed them.
     pub(super) fn announce_reopened(&mut self) {
         let reopened = self.findings.iter().filter_map(|(key, finding)| {
-            let closed = Some(self.standing(finding).life.outdated?.seq.0);
-            let is_news = finding.cleared.is_none()
-                && finding.announcement.after != closed
+            let closing_seq = Some(self.status(finding).life.outdated?.seq.0);
+            let is_unannounced = finding.cleared.is_none()
+                && finding.announcement.after != closing_seq
                 && finding.announcement.basis != finding.facts.basis;
-            is_news.then(|| (key.clone(), closed))
+            is_unannounced.then(|| (key.clone(), closing_seq))
         });
-        for (key, closed) in reopened.collect::<Vec<_>>() {
+
+        for (key, closing_seq) in reopened.collect::<Vec<_>>() {
             if let Some(finding) = self.findings.get_mut(&key) {
                 let basis = finding.facts.basis.clone();
-                finding.announce(next_number(&mut self.last_number), &basis, closed);
+                finding.announce(next_number(&mut self.last_number), &basis, closing_seq);
                 self.is_changed = true;
             }
         }
@@ -268,13 +281,18 @@ impl Board {
     /// Forgets the findings that were pruned with their entries, and the oldest cleared ones.
     /// `entries` are those of the replica.
     pub(super) fn forget(&mut self, entries: std::ops::Range<u64>) {
-        let mut cleared: Vec<_> = self.findings.values().filter_map(|it| it.cleared).collect();
-        cleared.sort_unstable_by(|one, other| other.cmp(one));
+        let mut cleared: Vec<_> = self
+            .findings
+            .values()
+            .filter_map(|finding| finding.cleared)
+            .collect();
+        cleared.sort_unstable_by(|left, right| right.cmp(left));
         let too_old = cleared.get(CLEARED_MAX).copied();
+
         let count = self.findings.len();
         self.findings.retain(|_, finding| {
-            let is_kept = *finding.position.get_or_insert(entries.end) >= entries.start;
-            is_kept && (finding.cleared.is_none() || finding.cleared > too_old)
+            let is_in_replica = *finding.position.get_or_insert(entries.end) >= entries.start;
+            is_in_replica && (finding.cleared.is_none() || finding.cleared > too_old)
         });
         self.is_changed |= self.findings.len() < count;
     }
@@ -285,7 +303,7 @@ fn next_number(last: &mut u64) -> u64 {
     *last
 }
 
-impl Finding {
+impl StoredFinding {
     fn announce(&mut self, number: u64, basis: &str, after: Option<u64>) {
         self.announcement = Announcement {
             number,
@@ -293,7 +311,10 @@ impl Finding {
             after,
             is_first: false,
         };
-        self.position = self.position.filter(|_| self.facts.case.is_some());
+        // `forget` then sets the position to the replica's current end.
+        if self.facts.case.is_none() {
+            self.position = None;
+        }
     }
 
     /// Returns when it was found, or last opened again by itself.
@@ -302,22 +323,22 @@ impl Finding {
     }
 }
 
-impl Standing<'_> {
-    pub(crate) fn state(&self) -> State {
+impl FindingStatus<'_> {
+    pub(crate) fn state(&self) -> FindingState {
         match self.life.closed_by.map(|step| step.action) {
-            Some(Action::Accept) => State::Accepted,
-            Some(_) => State::Resolved,
-            None if self.finding.cleared.is_some() => State::Cleared,
-            None => State::Open,
+            Some(Action::Accept) => FindingState::Accepted,
+            Some(_) => FindingState::Resolved,
+            None if self.finding.cleared.is_some() => FindingState::Cleared,
+            None => FindingState::Open,
         }
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.state() == State::Open
+        self.state() == FindingState::Open
     }
 }
 
-impl State {
+impl FindingState {
     pub(crate) const ALL: [Self; 4] = [Self::Open, Self::Resolved, Self::Accepted, Self::Cleared];
 
     /// Returns the name in metrics, tables and URLs.
@@ -346,11 +367,14 @@ mod kind_name {
     use serde::{Deserialize as _, Deserializer, Serializer};
 
     #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
-    pub(super) fn serialize<S: Serializer>(kind: &Kind, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(kind.name())
+    pub(super) fn serialize<S: Serializer>(kind: &Kind, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(kind.name())
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Kind, D::Error> {
-        Kind::named(&String::deserialize(from)?).ok_or_else(|| D::Error::custom("unknown kind"))
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Kind, D::Error> {
+        Kind::named(&String::deserialize(deserializer)?)
+            .ok_or_else(|| D::Error::custom("unknown kind"))
     }
 }
