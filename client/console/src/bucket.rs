@@ -105,7 +105,7 @@ impl Bucket {
             let relative = name.trim_start_matches(VERSION).trim_start_matches('/');
             file::replace(&staging.join(relative), &bytes)?;
             if (index + 1).is_multiple_of(100) {
-                eprintln!("downloaded {} of {} files", index + 1, files.len());
+                tracing::info!("downloaded {} of {} files", index + 1, files.len());
             }
         }
 
@@ -115,7 +115,7 @@ impl Bucket {
         if let Err(error) = &refreshed
             && error.is::<ReplicaMismatch>()
         {
-            eprintln!("{error}");
+            tracing::error!("{error}");
             bail!(
                 "the replica in the bucket does not match the ledger and was not used: \
                      choose another prefix with `--bucket`"

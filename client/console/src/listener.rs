@@ -63,12 +63,6 @@ impl Listener {
         mut app: Router,
         stop: impl Future<Output = ()>,
     ) -> impl Future<Output = ()> {
-        // Reports a renewed certificate that cannot be used. It fails only if a log already exists.
-        let log = tracing_subscriber::fmt()
-            .with_env_filter("candor_runtime=warn")
-            .with_ansi(false)
-            .log_internal_errors(false);
-        drop(log.with_writer(std::io::stderr).try_init());
         if self.tls.is_some() {
             app = app.layer(map_request(mark_as_https));
         }

@@ -28,6 +28,7 @@ mod bucket;
 mod findings;
 mod governance;
 mod listener;
+mod log;
 mod monitoring;
 mod numbering;
 mod parquet_rows;
@@ -69,7 +70,10 @@ const REPORT_LIMITS: Limits = Limits {
 const TABLE_ROWS_MAX: usize = 1_000;
 
 fn main() -> ExitCode {
-    match run_on_large_stacks(run(Arguments::parse())) {
+    let arguments = Arguments::parse();
+    log::start(&arguments.command);
+
+    match run_on_large_stacks(run(arguments)) {
         Ok(()) => ExitCode::SUCCESS,
         // A reader that stops early, such as `head`, is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
@@ -220,7 +224,7 @@ async fn follow(replica: &Replica, mut bucket: Option<&mut Uploader>) {
     let mut poller = candor_client::Poller::default();
     loop {
         let round = follow_once(replica, bucket.as_deref_mut()).await;
-        let report = |error| eprintln!("cannot update the replica, retrying: {error:#}");
+        let report = |error| tracing::warn!("cannot update the replica, retrying: {error:#}");
         poller.wait(round, report).await;
     }
 }

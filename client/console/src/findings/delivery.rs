@@ -312,7 +312,7 @@ impl<'m> WebhookSender<'m> {
                 let error = Some(format!("{:#}", failure.error));
                 if error != progress.error {
                     let name = &self.webhook.name;
-                    eprintln!(
+                    tracing::warn!(
                         "cannot deliver to the webhook `{name}`, retrying: {:#}",
                         failure.error
                     );

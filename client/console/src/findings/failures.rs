@@ -28,7 +28,7 @@ pub(crate) fn record_failure<T>(
         let written = std::fs::create_dir_all(file::parent(&path))
             .and_then(|()| file::replace(&path, format!("{}\n{error:#}", now().0)));
         if let Err(error) = written {
-            eprintln!("warning: cannot write `{}`: {error}", path.display());
+            tracing::warn!("cannot write `{}`: {error}", path.display());
         }
     }
     result

@@ -171,7 +171,7 @@ impl Monitor {
 
         let error = format!("{error:#}");
         if problems.insert(task.to_owned(), error.clone()).as_ref() != Some(&error) {
-            eprintln!("findings: {task}: {error}");
+            tracing::error!("findings: {task}: {error}");
         }
         false
     }

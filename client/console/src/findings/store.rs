@@ -157,7 +157,7 @@ impl FindingStore {
 
         Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
             let path = path.display();
-            eprintln!("warning: `{path}` is damaged, so all findings are raised again: {error}");
+            tracing::warn!("`{path}` is damaged, so all findings are raised again: {error}");
             Self::default()
         }))
     }

@@ -128,7 +128,7 @@ impl Derived {
         if let Err(error) = written
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
-            eprintln!("warning: cannot write `{}`: {error}", path.display());
+            tracing::warn!("cannot write `{}`: {error}", path.display());
         }
     }
 

@@ -100,7 +100,7 @@ impl Replica {
         let replicated_size = TreeSize(progress.tail.seqs.end);
         let latest = self
             .follower
-            .latest(replicated_size, |warning| eprintln!("warning: {warning}"));
+            .latest(replicated_size, |warning| tracing::warn!("{warning}"));
         let checkpoint = latest.await?.map_err(|_| self.mismatch())?;
         if tree != progress.proved {
             if !self.follower.is_prefix(&tree, &checkpoint).await? {
@@ -122,7 +122,7 @@ impl Replica {
         if progress.written.is_none_or(is_stale) {
             // Queries do not need the file, so they still work in a directory that is read-only.
             if let Err(error) = self.store.write_tail(tail) {
-                eprintln!("warning: {error:#}");
+                tracing::warn!("{error:#}");
             }
             progress.written = Some((Instant::now(), tail.seqs.end));
         }
@@ -175,7 +175,7 @@ impl Replica {
         progress.proved = self.store.tree_after(&progress.segments);
         progress.tail = empty_tail(&self.store, end);
         progress.written = None;
-        eprintln!("replicated {end} of {} entries", checkpoint.size());
+        tracing::info!("replicated {end} of {} entries", checkpoint.size());
         Ok(())
     }
 

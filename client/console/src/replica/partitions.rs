@@ -62,7 +62,7 @@ impl Partitions {
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             let folder = self.folder.display();
-            eprintln!("warning: `{folder}` is incomplete: cannot link a segment: {error}");
+            tracing::warn!("`{folder}` is incomplete: cannot link a segment: {error}");
         }
     }
 

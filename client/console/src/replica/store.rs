@@ -169,7 +169,7 @@ impl SegmentStore {
         let has_other_columns = |file: &Schema| column_names(file) != column_names(&schema());
         if open_parquet(&path).is_ok_and(|file| has_other_columns(file.schema())) {
             let folder = self.folder.display();
-            eprintln!(
+            tracing::info!(
                 "`{folder}` has segments written by another version: fetching their entries again"
             );
             self.partitions.remove(|other| other >= first)?;
@@ -178,7 +178,7 @@ impl SegmentStore {
         }
 
         let verified = self.verify(before)?;
-        eprintln!("verified {} stored entries", first + self.entries);
+        tracing::info!("verified {} stored entries", first + self.entries);
         self.register(before, verified).map(Some)
     }
 

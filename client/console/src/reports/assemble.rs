@@ -265,7 +265,7 @@ impl Assembler<'_> {
         let request = client.outside_proofs(checkpoint, &changes, included.clone(), &options);
         let proofs = match request.await {
             Err(error @ Error::NotWitnessed { .. }) => {
-                eprintln!("warning: the report will not be proved complete: {error}");
+                tracing::warn!("the report will not be proved complete: {error}");
                 options.wait = None;
                 client
                     .outside_proofs(checkpoint, &changes, included, &options)

@@ -76,7 +76,7 @@ impl ProofBasis {
         } = match request_proofs(client, scope, events_after, &options).await {
             Ok(proofs) => proofs,
             Err(error) => {
-                eprintln!("warning: cannot get a proof from the index: {error}");
+                tracing::warn!("cannot get a proof from the index: {error}");
                 return without_proof(Gap::Unavailable);
             }
         };

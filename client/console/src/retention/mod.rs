@@ -270,7 +270,7 @@ impl Rules {
                 Ok(false) => outcome.held += 1,
                 Err(error) => {
                     outcome.failed += 1;
-                    eprintln!("erasure failed: {error:#}");
+                    tracing::error!("erasure failed: {error:#}");
                     outcome.error.get_or_insert_with(|| format!("{error:#}"));
                 }
             }

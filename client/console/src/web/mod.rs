@@ -172,6 +172,7 @@ pub(crate) async fn serve(
 
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
+    // Scripts wait for this line, so no log filter may hide it.
     match console.sessions.link() {
         Some(code) => eprintln!("console     open {url}/sign-in?code={code}"),
         None => eprintln!("console     open {url}/ and sign in with a token"),
@@ -309,7 +310,7 @@ impl Console {
     async fn follow(self: Arc<Self>) {
         let mut poller = Poller::default();
         loop {
-            let report = |error| eprintln!("cannot update the replica, retrying: {error:#}");
+            let report = |error| tracing::warn!("cannot update the replica, retrying: {error:#}");
             poller.wait(self.refresh().await, report).await;
         }
     }

@@ -226,7 +226,7 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
         _running: running,
     };
     if let Some(error) = tokio::spawn(job.run()).await??.error {
-        eprintln!("the scheduled retention run failed: {error}");
+        tracing::error!("the scheduled retention run failed: {error}");
     }
     Ok(())
 }
@@ -320,7 +320,7 @@ impl Runs {
         if *last != error
             && let Some(error) = &error
         {
-            eprintln!("cannot follow the retention schedule: {error}");
+            tracing::error!("cannot follow the retention schedule: {error}");
         }
         *last = error;
     }
