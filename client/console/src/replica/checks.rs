@@ -11,16 +11,12 @@ use candor_ledger::export::check::{ExpectedExport, ExportCheck};
 use candor_ledger::export::{CHECKPOINT_FILE, Export, GENESIS_FILE, hidden_line};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{Frontier, NodeHash};
-use rustix::process::setpriority_process;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use super::rows::{RawEntry, raw_entries};
 use super::segment::Segment;
 use super::{Replica, Snapshot, now};
-
-/// The nice value of the lowest thread priority.
-const LOWEST_PRIORITY: i32 = 19;
 
 /// The entries that are audited together while serving. An audit keeps each subject in memory.
 const WINDOW_ENTRIES: u64 = 1 << 19;
@@ -246,14 +242,25 @@ fn valid_result(snapshot: &Snapshot) -> CheckResult {
     })
 }
 
-/// Runs long, blocking work on a thread of the lowest priority.
+/// Runs long, blocking work on a thread of its own, which has the lowest priority on Linux.
 fn at_low_priority<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let run = || {
         // At normal priority, the work would slow down queries.
-        let _ = setpriority_process(None, LOWEST_PRIORITY);
+        lower_thread_priority();
         work()
     };
     block_in_place(|| {
         thread::scope(|scope| scope.spawn(run).join()).unwrap_or_else(|panic| resume_unwind(panic))
     })
 }
+
+#[cfg(target_os = "linux")]
+fn lower_thread_priority() {
+    const HIGHEST_NICE_VALUE: i32 = 19;
+
+    let _ = rustix::process::setpriority_process(None, HIGHEST_NICE_VALUE);
+}
+
+/// Only Linux has a nice value for each thread. Elsewhere it would slow down the whole console.
+#[cfg(not(target_os = "linux"))]
+fn lower_thread_priority() {}
