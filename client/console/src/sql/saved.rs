@@ -1,9 +1,9 @@
 //! The built-in saved queries. Each file starts with a comment that has its title, followed by one
 //! `name: description` line per parameter.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use candor_client::Client;
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::RecordBatch;
@@ -36,6 +36,35 @@ pub(crate) struct Parameter {
     pub(crate) name: &'static str,
     pub(crate) description: &'static str,
 }
+
+/// A parameter is missing, or its value is invalid.
+#[derive(Debug)]
+pub(crate) struct ParameterError {
+    name: String,
+    message: String,
+}
+
+impl ParameterError {
+    fn new(name: &str, message: String) -> Self {
+        Self {
+            name: name.to_owned(),
+            message,
+        }
+    }
+
+    /// Returns the name of the parameter that caused an error, if one did.
+    pub(crate) fn parameter_name(error: &anyhow::Error) -> Option<&str> {
+        Some(&error.downcast_ref::<Self>()?.name)
+    }
+}
+
+impl fmt::Display for ParameterError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for ParameterError {}
 
 /// Looks up a saved query by name.
 pub(crate) fn find(name: &str) -> anyhow::Result<SavedQuery> {
@@ -72,7 +101,7 @@ pub(crate) fn time_bound(name: &str, time: &str) -> anyhow::Result<String> {
     };
 
     let expected = "expected a date or time, such as 2026-05-14 or 2026-05-14T10:00:00Z";
-    let invalid = |_| anyhow!("invalid `{name}` `{time}`: {expected}");
+    let invalid = |_| ParameterError::new(name, format!("invalid `{name}` `{time}`: {expected}"));
     Ok(parsed.map_err(invalid)?.to_string())
 }
 
@@ -138,11 +167,15 @@ impl SavedQuery {
             let value = match (name, value) {
                 ("since" | "until", time) => time_bound(name, time)?,
                 (_, "") if description.contains("(optional)") => String::new(),
-                (_, "") => bail!("missing parameter `{name}`: {description}"),
+                (_, "") => {
+                    let message = format!("missing parameter `{name}`: {description}");
+                    bail!(ParameterError::new(name, message))
+                }
                 ("input" | "output", price) if price.parse::<f64>().is_err() => {
-                    bail!(
+                    let message = format!(
                         "invalid `{name}` `{price}`: expected a number such as 2.5 ({description})"
-                    )
+                    );
+                    bail!(ParameterError::new(name, message))
                 }
                 _ => value.to_owned(),
             };

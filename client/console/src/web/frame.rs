@@ -14,7 +14,7 @@ use super::error::PageError;
 use super::form::{FormState, InvalidInput, RejectedForm};
 use super::range::Range;
 use super::{Shared, navigation};
-use crate::sql::saved;
+use crate::sql::saved::{self, ParameterError};
 
 /// The URL parameters that select the time range.
 pub(super) const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
@@ -76,18 +76,19 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
             frame.range = range;
             None
         }
-        Err(error) => frame.has_range().then(|| format!("{error:#}")),
+        Err(error) if frame.has_range() => Some(error),
+        Err(_) => None,
     };
-    let Some(message) = error else {
+    let Some(error) = error else {
         return FRAME.scope(Arc::new(frame), next.run(request)).await;
     };
 
     // Only a page can say that it shows all time instead.
     let is_page = request.method().is_safe() && frame.param("format").is_empty();
     let status = StatusCode::UNPROCESSABLE_ENTITY;
-    let error = PageError::Status(status, message.clone());
+
     frame.refused = if is_page {
-        Some(frame.refused_range(message))
+        Some(frame.refused_range(&error))
     } else {
         None
     };
@@ -100,7 +101,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
             }
             return page;
         }
-        error.into_response()
+        PageError::Status(status, format!("{error:#}")).into_response()
     };
     FRAME.scope(Arc::new(frame), respond).await
 }
@@ -180,21 +181,19 @@ impl Frame {
         Some(&self.refused.as_ref()?.invalid.message)
     }
 
-    fn refused_range(&mut self, message: String) -> RejectedForm {
+    fn refused_range(&mut self, error: &anyhow::Error) -> RejectedForm {
         let fields = self.params.iter().cloned().collect();
         self.params
             .retain(|(name, _)| !RANGE_PARAMS.contains(&name.as_str()));
-        let field = if message.contains("`since`") {
-            "since"
-        } else {
-            "until"
-        };
+
+        // An error about the range as a whole is shown beside its end.
+        let field = ParameterError::parameter_name(error).unwrap_or("until");
         RejectedForm {
             action: "range".to_owned(),
             fields,
             invalid: InvalidInput {
                 field: field.to_owned(),
-                message,
+                message: format!("{error:#}"),
             },
         }
     }

@@ -19,7 +19,7 @@ use super::view::View;
 use crate::reports::table::Table;
 use crate::sql::output::{self, csv};
 use crate::sql::persons::pseudonyms;
-use crate::sql::saved::{self, Parameter, SavedQuery};
+use crate::sql::saved::{self, Parameter, ParameterError, SavedQuery};
 use crate::sql::window::Source;
 
 /// The ID of the table on a query's page.
@@ -35,6 +35,8 @@ struct QueryPage {
     /// Whether the user can edit the SQL.
     is_editable: bool,
     result: Option<Result<Table, String>>,
+    /// The parameter that the error in `result` is about.
+    invalid_parameter: Option<String>,
     as_of: String,
 }
 
@@ -154,12 +156,17 @@ pub(super) async fn run_saved(
         Some(result.await)
     };
 
+    let invalid_parameter = match &result {
+        Some(Err(error)) => ParameterError::parameter_name(error).map(str::to_owned),
+        _ => None,
+    };
     let page = QueryPage {
         title: query.title(),
         filter: view.filter.clone(),
         fields,
         sql: query.sql.to_owned(),
         is_editable: false,
+        invalid_parameter,
         result: result.map(|result| result.map_err(|error| format!("{error:#}"))),
         as_of: view.snapshot.as_of(),
     };
@@ -189,6 +196,7 @@ pub(super) async fn sql(State(console): Shared, _: User) -> PageResult {
         fields: Vec::new(),
         sql: sql.to_owned(),
         is_editable: true,
+        invalid_parameter: None,
         result: result.map(|result| {
             result
                 .map(|(table, _)| table)
@@ -214,9 +222,12 @@ impl Field {
 impl QueryPage {
     /// Returns the query's error, if it is about this field.
     fn error_in(&self, field: &Field) -> Option<&str> {
-        let error = self.result.as_ref()?.as_ref().err()?;
-        let name = format!("`{}`", field.name);
-        error.contains(&name).then_some(error)
+        match &self.result {
+            Some(Err(error)) if self.invalid_parameter.as_deref() == Some(field.name) => {
+                Some(error)
+            }
+            _ => None,
+        }
     }
 
     fn has_field_error(&self) -> bool {
