@@ -160,7 +160,7 @@ fn read_runs(segment: &Segment, accept: impl Fn(u64, u64) -> bool) -> anyhow::Re
     let mut sources = RunsBySource::new();
     for ((source, actor, is_unknown), runs) in runs_by_key {
         let by_actor = sources.entry(source.to_owned()).or_default();
-        by_actor.insert((actor.to_owned(), is_unknown), joined(runs));
+        by_actor.insert((actor.to_owned(), is_unknown), join_runs(runs));
     }
     Ok(sources)
 }
@@ -185,7 +185,7 @@ fn bounds(sources: &RunsBySource, source: &str) -> Option<(u64, u64)> {
 }
 
 /// Joins the runs that overlap or touch.
-fn joined(mut runs: NumberRuns) -> NumberRuns {
+fn join_runs(mut runs: NumberRuns) -> NumberRuns {
     runs.sort_unstable();
     runs.dedup_by(|(next_first, next_last), (_, last)| {
         let touches = *next_first <= last.saturating_add(1);
@@ -199,7 +199,7 @@ fn joined(mut runs: NumberRuns) -> NumberRuns {
 
 /// Counts the distinct numbers.
 fn count(runs: NumberRuns) -> u128 {
-    joined(runs)
+    join_runs(runs)
         .into_iter()
         .map(|(first, last)| u128::from(last - first) + 1)
         .sum()

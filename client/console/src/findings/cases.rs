@@ -66,7 +66,7 @@ impl Monitor {
             }
             let position = finding.position.unwrap_or(0);
             if changed_cases
-                .renewed
+                .rejudged_segments
                 .iter()
                 .any(|seqs| seqs.contains(&position))
             {

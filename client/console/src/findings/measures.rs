@@ -39,7 +39,7 @@ pub(crate) struct Measurement {
 
 /// Measures drift, and adds the stored results of the saved analyses of fairness. Those cover whole
 /// months. It reads no contents.
-pub(crate) fn measured(
+pub(crate) fn collect_measurements(
     snapshot: &Snapshot,
     folder: &Path,
     selection: &Selection,
@@ -104,7 +104,7 @@ fn drift_facts(row: &drift::DriftRow) -> Facts {
     } = &row.series;
 
     let field = field.as_deref().unwrap_or_default();
-    let name = quoted(field);
+    let name = quote(field);
     let psi = row.psi.unwrap_or_default();
     let summary = match (row.drifted, row.reason) {
         (Rating::Yes, _) => format!(
@@ -154,7 +154,7 @@ pub(super) fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<Te
         .filter_map(|row| Some((row, row.parity?)));
     let results = verdicts.map(|(row, parity)| {
         let slice = &row.slice;
-        let attribute = quoted(&saved.attribute);
+        let attribute = quote(&saved.attribute);
         let month = slice.month.as_deref().unwrap_or_default();
         let when = match (month, stored.since.as_str()) {
             ("", "") => "Over all time".to_owned(),
@@ -228,7 +228,7 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
 }
 
 /// Quotes a name so that it cannot end its own quotation.
-pub(super) fn quoted(name: &str) -> String {
+pub(super) fn quote(name: &str) -> String {
     let name: String = name.chars().take(NAME_CHARS_MAX).collect();
     format!("`{}`", escaped(&name.replace('`', "'")))
 }

@@ -9,7 +9,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
-use super::measures::quoted;
+use super::measures::quote;
 use super::settings::{MessageFormat, Webhook};
 use super::store::{StoredFinding, short_digest};
 use crate::replica::now;
@@ -76,7 +76,7 @@ impl MessageBuilder<'_> {
             .collect();
         if findings.len() > lines.len() {
             let more = findings.len() - lines.len();
-            let url = slack_escaped(self.address);
+            let url = escape_slack(self.address);
             lines.push(format!(
                 "And {more} more. <{url}/findings|Open all findings>"
             ));
@@ -106,14 +106,14 @@ impl MessageBuilder<'_> {
 
     fn slack_line(&self, webhook: &Webhook, finding: &StoredFinding) -> String {
         let facts = &finding.facts;
-        let mut names = vec![format!("tenant {}", quoted(self.tenant))];
+        let mut names = vec![format!("tenant {}", quote(self.tenant))];
         if let Some(model) = facts.model_version() {
-            names.push(format!("model {}", quoted(&model)));
+            names.push(format!("model {}", quote(&model)));
         }
         if webhook.case_ids
             && let Some(case) = &facts.case
         {
-            names.push(format!("case {}", quoted(case)));
+            names.push(format!("case {}", quote(case)));
         }
         let names = names.join(", ");
 
@@ -123,8 +123,8 @@ impl MessageBuilder<'_> {
             ", open again"
         };
         let text = format!("*{}{again}* ({names}): {}", facts.kind, facts.summary);
-        let url = slack_escaped(&self.finding_url(finding));
-        format!("{} <{url}|Open the finding>", slack_escaped(&text))
+        let url = escape_slack(&self.finding_url(finding));
+        format!("{} <{url}|Open the finding>", escape_slack(&text))
     }
 
     fn finding_url(&self, finding: &StoredFinding) -> String {
@@ -149,7 +149,7 @@ fn slack_body(text: &str) -> Value {
 }
 
 /// Keeps recorded text from becoming a link or a mention, such as `<!channel>`.
-fn slack_escaped(text: &str) -> String {
+fn escape_slack(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")

@@ -41,7 +41,7 @@ use crate::replica::{Replica, now};
 pub(crate) use delivery::DeliveryProgress;
 pub(crate) use failures::record_failure;
 use measures::TestResult;
-pub(crate) use measures::{drift_id, is_analysis_finding, measured};
+pub(crate) use measures::{collect_measurements, drift_id, is_analysis_finding};
 use settings::AlertSettings;
 pub(crate) use store::{Facts, FindingState, FindingStatus, FindingStore};
 

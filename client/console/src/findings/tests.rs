@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::delivery::WebhookSender;
 use super::message::Message;
 use super::settings::AlertSettings;
-use super::{Facts, Monitor, cases, measured, record_failure};
+use super::{Facts, Monitor, cases, collect_measurements, record_failure};
 use crate::monitoring::Selection;
 use crate::testing::{Ledger, assert_contains, error_text, with_ledger};
 
@@ -430,7 +430,7 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
                 since: since.to_owned(),
                 ..Selection::default()
             };
-            let all = measured(&snapshot, ledger.folder(), &selection)
+            let all = collect_measurements(&snapshot, ledger.folder(), &selection)
                 .unwrap()
                 .into_iter()
                 .filter(|measurement| {

@@ -43,14 +43,17 @@ impl Retractions {
         self.next = snapshot.tail.seqs.end;
         snapshot.retracted = Arc::clone(&self.seqs);
         if !self.seqs.is_empty() {
-            let segments = snapshot.segments.iter().map(|part| self.marked(part));
+            let segments = snapshot
+                .segments
+                .iter()
+                .map(|part| self.mark_retracted(part));
             snapshot.segments = segments.collect::<anyhow::Result<_>>()?;
-            snapshot.tail = self.marked(&snapshot.tail)?;
+            snapshot.tail = self.mark_retracted(&snapshot.tail)?;
         }
         Ok(())
     }
 
-    fn marked(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
+    fn mark_retracted(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
         let position = |seq| self.seqs.partition_point(|other| *other < seq);
         let retracted = self
             .seqs

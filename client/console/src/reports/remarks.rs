@@ -8,7 +8,7 @@ use candor_records::mandate::Rating;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
-use crate::findings::measured;
+use crate::findings::collect_measurements;
 use crate::governance::Tally;
 use crate::monitoring::Selection;
 
@@ -27,7 +27,7 @@ pub(super) fn tests(
         since: scope.since.clone().unwrap_or_default(),
         until: scope.until.clone().unwrap_or_default(),
     };
-    let results = measured(sources.snapshot, sources.folder, &selection)?;
+    let results = collect_measurements(sources.snapshot, sources.folder, &selection)?;
 
     let remarks = results.into_iter().filter_map(|result| {
         let model = Model {

@@ -55,7 +55,7 @@ impl Tables {
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_) => {
                     Ok(plan)
                 }
-                _ => sorted(filtered(plan, &filter)?, sort)?.limit(offset, Some(rows)),
+                _ => apply_sort(apply_filter(plan, &filter)?, sort)?.limit(offset, Some(rows)),
             }
         });
         let batches = batches.await?;
@@ -69,7 +69,8 @@ impl Tables {
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let total = self.collect(async move {
-            filtered(plan.await?, &filter)?.aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
+            apply_filter(plan.await?, &filter)?
+                .aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
         });
         let total = timeout(COUNT_TIMEOUT, total)
             .await
@@ -88,7 +89,7 @@ impl Tables {
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let sort = window.sort;
-        self.collect(async move { sorted(filtered(plan.await?, &filter)?, sort) })
+        self.collect(async move { apply_sort(apply_filter(plan.await?, &filter)?, sort) })
             .await
     }
 
@@ -100,7 +101,7 @@ impl Tables {
     }
 }
 
-fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
+fn apply_filter(plan: DataFrame, text: &str) -> Result<DataFrame> {
     if text.is_empty() {
         return Ok(plan);
     }
@@ -128,7 +129,7 @@ fn filtered(plan: DataFrame, text: &str) -> Result<DataFrame> {
     plan.filter(any)
 }
 
-fn sorted(plan: DataFrame, sort: Option<(usize, bool)>) -> Result<DataFrame> {
+fn apply_sort(plan: DataFrame, sort: Option<(usize, bool)>) -> Result<DataFrame> {
     let Some((position, is_ascending)) = sort else {
         return Ok(plan);
     };

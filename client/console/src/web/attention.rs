@@ -7,7 +7,7 @@ use candor_records::findings::Kind;
 
 use super::Console;
 use super::frame::url;
-use super::unit::grouped;
+use super::unit::format_thousands;
 use crate::findings::{FindingState, FindingStatus};
 use crate::monitoring::saved::SavedAnalysis;
 use crate::replica::format_time;
@@ -182,7 +182,7 @@ impl Console {
             || open.chunk_by(|left, right| left.finding.facts.kind == right.finding.facts.kind);
         let kinds = by_kind().filter_map(|findings| {
             let kind = findings.first()?.finding.facts.kind;
-            let count = grouped(&findings.len().to_string());
+            let count = format_thousands(&findings.len().to_string());
             Some((
                 kind,
                 count,

@@ -20,7 +20,7 @@ use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::queries::{run_saved, spreadsheet};
 use super::session::User;
-use super::unit::grouped;
+use super::unit::format_thousands;
 use super::view::View;
 use super::{Console, Shared, internal};
 use crate::governance::{Judge, Verdicts};
@@ -158,7 +158,7 @@ impl CaseSelection {
         let kinds = match subset(frame) {
             Some(subset) => subset.condition.to_owned(),
             None if case.is_empty() && person.is_empty() => LEADING.to_owned(),
-            None => format!("kind IS NOT NULL AND {}", internal::excluded()),
+            None => format!("kind IS NOT NULL AND {}", internal::exclusion_sql()),
         };
         selection.condition = format!(
             "{} AND {kinds} AND decision IS NOT NULL AND NOT retracted(seq) AND {CONDITION}
@@ -200,7 +200,7 @@ impl CaseSelection {
             let newest = verdicts.newest(period, None, verdict, WITH_VERDICT_MAX)?;
             Ok((verdicts.tally(period)?.count(None, verdict), newest))
         };
-        let (view, judge, (total, newest)) = console.judged(select).await?;
+        let (view, judge, (total, newest)) = console.query_verdicts(select).await?;
 
         let truncation_notice = (total > WITH_VERDICT_MAX.try_into()?).then(|| {
             let max = WITH_VERDICT_MAX.to_string();
@@ -208,8 +208,8 @@ impl CaseSelection {
             format!(
                 "Only the newest {} of the {} cases with this verdict are searched and downloaded. \
                  Narrow the time range to see others.",
-                grouped(&max),
-                grouped(&total)
+                format_thousands(&max),
+                format_thousands(&total)
             )
         });
 
@@ -248,12 +248,12 @@ impl CaseSelection {
     async fn newest(&mut self) -> anyhow::Result<RecordBatch> {
         let tables = &self.view.tables;
         let sql = self.sql(true);
-        let mut rows = joined(&tables.query(&sql, self.params.clone(), None).await?)?;
+        let mut rows = concatenate(&tables.query(&sql, self.params.clone(), None).await?)?;
         if rows.num_rows() > 0 && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX) {
             self.truncation_notice = Some(format!(
                 "These are the newest {} cases. Choose a time range or filter the rows to see \
                  older ones. The download has all.",
-                grouped(&rows.num_rows().to_string())
+                format_thousands(&rows.num_rows().to_string())
             ));
         }
 
@@ -282,7 +282,7 @@ impl CaseSelection {
 
         let id_of = |row: &Vec<Cell>| row.first().and_then(|cell| cell.case.clone());
         let ids: StringArray = table.rows.iter().map(id_of).collect();
-        let judged = self.judged(Arc::new(ids.clone())).await?;
+        let judged = self.judge_cases(Arc::new(ids.clone())).await?;
         let cases = || ids.iter().map(|id| judged.get(id?));
         let reviews = cases().map(|case| Cell::text(case.map_or("", |case| &case.review)));
         table.insert_column(2, "review", reviews);
@@ -303,9 +303,9 @@ impl CaseSelection {
     async fn all_rows(&self) -> anyhow::Result<RecordBatch> {
         let sql = self.sql(false);
         let source = Source::Sql(&sql, self.params.clone());
-        let rows = joined(&self.view.matching(source, TABLE).await?)?;
+        let rows = concatenate(&self.view.matching(source, TABLE).await?)?;
         let ids = cast(rows.column(0), &DataType::Utf8)?;
-        let judged = self.judged(Arc::clone(&ids)).await?;
+        let judged = self.judge_cases(Arc::clone(&ids)).await?;
 
         let column = |value: fn(&JudgedCase) -> &str| -> ArrayRef {
             let cases = ids.as_string::<i32>().iter().map(|id| judged.get(id?));
@@ -324,7 +324,7 @@ impl CaseSelection {
         Ok(RecordBatch::try_from_iter(columns)?)
     }
 
-    async fn judged(&self, ids: ArrayRef) -> anyhow::Result<HashMap<String, JudgedCase>> {
+    async fn judge_cases(&self, ids: ArrayRef) -> anyhow::Result<HashMap<String, JudgedCase>> {
         let tables = &self.view.tables;
         tables.register("listed", RecordBatch::try_from_iter([("decision", ids)])?)?;
 
@@ -342,7 +342,7 @@ impl CaseSelection {
     }
 }
 
-fn joined(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
+fn concatenate(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
     let schema = batches
         .first()
         .map(RecordBatch::schema)

@@ -57,7 +57,7 @@ pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
     let condition = if shows_all {
         "TRUE".to_owned()
     } else {
-        super::internal::excluded()
+        super::internal::exclusion_sql()
     };
     let sql = SQL.replace("SHOWN", &condition);
 

@@ -28,7 +28,7 @@ pub(super) struct Figures {
     pub(super) buckets: Buckets,
     columns: BTreeMap<&'static str, Values>,
     /// The number of decisions and calls, by model version.
-    pub(super) named: BTreeMap<String, Values>,
+    pub(super) uses_by_model: BTreeMap<String, Values>,
     /// The figures of the period before, if the range has a start.
     pub(super) previous: Option<Box<Self>>,
     pub(super) currency: String,
@@ -53,7 +53,7 @@ impl Figures {
         let mut figures = Self {
             buckets: Buckets::covering(Micros(span.first), Micros(span.last)),
             columns: BTreeMap::new(),
-            named: BTreeMap::new(),
+            uses_by_model: BTreeMap::new(),
             previous: None,
             currency: view.currency.clone(),
             filter: view.filter.clone(),
@@ -124,7 +124,7 @@ impl Figures {
         let uses = total.decisions + total.calls;
         if uses > 0 {
             let name = escaped(&total.model).to_string();
-            let values = self.named.entry(name).or_default();
+            let values = self.uses_by_model.entry(name).or_default();
             add_to(values, &self.buckets, period, f64::from(uses));
         }
 

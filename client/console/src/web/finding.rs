@@ -206,7 +206,7 @@ pub(super) async fn change(
     };
     let shared = Arc::clone(&console);
     let change = async move {
-        let findings = selected(&shared, &form)?;
+        let findings = selected_findings(&shared, &form)?;
         let pairs = findings.iter().flat_map(|facts| {
             drafts
                 .iter()
@@ -219,7 +219,7 @@ pub(super) async fn change(
 }
 
 /// Returns the findings that the form names, unless one has changed since its page was shown.
-fn selected(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
+fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
     let store = console.monitor.store();
     let findings: Vec<_> = store
         .all()

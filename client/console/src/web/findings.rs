@@ -11,7 +11,7 @@ use super::frame::{Frame, url};
 use super::listing::ROWS_FULL_PAGE;
 use super::session::User;
 use super::submission::{Outcome, OutcomeParams};
-use super::unit::grouped;
+use super::unit::format_thousands;
 use super::verdicts::{self, VerdictCounts};
 use super::{Console, Shared};
 use crate::findings::{DeliveryProgress, FindingState, FindingStatus};
@@ -96,7 +96,7 @@ impl FindingList {
                 .iter()
                 .filter(|status| status.state() == state)
                 .count();
-            (state, grouped(&count.to_string()), link(state, ""))
+            (state, format_thousands(&count.to_string()), link(state, ""))
         });
         findings.retain(|status| status.state() == state);
         sort(&mut findings);

@@ -19,6 +19,6 @@ pub(super) fn is_internal(entry: &Entry) -> bool {
 }
 
 /// Returns an SQL condition that holds for all other entries.
-pub(super) fn excluded() -> String {
+pub(super) fn exclusion_sql() -> String {
     format!("(kind IS NULL OR kind NOT IN ('{}'))", KINDS.join("', '"))
 }

@@ -3,7 +3,7 @@
 use datafusion::arrow::array::RecordBatch;
 
 use super::frame::{Frame, url};
-use super::unit::{Unit, grouped, money};
+use super::unit::{Unit, format_thousands, money};
 use super::view::View;
 use crate::reports::table::{Cell, Controls, SortLink, Table};
 use crate::sql::window::{Source, Window};
@@ -166,9 +166,12 @@ impl<'s> TableState<'s> {
         let end = offset + table.rows.len();
         let last_page = count.map_or(usize::MAX, |count| count.div_ceil(rows).max(1));
         let page_url = |page: usize| self.url_with("page", &page.to_string());
-        let total = count.map_or_else(|| "many".to_owned(), |count| grouped(&count.to_string()));
-        let first = grouped(&(offset + 1).to_string());
-        let last = grouped(&end.to_string());
+        let total = count.map_or_else(
+            || "many".to_owned(),
+            |count| format_thousands(&count.to_string()),
+        );
+        let first = format_thousands(&(offset + 1).to_string());
+        let last = format_thousands(&end.to_string());
 
         Controls {
             id: self.id.to_owned(),
@@ -239,8 +242,8 @@ fn format(column: &str, cell: &mut Cell, currency: &str) {
             "ratio" => Unit::Ratio.format(value),
             "cost" | "saved" | "paid" | "checking_cost" | "net_saved" => money(value, currency),
             "share" => Unit::Percent.format(value * 100.0),
-            "confidence" | "latency_ms" => grouped(cell.text.trim_end_matches(".0")),
-            _ => grouped(&cell.text),
+            "confidence" | "latency_ms" => format_thousands(cell.text.trim_end_matches(".0")),
+            _ => format_thousands(&cell.text),
         };
     }
 }

@@ -48,7 +48,9 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         });
     }
 
-    let (view, _, tally) = console.judged(|verdicts| verdicts.tally(None)).await?;
+    let (view, _, tally) = console
+        .query_verdicts(|verdicts| verdicts.tally(None))
+        .await?;
     let frame = Frame::current();
     let figures = Figures::load(&view, &frame.range).await?;
     let mut questions = QuestionCounts::from_tally(&tally);
@@ -87,7 +89,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
     let health = console.health();
     let mut verdict = match health.checked {
         None => Verdict::new("Unaltered?", None, "Verification is in progress."),
-        Some((time, CheckResult::Valid(_))) => verified(console, time),
+        Some((time, CheckResult::Valid(_))) => verified_verdict(console, time),
         Some((time, CheckResult::Invalid(error))) => {
             let mut verdict = Verdict::new("Unaltered?", Some(false), "No.");
             verdict.add_reason(
@@ -127,7 +129,7 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
 }
 
 /// Says how many entries have passed. A tenant without any has nothing to vouch for.
-fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
+fn verified_verdict(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
     let tenant = console.replica.client.tenant();
     let (passed, answer, reason) = match console.replica.snapshot() {
         Err(error) => (Some(false), "No.", format!("{error:#}.")),
@@ -148,7 +150,7 @@ fn verified(console: &Console, time: candor_ledger::time::Micros) -> Verdict {
             let reason = format!(
                 "All {} entries of the replica were verified against a signed checkpoint when they \
                  arrived. Last check at {}.",
-                super::unit::grouped(&entries.to_string()),
+                super::unit::format_thousands(&entries.to_string()),
                 format_time(time)
             );
             (Some(true), "Yes.", reason)
@@ -164,12 +166,12 @@ pub(super) fn completeness(view: &View) -> anyhow::Result<Verdict> {
     let parts = view.snapshot.parts();
     let unnumbered = parts.map(|part| part.outline.unnumbered).sum();
     let sums = block_in_place(|| Numbering::from_snapshot(&view.snapshot))?;
-    Ok(complete(&sums, unnumbered))
+    Ok(completeness_verdict(&sums, unnumbered))
 }
 
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.
-fn complete(sums: &Numbering, unnumbered: u64) -> Verdict {
-    let mut verdict = numbered_complete(sums);
+fn completeness_verdict(sums: &Numbering, unnumbered: u64) -> Verdict {
+    let mut verdict = numbering_verdict(sums);
     if unnumbered > 0 {
         if verdict.passed == Some(true) {
             verdict.passed = None;
@@ -185,7 +187,7 @@ fn complete(sums: &Numbering, unnumbered: u64) -> Verdict {
 }
 
 /// Checks that the sequence numbers of gateways and buffered SDKs have no gaps.
-fn numbered_complete(sums: &Numbering) -> Verdict {
+fn numbering_verdict(sums: &Numbering) -> Verdict {
     let Numbering {
         numbered,
         recorded,

@@ -20,7 +20,7 @@ pub(super) struct Tile {
     pub(super) path: &'static str,
 }
 
-fn formatted(unit: Unit, currency: &str, value: Option<f64>) -> String {
+fn format_value(unit: Unit, currency: &str, value: Option<f64>) -> String {
     match value {
         Some(amount) if unit == Unit::Money => money(amount, currency),
         value => unit.format_known(value),
@@ -38,12 +38,12 @@ pub(super) fn change(unit: Unit, currency: &str, now: Option<f64>, before: Optio
         Some(now) if before > 0.0 => format!(" ({:+.1}%)", 100.0 * (now - before) / before),
         _ => String::new(),
     };
-    let before = formatted(unit, currency, Some(before));
+    let before = format_value(unit, currency, Some(before));
     format!("Previous period: {before}{difference}")
 }
 
 impl Figures {
-    fn counted(&self, name: &str) -> String {
+    fn format_count(&self, name: &str) -> String {
         Unit::Count.format(self.count(name))
     }
 
@@ -57,7 +57,7 @@ impl Figures {
         let compare = |before| change(unit, &self.currency, value(self), value(before));
         Tile {
             label,
-            value: formatted(unit, &self.currency, value(self)),
+            value: format_value(unit, &self.currency, value(self)),
             note,
             change: self.previous.as_deref().map(compare),
             path,
@@ -79,7 +79,7 @@ impl Figures {
     }
 
     pub(super) fn decisions_tile(&self) -> Tile {
-        let note = format!("{} overrides", self.counted("overrides"));
+        let note = format!("{} overrides", self.format_count("overrides"));
         self.count_tile(("Decisions", "/cases"), "decisions", note)
     }
 
@@ -90,8 +90,8 @@ impl Figures {
 
     pub(super) fn overrides_tile(&self) -> Tile {
         let rate = |figures: &Self| percent(figures.count("overrides"), figures.count("reviews"));
-        let part = self.counted("overrides");
-        let all = self.counted("reviews");
+        let part = self.format_count("overrides");
+        let all = self.format_count("reviews");
         let note = format!("{part} of {all} reviews");
         self.tile(("Override rate", REVIEWS), Unit::Percent, rate, note)
     }
@@ -103,8 +103,8 @@ impl Figures {
 
     pub(super) fn errors_tile(&self) -> Tile {
         let rate = |figures: &Self| percent(figures.count("failed"), figures.count("with_status"));
-        let part = self.counted("failed");
-        let all = self.counted("with_status");
+        let part = self.format_count("failed");
+        let all = self.format_count("with_status");
         let note = format!("{part} of {all} failed");
         self.tile(("Error rate", CALLS), Unit::Percent, rate, note)
     }
@@ -120,7 +120,7 @@ impl Figures {
 
     pub(super) fn cost_tile(&self) -> Tile {
         let mut note = if self.count("unpriced") > 0.0 {
-            format!("{} calls have no price", self.counted("unpriced"))
+            format!("{} calls have no price", self.format_count("unpriced"))
         } else {
             "at the recorded prices".to_owned()
         };
@@ -137,8 +137,8 @@ impl Figures {
 
     pub(super) fn hit_rate_tile(&self) -> Tile {
         let rate = |figures: &Self| percent(figures.hits(), figures.count("calls"));
-        let exact = self.counted("exact");
-        let semantic = self.counted("semantic");
+        let exact = self.format_count("exact");
+        let semantic = self.format_count("semantic");
         let note = format!("{exact} exact, {semantic} semantic");
         self.tile(("Cache hit rate", "/cache"), Unit::Percent, rate, note)
     }
@@ -304,7 +304,7 @@ impl Figures {
     /// Shows the most used model versions, and the rest as one.
     pub(super) fn models_chart(&self) -> Chart {
         let total = |values: &Values| values.iter().flatten().sum::<f64>();
-        let mut models: Vec<_> = self.named.iter().collect();
+        let mut models: Vec<_> = self.uses_by_model.iter().collect();
         models.sort_by(|(_, left), (_, right)| total(right).total_cmp(&total(left)));
 
         let mut series: Vec<Series> = Vec::new();

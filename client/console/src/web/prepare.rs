@@ -35,7 +35,7 @@ impl Console {
     }
 
     async fn prepare_from(&self, next: &mut u64) -> anyhow::Result<()> {
-        let (view, judge, ()) = self.judged(|_| Ok(())).await?;
+        let (view, judge, ()) = self.query_verdicts(|_| Ok(())).await?;
         let snapshot = &view.snapshot;
         let basis = (env!("CARGO_PKG_VERSION"), snapshot.first.0);
         let stored = snapshot.derived.read(PROGRESS_FILE, &basis);

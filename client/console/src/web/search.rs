@@ -11,7 +11,7 @@ use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::frame::{Frame, url};
 use super::session::User;
-use super::unit::grouped;
+use super::unit::format_thousands;
 use crate::sql::persons::pseudonyms;
 
 const TEXT_BYTES_MAX: usize = 2_000;
@@ -105,7 +105,7 @@ pub(super) async fn search(
         matches.push(Match::new(what, name, entries));
         Ok(())
     };
-    let sql = SQL.replace("SHOWN", &super::internal::excluded());
+    let sql = SQL.replace("SHOWN", &super::internal::exclusion_sql());
     view.tables.each_row(&sql, params.into(), add).await?;
 
     let exact: Vec<_> = matches
@@ -156,7 +156,7 @@ impl Match {
         Self {
             what: if is_fingerprint { "Fingerprint" } else { what }.to_owned(),
             name: escaped(name).to_string(),
-            entries: grouped(entries),
+            entries: format_thousands(entries),
             url,
         }
     }

@@ -55,8 +55,8 @@ impl Storage {
     }
 }
 
-fn grouped(number: impl Borrow<u64>) -> String {
-    super::unit::grouped(&number.borrow().to_string())
+fn format_thousands(number: impl Borrow<u64>) -> String {
+    super::unit::format_thousands(&number.borrow().to_string())
 }
 
 /// Formats a size with a decimal unit.

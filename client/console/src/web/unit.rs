@@ -21,7 +21,7 @@ pub(super) enum Unit {
 impl Unit {
     pub(super) fn format(self, value: f64) -> String {
         match self {
-            Self::Count => grouped(&format!("{value:.0}")),
+            Self::Count => format_thousands(&format!("{value:.0}")),
             // A rare failure must not read as none.
             Self::Percent if value > 0.0 && value < 0.1 => "<0.1%".to_owned(),
             Self::Percent => format!("{value:.1}%"),
@@ -29,7 +29,7 @@ impl Unit {
             Self::Millis if value < 10.0 => format!("{value:.1} ms"),
             Self::Millis => format!("{} ms", Self::Count.format(value)),
             Self::Money if value != 0.0 && value.abs() < 0.01 => format!("{value:.6}"),
-            Self::Money => grouped(&format!("{value:.2}")),
+            Self::Money => format_thousands(&format!("{value:.2}")),
             // Round down, so that a ratio that fails never shows as 0.800.
             Self::Ratio => format!("{:.3}", (value * 1e3 + 1e-9).floor() / 1e3),
             Self::Index => format!("{value:.4}"),
@@ -61,7 +61,7 @@ impl Unit {
 }
 
 /// Separates the thousands of a decimal number.
-pub(super) fn grouped(number: &str) -> String {
+pub(super) fn format_thousands(number: &str) -> String {
     let (sign, number) = number
         .strip_prefix('-')
         .map_or(("", number), |rest| ("-", rest));
@@ -83,10 +83,10 @@ pub(super) fn float(number: usize) -> f64 {
 }
 
 /// Formats a number of things, such as `1 case` or `7,214 cases`.
-pub(super) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
+pub(super) fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
     match number.try_into().unwrap_or(u64::MAX) {
         1 => format!("1 {noun}"),
-        number => format!("{} {noun}s", grouped(&number.to_string())),
+        number => format!("{} {noun}s", format_thousands(&number.to_string())),
     }
 }
 

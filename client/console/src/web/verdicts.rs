@@ -8,7 +8,7 @@ use super::Console;
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
-use super::unit::grouped;
+use super::unit::format_thousands;
 use super::view::View;
 use crate::governance::{Judge, Tally, Verdicts};
 use crate::replica::outline::Span;
@@ -60,7 +60,7 @@ impl QuestionCounts {
             let params = [("question", question.name()), ("answer", answer.name())];
             Count {
                 answer,
-                cases: grouped(&cases.to_string()),
+                cases: format_thousands(&cases.to_string()),
                 is_zero: cases == 0,
                 class: match answer {
                     Rating::Yes => "ok",
@@ -90,14 +90,14 @@ impl QuestionCounts {
 
 impl VerdictCounts {
     pub(super) async fn load(console: &Console) -> anyhow::Result<Self> {
-        let (_, judge, (tally, hidden)) = console.judged(tally_in_range).await?;
+        let (_, judge, (tally, hidden)) = console.query_verdicts(tally_in_range).await?;
         Ok(Self::new(&tally, hidden, &judge))
     }
 
     fn new(tally: &Tally, hidden: u64, judge: &Judge) -> Self {
         Self {
             questions: QuestionCounts::from_tally(tally),
-            hidden: (hidden > 0).then(|| grouped(&hidden.to_string())),
+            hidden: (hidden > 0).then(|| format_thousands(&hidden.to_string())),
             has_approvers: !judge.approvers.is_empty(),
         }
     }
@@ -139,7 +139,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
             verdicts.newest(period(), question, answer, CASES_MAX)?,
         ))
     };
-    let (view, judge, ((tally, hidden), cases)) = console.judged(select).await?;
+    let (view, judge, ((tally, hidden), cases)) = console.query_verdicts(select).await?;
 
     let accept = |finding: &Finding| {
         let is_selected = match question {
@@ -165,8 +165,12 @@ pub(super) async fn page(console: &Console) -> PageResult {
     mark_unusual(&mut findings, question);
 
     let total = tally.count(question, answer);
-    let truncation = (total > CASES_MAX.try_into()?)
-        .then(|| (grouped(&CASES_MAX.to_string()), grouped(&total.to_string())));
+    let truncation = (total > CASES_MAX.try_into()?).then(|| {
+        (
+            format_thousands(&CASES_MAX.to_string()),
+            format_thousands(&total.to_string()),
+        )
+    });
     render(&VerdictsPage {
         counts: VerdictCounts::new(&tally, hidden, &judge),
         findings,
@@ -187,7 +191,7 @@ fn mark_unusual(findings: &mut Table, question: Option<Question>) {
 
 impl Console {
     /// Returns a view, and what `select` takes from the judgements of exactly that view.
-    pub(super) async fn judged<T>(
+    pub(super) async fn query_verdicts<T>(
         &self,
         select: impl FnOnce(&Verdicts<'_>) -> anyhow::Result<T>,
     ) -> anyhow::Result<(View, Judge, T)> {

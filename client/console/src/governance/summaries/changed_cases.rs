@@ -42,7 +42,7 @@ pub(crate) struct ChangedCases {
     /// An entry of each, newest first.
     pub(crate) entries: Vec<u64>,
     /// The segments that were judged anew. Any earlier finding in them may be gone.
-    pub(crate) renewed: Vec<Range<u64>>,
+    pub(crate) rejudged_segments: Vec<Range<u64>>,
 }
 
 impl Verdicts<'_> {
@@ -79,7 +79,7 @@ impl Verdicts<'_> {
                 .filter(is_prefix)
                 .map(|previous| previous.rows);
             if seen.is_none() {
-                changed_cases.renewed.push(part.seqs.clone());
+                changed_cases.rejudged_segments.push(part.seqs.clone());
             }
 
             let mut wake = None;

@@ -125,7 +125,7 @@ fn redirect_target(story: &Story) -> Option<String> {
 }
 
 /// Returns a case's evidence, with the heads and time stamps that the ledger has.
-async fn anchored(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
+async fn anchored_evidence(client: &Client, story: &Story) -> anyhow::Result<EvidenceFile> {
     let evidence = story.trail.evidence(&[])?;
     let options = AnchorOptions::default();
     Ok(client.anchor_evidence(evidence, &options).await?)
@@ -136,7 +136,7 @@ pub(super) async fn evidence(
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
     let story = story(&user.client, &params).await?;
-    let evidence = anchored(&user.client, &story).await?.render();
+    let evidence = anchored_evidence(&user.client, &story).await?.render();
     let name = format!("{}.json", params.id);
     Ok(file(evidence.into(), "application/json", &name))
 }
@@ -146,7 +146,7 @@ pub(super) async fn page(
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
     let story = story(&user.client, &params).await?;
-    let page = story.page_with(&anchored(&user.client, &story).await?)?;
+    let page = story.page_with(&anchored_evidence(&user.client, &story).await?)?;
     let name = format!("{}.html", params.id);
     Ok(file(page.into(), "text/html; charset=utf-8", &name))
 }

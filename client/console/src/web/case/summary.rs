@@ -14,7 +14,7 @@ use candor_records::view::{Record, value_text};
 use super::timeline::Timeline;
 use crate::replica::format_time;
 use crate::web::frame::url;
-use crate::web::unit::{counted, sentence};
+use crate::web::unit::{pluralize, sentence};
 
 /// The number of sentences of one kind. The timeline and the answers have all.
 const SENTENCES_MAX: usize = 4;
@@ -101,7 +101,7 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
     let Some(decision) = decisions.last() else {
         return match calls {
             0 => "No decision is recorded".to_owned(),
-            calls => format!("{}, and no decision", counted(calls, "model call")),
+            calls => format!("{}, and no decision", pluralize(calls, "model call")),
         };
     };
 
@@ -157,10 +157,10 @@ fn describe_calls(calls: &[Record<'_>], tools: usize) -> Option<String> {
     };
     let tools = match tools {
         0 => String::new(),
-        tools => format!(" and {}", counted(tools, "tool call")),
+        tools => format!(" and {}", pluralize(tools, "tool call")),
     };
 
-    let calls = counted(calls.len(), "model call");
+    let calls = pluralize(calls.len(), "model call");
     Some(format!(
         "The case has {calls}{tools}, starting on {first}.{failed}"
     ))

@@ -72,7 +72,7 @@ impl Proposal {
 
         set("artifact", self.artifact.clone().unwrap_or_default());
         for name in ["category", "until"] {
-            if let Some(value) = terms.get(name).and_then(plain) {
+            if let Some(value) = terms.get(name).and_then(plain_text) {
                 terms.remove(name);
                 set(name, value);
             }
@@ -89,7 +89,7 @@ impl Proposal {
             set(name, value);
         }
 
-        if let Some(fields) = requires.get("fields").and_then(joined) {
+        if let Some(fields) = requires.get("fields").and_then(join_list) {
             requires.remove("fields");
             set("fields", fields);
         }
@@ -180,7 +180,7 @@ fn list(text: &str) -> Vec<String> {
 type Inputs = Vec<(&'static str, String)>;
 
 fn results_inputs(bound: &Value) -> Option<Inputs> {
-    let results = joined(bound.get("one_of")?).filter(|text| !text.is_empty())?;
+    let results = join_list(bound.get("one_of")?).filter(|text| !text.is_empty())?;
     let is_exact = has_only(bound, &["field", "one_of"]) && bound.get("field")? == "prediction";
     is_exact.then(|| vec![("results", results)])
 }
@@ -188,7 +188,7 @@ fn results_inputs(bound: &Value) -> Option<Inputs> {
 fn confidence_inputs(bound: &Value) -> Option<Inputs> {
     // The ledger stores a fraction as a string.
     let min = bound.get("min")?;
-    let min = plain(min).unwrap_or_else(|| min.to_string());
+    let min = plain_text(min).unwrap_or_else(|| min.to_string());
     let hours = bound.get("review_within_hours").and_then(Value::as_u64);
     let is_exact = has_only(bound, &["field", "min", "review_within_hours"])
         && bound.get("field")? == "confidence"
@@ -201,9 +201,9 @@ fn confidence_inputs(bound: &Value) -> Option<Inputs> {
 }
 
 fn authority_inputs(authority: &Value) -> Option<Inputs> {
-    let actors = |name: &str| authority.get(name).map_or(Some(String::new()), joined);
+    let actors = |name: &str| authority.get(name).map_or(Some(String::new()), join_list);
     Some(vec![
-        ("authority", plain(authority.get("name")?)?),
+        ("authority", plain_text(authority.get("name")?)?),
         ("decide", actors("decide")?),
         ("review", actors("review")?),
     ])
@@ -223,15 +223,15 @@ fn has_only(value: &Value, members: &[&str]) -> bool {
 }
 
 /// Returns a string that an input gives back unchanged.
-fn plain(value: &Value) -> Option<String> {
+fn plain_text(value: &Value) -> Option<String> {
     let text = value.as_str()?;
     let is_plain = !text.is_empty() && text.trim() == text && !text.contains(char::is_control);
     is_plain.then(|| text.to_owned())
 }
 
 /// Joins a list with commas, if [`list`] gives it back unchanged.
-fn joined(value: &Value) -> Option<String> {
-    let item = |item| plain(item).filter(|text| !text.contains(','));
+fn join_list(value: &Value) -> Option<String> {
+    let item = |item| plain_text(item).filter(|text| !text.contains(','));
     let items: Option<Vec<_>> = value.as_array()?.iter().map(item).collect();
     Some(items?.join(", "))
 }

@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 use candor_records::view::Record;
 use serde::Deserialize;
 
-use super::{count, counted, escape_text, grouped, time};
+use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::replica::{format_time, now};
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
@@ -303,7 +303,7 @@ impl PersonData {
         let omitted = self
             .case_count
             .checked_sub(self.cases.len().try_into().ok()?)?;
-        (omitted > 0).then(|| counted(omitted, "older case"))
+        (omitted > 0).then(|| pluralize(omitted, "older case"))
     }
 }
 

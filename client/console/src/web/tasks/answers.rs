@@ -15,7 +15,7 @@ use candor_records::view::Record;
 use futures::future::try_join_all;
 use serde::Deserialize;
 
-use super::{count, escape_text, grouped, time};
+use super::{count, escape_text, format_thousands, time};
 use crate::replica::{format_time, now};
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;

@@ -12,7 +12,7 @@ use candor_client::{Client, Erasure, ErasurePreview, Gap, Remaining, RemainingRe
 use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
-use super::counted;
+use super::pluralize;
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
@@ -106,7 +106,7 @@ pub(super) async fn confirm(
 }
 
 fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
-    let erased = counted(erasure.erased.len(), "value");
+    let erased = pluralize(erasure.erased.len(), "value");
     let lacks_key = Gap::ensure_no_missing_key(&erasure.not_covered).is_err();
     let (status, text) = match (erasure.erased.first(), erasure.remaining.is_empty()) {
         _ if lacks_key => (

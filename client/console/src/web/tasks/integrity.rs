@@ -14,7 +14,7 @@ use crate::web::error::{PageResult, render};
 use crate::web::session::User;
 use crate::web::status::ChecklistItem;
 use crate::web::storage::Storage;
-use crate::web::unit::grouped;
+use crate::web::unit::format_thousands;
 
 #[derive(Template)]
 #[template(path = "tasks/integrity.html")]
@@ -74,7 +74,7 @@ impl Checkpoint {
             .map(ToString::to_string)
             .collect();
         Self {
-            size: grouped(&checkpoint.size().to_string()),
+            size: format_thousands(&checkpoint.size().to_string()),
             sealed: format_time(checkpoint.sealed()),
             root: hex::encode(checkpoint.checkpoint().root.0),
             nodes: nodes.join(", "),

@@ -30,7 +30,7 @@ mod witnesses;
 use super::Console;
 use super::status::ChecklistItem;
 use super::submission::TASKS_CASE;
-use super::unit::counted;
+use super::unit::pluralize;
 use crate::replica::{format_time, now};
 use cached::Cached;
 
@@ -154,8 +154,8 @@ fn time(text: Option<&str>) -> anyhow::Result<Micros> {
 }
 
 /// Formats a number with separators, such as `7,214`.
-fn grouped(number: impl Borrow<u64>) -> String {
-    super::unit::grouped(&number.borrow().to_string())
+fn format_thousands(number: impl Borrow<u64>) -> String {
+    super::unit::format_thousands(&number.borrow().to_string())
 }
 
 /// Formats a past time with its age.
@@ -166,9 +166,9 @@ fn with_age(time: Micros) -> String {
 
     let age = match now().as_seconds().saturating_sub(time.as_seconds()) {
         ..MINUTE => "less than a minute".to_owned(),
-        seconds if seconds < 2 * HOUR => counted(seconds / MINUTE, "minute"),
-        seconds if seconds < 2 * DAY => counted(seconds / HOUR, "hour"),
-        seconds => counted(seconds / DAY, "day"),
+        seconds if seconds < 2 * HOUR => pluralize(seconds / MINUTE, "minute"),
+        seconds if seconds < 2 * DAY => pluralize(seconds / HOUR, "hour"),
+        seconds => pluralize(seconds / DAY, "day"),
     };
     format!("{age} ago ({})", format_time(time))
 }

@@ -11,7 +11,9 @@ use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
 use tokio::task::block_in_place;
 
 use super::cached::Dated;
-use super::{count, counted, escape_text, grouped, retention, time, with_age, witnesses};
+use super::{
+    count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
+};
 use crate::governance::{Judge, Tally, Verdicts, approvers};
 use crate::replica::{format_time, now};
 use crate::reports::verdict::Verdict;
@@ -154,7 +156,7 @@ pub(in crate::web) async fn record_items(
         let beyond = verdicts.newest(None, Some(Question::WithinBounds), Rating::No, CASES_MAX)?;
         Ok((verdicts.tally(None)?, beyond))
     };
-    let (view, judge, (tally, beyond)) = console.judged(select).await?;
+    let (view, judge, (tally, beyond)) = console.query_verdicts(select).await?;
 
     let tables = &view.tables;
     let complete = overview::completeness(&view);
@@ -227,11 +229,11 @@ fn findings(tally: &Tally, tables: &Tables) -> Check {
     } else {
         ""
     };
-    let total = counted(yes + stated + unevidenced + no, "case");
-    let yes = grouped(yes);
-    let stated = grouped(stated);
-    let unevidenced = grouped(unevidenced);
-    let no = grouped(no);
+    let total = pluralize(yes + stated + unevidenced + no, "case");
+    let yes = format_thousands(yes);
+    let stated = format_thousands(stated);
+    let unevidenced = format_thousands(unevidenced);
+    let no = format_thousands(no);
     let text = format!(
         "Of {total} with a decision or model call, {no} had a violation, {unevidenced} lacked \
          evidence, {stated} passed only as stated afterwards, and {yes} passed.{pruned}"
@@ -305,7 +307,7 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
     let total = forecast.total;
     let counts = format!(
         "Due now: {}, of which {} for more than a week. Kept under a hold: {}.",
-        counted(total.due, "record"),
+        pluralize(total.due, "record"),
         total.overdue,
         total.held
     );
@@ -318,7 +320,7 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
         _ if total.overdue > 0 => (Status::Failed, counts),
         Some(warning) => (Status::Attention, format!("Warning: {warning}. {counts}")),
         None if forecast.unmatched > 0 => {
-            let unmatched = counted(forecast.unmatched, "record");
+            let unmatched = pluralize(forecast.unmatched, "record");
             let text = format!("{counts} Kept for ever because no rule matches: {unmatched}.");
             (Status::Unknown, text)
         }
@@ -381,7 +383,7 @@ async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     };
     tables.each_row(MANDATES_SQL, Vec::new(), add).await?;
 
-    let total = counted(versions, "model version");
+    let total = pluralize(versions, "model version");
     Ok(match without_mandate.len() {
         _ if versions == 0 => (Status::Unknown, "No decision is recorded.".to_owned()),
         0 => (
@@ -442,7 +444,7 @@ async fn reviews(
     let text = format!(
         "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days. Past the \
          deadline of a mandate: {missed}. {}",
-        counted(waiting, "decision"),
+        pluralize(waiting, "decision"),
         caveats.join(" ")
     );
     Ok((status, text.trim_end().to_owned()))

@@ -9,7 +9,7 @@ use candor_client::Client;
 
 use super::cached::Dated;
 use super::runs::RunRow;
-use super::{counted, escape_text, grouped};
+use super::{escape_text, format_thousands, pluralize};
 use crate::replica::format_time;
 use crate::reports::table::Table;
 use crate::retention::Rules;
@@ -186,7 +186,7 @@ impl Plan {
         for rule in &rules.rule {
             let (name, days) = rule.days()?;
             let bound = if rule.at_most { "At most" } else { "At least" };
-            let period = format!("{bound} {}", counted(days, "day"));
+            let period = format!("{bound} {}", pluralize(days, "day"));
             rows.push([
                 name.to_owned(),
                 period,

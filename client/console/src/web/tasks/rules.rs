@@ -57,7 +57,7 @@ struct RuleInput {
 }
 
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
-    let base = digest(&stored(&console.folder)?);
+    let base = digest(&read_rules_file(&console.folder)?);
     let rules = Rules::read(&console.folder);
     let error = rules
         .as_ref()
@@ -125,7 +125,7 @@ async fn save(
 
     let folder = &console.folder;
     let _changing = console.tasks.settings.lock().await;
-    let former = stored(folder)?;
+    let former = read_rules_file(folder)?;
     let text = rules.to_toml()?;
     ensure!(
         digest(&former) == base,
@@ -165,7 +165,7 @@ async fn save(
     Ok(Outcome::new(Status::Ok, text))
 }
 
-fn stored(folder: &Path) -> anyhow::Result<Vec<u8>> {
+fn read_rules_file(folder: &Path) -> anyhow::Result<Vec<u8>> {
     let path = folder.join(FILE);
     match std::fs::read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{counted, record_task};
+use super::{pluralize, record_task};
 use crate::replica::{CheckResult, format_time, now};
 use crate::retention::Rules;
 use crate::retention::schedule::{self, Run, Schedule, next_hour};
@@ -298,7 +298,7 @@ impl Job {
         if let Some(error) = outcome.error {
             bail!(
                 "{} failed, first the {error}",
-                counted(outcome.failed, "record")
+                pluralize(outcome.failed, "record")
             );
         }
 
@@ -330,7 +330,7 @@ impl Runs {
         let progress = *self.progress.lock();
         let is_running = self.running.try_lock().is_err();
         let mut running = is_running.then(|| match progress {
-            Some((done, total)) => format!("Processed {done} of {}.", counted(total, "record")),
+            Some((done, total)) => format!("Processed {done} of {}.", pluralize(total, "record")),
             None => "Finding the records that are due.".to_owned(),
         });
 
@@ -355,7 +355,7 @@ impl RunRow {
     fn new(run: &Run, progress: Option<String>) -> Self {
         let counts = format!(
             "Erased the contents of {}; skipped {} under a legal hold.",
-            counted(run.erased, "record"),
+            pluralize(run.erased, "record"),
             run.held
         );
         let (status, state, result) = match (&run.error, progress) {

@@ -8,7 +8,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 
-use super::{count, counted, escape_text, grouped, record_task};
+use super::{count, escape_text, format_thousands, pluralize, record_task};
 use crate::web::error::PageError;
 use crate::web::frame::Frame;
 use crate::web::panels::{Tile, change};
@@ -242,7 +242,7 @@ impl ModelUsage {
 
     fn avoided_tokens(&self) -> String {
         let text = format!("{:.0}", self.avoided.iter().sum::<f64>());
-        text.parse::<u64>().map_or(text, grouped)
+        text.parse::<u64>().map_or(text, format_thousands)
     }
 
     fn hit_rate(&self) -> String {
@@ -259,7 +259,7 @@ impl SavingsTotal {
                 *total.saved.get_or_insert(0.0) += saved;
                 total.uncounted += row.uncounted;
             } else {
-                let hits = counted(row.hits, "hit");
+                let hits = pluralize(row.hits, "hit");
                 total.unpriced.push(format!("{} ({hits})", row.name()));
             }
         }

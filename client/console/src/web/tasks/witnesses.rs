@@ -18,7 +18,7 @@ use candor_ledger::verify::Fault;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::cached::Dated;
-use super::{counted, escape_text, grouped, time, with_age};
+use super::{escape_text, format_thousands, pluralize, time, with_age};
 use crate::replica::{format_time, now};
 use crate::web::Console;
 use crate::web::status::{Check, ChecklistItem, Status};
@@ -189,8 +189,8 @@ impl Checker<'_> {
                 format!(
                     "Enough of the policy's witnesses have cosigned the first {} of {} entries, \
                      within the last two hours.",
-                    grouped(size.0),
-                    grouped(newest.size.0)
+                    format_thousands(size.0),
+                    format_thousands(newest.size.0)
                 ),
             ),
         })
@@ -216,7 +216,7 @@ impl Checker<'_> {
         };
 
         let head = &verified.head;
-        let entries = grouped(verified.head.size.0);
+        let entries = format_thousands(verified.head.size.0);
         if !self.extends(newest, head).await? {
             return Ok((
                 Status::Failed,
@@ -289,7 +289,7 @@ impl Checker<'_> {
         };
 
         let tree = Head::parse_prefix(&Note::parse(note.as_bytes())?.text)?;
-        let entries = grouped(tree.size.0);
+        let entries = format_thousands(tree.size.0);
         if !self.extends(&self.newest().await?, &tree).await? {
             let text = format!("Its checkpoint of {entries} entries {FORKED}.");
             return Ok((Status::Failed, text));
@@ -368,12 +368,12 @@ impl Checker<'_> {
         let verdict = match status {
             None => "The ledger is consistent with each, and no day is missing since the first"
                 .to_owned(),
-            Some(_) => format!("Found {}", counted(items.len(), "problem")),
+            Some(_) => format!("Found {}", pluralize(items.len(), "problem")),
         };
         let text = format!(
             "{} with {}; the newest was sealed {}. {verdict}. Note on {}.",
-            counted(anchors.days.len(), "anchored day"),
-            counted(anchors.timestamps.len(), "verified time stamp"),
+            pluralize(anchors.days.len(), "anchored day"),
+            pluralize(anchors.timestamps.len(), "verified time stamp"),
             with_age(last.sealed),
             anchors
                 .remarks
