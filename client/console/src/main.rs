@@ -328,7 +328,7 @@ async fn apply_rules(
         RetentionCommand::Due { until, format } => {
             let until = until.map(|day| Micros::parse_typed_end(&day)).transpose()?;
             let due = rules
-                .due(&tables, until.unwrap_or_else(replica::now), None)
+                .due(&tables, until.unwrap_or_else(candor_runtime::now), None)
                 .await?;
             output::write(&due, format)?;
             eprintln!("{}", snapshot.as_of());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use candor_records::review::ReviewAction;
 use serde::{Deserialize, Serialize};
 
 use crate::replica::outline::Span;
@@ -181,7 +182,9 @@ impl Total {
     /// Counts the same overrides as the saved query of that name.
     fn add_review(&mut self, action: Option<&str>) {
         self.reviews += 1;
-        let is_override = matches!(action, Some("override" | "reverse" | "stop" | "not_use"));
+        let is_override = action
+            .and_then(ReviewAction::parse)
+            .is_some_and(ReviewAction::is_override);
         if is_override {
             self.overrides += 1;
         }

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use candor_records::findings::Kind;
-use candor_runtime::Backoff;
+use candor_runtime::{Backoff, now};
 use candor_storage::file;
 use reqwest::StatusCode;
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use reqwest::header::{CONTENT_TYPE, USER_AGENT};
 use serde::{Deserialize, Serialize};
 use tokio::task::{AbortHandle, JoinSet, block_in_place};
 
@@ -21,7 +21,6 @@ use super::message::{Message, MessageBuilder};
 use super::settings::{MessageFormat, Webhook};
 use super::store::FindingStatus;
 use super::{DIRECTORY, Monitor};
-use crate::replica::now;
 
 const TICK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -405,14 +404,11 @@ pub(super) async fn post(
         return Ok(());
     }
 
-    let asked = response
-        .headers()
-        .get(RETRY_AFTER)
-        .and_then(|value| value.to_str().ok()?.parse().ok());
+    let retry_after = candor_runtime::client::retry_after(response.headers());
     Err(DeliveryError {
         error: anyhow!("the receiver responded with {status}"),
         is_rejection: status == StatusCode::INTERNAL_SERVER_ERROR
             || (status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS),
-        retry_after: Duration::from_secs(asked.unwrap_or(0)).min(RETRY_AFTER_MAX),
+        retry_after: retry_after.unwrap_or_default().min(RETRY_AFTER_MAX),
     })
 }

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
+use candor_runtime::now;
 use candor_storage::file;
 
 use super::DIRECTORY;
 use super::store::Facts;
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use crate::retention::{DAY_MICROS, schedule};
 
 /// An older failure is not raised, because the step that closed it may have been pruned.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
+use candor_runtime::now;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -11,7 +12,6 @@ use prometheus_client::registry::Registry;
 
 use super::Monitor;
 use super::store::FindingState;
-use crate::replica::now;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type LabeledFamily<const N: usize, M> = Family<[(&'static str, String); N], M>;

@@ -10,11 +10,11 @@ use anyhow::Context as _;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, Kind, Life, Step};
+use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use crate::governance::ScanCursor;
-use crate::replica::now;
 
 /// The number of findings that are kept after their cause is gone.
 const CLEARED_MAX: usize = 2_000;

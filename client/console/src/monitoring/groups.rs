@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{Client, Error, Fault};
+use candor_client::{Client, Error, ErrorCode};
 use candor_ledger::canonical::{self, Object};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
@@ -134,7 +134,7 @@ impl FieldReader<'_> {
             for (seq, result) in batch.into_iter().zip(results) {
                 match result {
                     Ok(fields) => records.push((seq, fields)),
-                    Err(error) if is_transient(&error) && failed_batches < FAILED_BATCHES_MAX => {
+                    Err(error) if error.is_transient() && failed_batches < FAILED_BATCHES_MAX => {
                         self.unread.push_back(seq);
                     }
                     Err(error) => return Err(error).context(format!("cannot read entry {seq}")),
@@ -156,14 +156,10 @@ impl FieldReader<'_> {
     }
 }
 
-fn is_transient(error: &Error) -> bool {
-    error.fault() == Fault::World || ["STALE", "RATE_LIMIT"].contains(&error.code())
-}
-
 async fn erasable_fields(client: &Client, seq: Seq) -> Result<Object, Error> {
     let fields = match client.read_content(seq, ERASABLE_FIELDS_ROLE).await {
         // The record has no erasable fields, or they were erased after the snapshot.
-        Err(error) if error.code() == "INVALID_FIELD" => None,
+        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => None,
         content => canonical::parse(&content?.value).ok(),
     };
     let fields = fields.and_then(|fields| fields.as_object().cloned());

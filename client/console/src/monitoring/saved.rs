@@ -13,13 +13,14 @@ use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use super::Selection;
 use super::fairness::{Analysis, FairnessRow};
-use crate::replica::{Snapshot, now};
+use crate::replica::Snapshot;
 use crate::sql::{Engine, Limits};
 
 /// The name of the file in the console's directory.

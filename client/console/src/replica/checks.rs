@@ -11,12 +11,13 @@ use candor_ledger::export::check::{ExpectedExport, ExportCheck};
 use candor_ledger::export::{CHECKPOINT_FILE, Export, GENESIS_FILE, hidden_line};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::tree::{Frontier, NodeHash};
+use candor_runtime::now;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use super::rows::{RawEntry, raw_entries};
 use super::segment::Segment;
-use super::{Replica, Snapshot, now};
+use super::{Replica, Snapshot};
 
 /// The entries that are audited together while serving. An audit keeps each subject in memory.
 const WINDOW_ENTRIES: u64 = 1 << 19;

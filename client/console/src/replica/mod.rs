@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use candor_client::{Client, Follower, RangeItem, VerifiedCheckpoint};
@@ -290,14 +290,6 @@ fn own_entry(snapshot: &Snapshot) -> Option<Seq> {
         .parts()
         .rev()
         .find_map(|part| part.outline.own_first.map(Seq))
-}
-
-/// Returns the local time.
-pub(crate) fn now() -> Micros {
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Micros(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// Formats a time for display, to the second.

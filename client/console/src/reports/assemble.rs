@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
-use candor_client::{AnchorOptions, AuditTrail, Client, Error, RangeItem};
+use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, RangeItem};
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
@@ -209,7 +209,7 @@ impl Assembler<'_> {
     async fn trail(&self, subject: &Subject) -> anyhow::Result<Option<AuditTrail>> {
         let subject = subject.to_string();
         let trail = match self.client.auditlog(&subject).await {
-            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => Ok(None),
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => Ok(None),
             trail => trail.map(Some),
         };
         trail.with_context(|| format!("cannot read `{subject}`"))

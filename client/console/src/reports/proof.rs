@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use candor_client::index_wire::WireEvents;
-use candor_client::{Client, Connection, Error, IndexOptions, IndexProofs, VerifiedCheckpoint};
+use candor_client::{
+    Client, Connection, Error, ErrorCode, IndexOptions, IndexProofs, VerifiedCheckpoint,
+};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
@@ -143,7 +145,7 @@ async fn request_proofs(
         .await
     {
         // A service of 0.1.0 takes a name only as it is.
-        Err(Error::Rejected { code, .. }) if code == "INVALID_FIELD" && concealed != names => {
+        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) && concealed != names => {
             client
                 .request_proofs((&names, groups), &entries, options)
                 .await

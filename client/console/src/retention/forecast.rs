@@ -1,10 +1,10 @@
 //! A forecast of the contents that the retention rules would erase now, and soon.
 
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use datafusion::arrow::array::RecordBatch;
 
 use super::{DAY_MICROS, ERASED, Rules, periods};
-use crate::replica::now;
 use crate::sql::{Tables, number};
 
 /// The number of days that a forecast looks ahead.

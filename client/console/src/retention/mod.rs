@@ -9,6 +9,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, UInt64Type};
@@ -21,7 +22,7 @@ pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 
-use crate::replica::{CheckResult, Replica, now};
+use crate::replica::{CheckResult, Replica};
 use crate::sql::{Tables, number};
 
 /// The name of the rules file in the console's directory.

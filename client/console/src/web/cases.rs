@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use candor_ledger::entry::Entry;
 use candor_records::mandate::{Judgement, Rating};
 use candor_records::retraction::standing;
+use candor_records::review::ReviewAction;
 use candor_records::view::{Record, value_text};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::{cast, concat_batches};
@@ -357,15 +358,7 @@ fn last_review(entries: &[&Entry]) -> String {
         return String::new();
     };
 
-    let action = match review.text("action") {
-        Some("confirm") => "confirmed",
-        Some("use") => "used",
-        Some("not_use") => "not used",
-        Some("override") => "overridden",
-        Some("reverse") => "reversed",
-        Some("stop") => "stopped",
-        _ => "reviewed",
-    };
+    let action = ReviewAction::from_record(review).map_or("reviewed", ReviewAction::participle);
 
     match review.field("prediction") {
         Some(replacement) => format!("{action}: {}", value_text(replacement)),

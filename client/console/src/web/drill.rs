@@ -5,11 +5,11 @@ use std::time::Instant;
 use askama::Template;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 
 use super::Console;
 use super::frame::Frame;
 use super::session::User;
-use crate::replica::now;
 use crate::reports::table::Table;
 use crate::sql::saved;
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use tokio::task::block_in_place;
 
 use super::buckets::Buckets;
@@ -12,8 +13,8 @@ use super::filtered_totals;
 use super::frame::url;
 use super::range::Range;
 use super::view::View;
+use crate::replica::Snapshot;
 use crate::replica::outline::Span;
-use crate::replica::{Snapshot, now};
 use crate::totals::{self, Latencies, Total};
 
 /// Selects the overrides that only a decision states. A review in any segment can replace one.

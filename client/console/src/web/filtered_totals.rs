@@ -1,5 +1,7 @@
 //! The totals of a filtered view. The stored ones know no environments, and no review's model.
 
+use candor_records::review::ReviewAction;
+
 use crate::replica::outline::Span;
 use crate::sql::Tables;
 use crate::totals::Total;
@@ -40,7 +42,9 @@ fn parse_total(row: [Option<&str>; 11]) -> anyhow::Result<Total> {
         occurred: Some(Span::at(time.unwrap_or_default().parse()?)),
         ..Total::default()
     };
-    let is_override = matches!(action, Some("override" | "reverse" | "stop" | "not_use"));
+    let is_override = action
+        .and_then(ReviewAction::parse)
+        .is_some_and(ReviewAction::is_override);
     let latency = amount(latency).filter(|latency| latency.is_finite());
 
     Ok(match kind {

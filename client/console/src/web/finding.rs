@@ -175,7 +175,7 @@ fn remarks(status: FindingStatus<'_>) -> Vec<String> {
 
 async fn read_note(client: &Client, step: &Step) -> anyhow::Result<String> {
     match client.read_content(step.seq, NOTE_ROLE).await {
-        Err(error) if error.code() == "INVALID_FIELD" => Ok("The note was erased.".to_owned()),
+        Err(error) if error.is_erased() => Ok("The note was erased.".to_owned()),
         content => {
             let bytes = content?.value;
             let text = String::from_utf8_lossy(&bytes);

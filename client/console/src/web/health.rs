@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use candor_client::Error;
+use candor_client::{Error, ErrorCode};
 
 use super::{Console, Shared};
 use crate::replica::CheckResult;
@@ -55,6 +55,9 @@ fn respond(problems: &[&str]) -> (StatusCode, String) {
 
 /// Returns whether the nodes refused a request because of the token.
 pub(super) fn is_token_refused(error: &anyhow::Error) -> bool {
-    let code = error.downcast_ref().map(Error::code);
-    matches!(code, Some("UNAUTHENTICATED" | "PERMISSION_DENIED"))
+    let code = error.downcast_ref().and_then(Error::error_code);
+    matches!(
+        code,
+        Some(ErrorCode::Unauthenticated | ErrorCode::PermissionDenied)
+    )
 }

@@ -1,5 +1,6 @@
 //! Tables that sort, filter, page and link. Their state is in the URL, under the table's ID.
 
+use candor_records::review::ReviewAction;
 use datafusion::arrow::array::RecordBatch;
 
 use super::frame::{Frame, url};
@@ -208,19 +209,18 @@ fn link(column: &str, cell: &Cell, version: &str) -> Option<String> {
 pub(super) fn badge(column: &str, text: &str) -> Option<&'static str> {
     Some(match (column, text) {
         (_, "") => return None,
-        ("status", "ok")
-        | ("event", "deployment_approved")
-        | ("action", "confirm" | "use")
-        | ("approval", "approved") => "ok",
+        ("status", "ok") | ("event", "deployment_approved") | ("approval", "approved") => "ok",
         ("status", "error" | "timeout") | ("risk", "critical") | ("approval", "not approved") => {
             "bad"
         }
         ("approval", "retired") => return Some("neutral"),
-        ("status" | "approval", _)
-        | ("risk", "high")
-        | ("event", "rollback" | "retired")
-        | ("action", "override" | "reverse" | "stop" | "not_use") => "warn",
-        ("risk" | "event" | "action" | "kind", _) => "neutral",
+        ("status" | "approval", _) | ("risk", "high") | ("event", "rollback" | "retired") => "warn",
+        ("action", name) => match ReviewAction::parse(name) {
+            Some(action) if action.is_override() => "warn",
+            Some(_) => "ok",
+            None => "neutral",
+        },
+        ("risk" | "event" | "kind", _) => "neutral",
         _ => return None,
     })
 }

@@ -13,6 +13,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use candor_client::{Poller, Story};
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
@@ -72,7 +73,7 @@ use crate::findings::Monitor;
 use crate::governance::Summaries;
 use crate::listener::Listener;
 use crate::replica::store::ReplicaMismatch;
-use crate::replica::{CheckResult, Rechecker, Replica, now};
+use crate::replica::{CheckResult, Rechecker, Replica};
 use crate::sql::{Engine, Limits};
 pub(crate) use base_path::BasePath;
 use error::PageError;

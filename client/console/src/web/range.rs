@@ -3,9 +3,9 @@
 use anyhow::{Context as _, ensure};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 
 use crate::monitoring::Selection;
-use crate::replica::now;
 use crate::sql::saved::time_bound;
 
 const HOUR_MICROS: u64 = 3_600_000_000;

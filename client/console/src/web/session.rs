@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
+use super::health::is_token_refused;
 use super::origin::{cookie, secure_attribute};
 use super::{Console, Shared, return_to};
 
@@ -295,7 +296,7 @@ impl FromRequestParts<Arc<Console>> for User {
                 Ok(is_allowed) => (is_allowed, caller(&client).await),
                 // If the cluster is unreachable, the last decision stands. The overview page
                 // reports the outage.
-                Err(error) => (!is_access_denied(&error), None),
+                Err(error) => (!is_token_refused(&error), None),
             };
             sessions.set_allowed(&secret, is_allowed, caller);
             if !is_allowed {
@@ -304,14 +305,6 @@ impl FromRequestParts<Arc<Console>> for User {
         }
         Ok(Self { client, form_token })
     }
-}
-
-fn is_access_denied(error: &anyhow::Error) -> bool {
-    error
-        .downcast_ref::<candor_client::Error>()
-        .is_some_and(|client_error| {
-            ["UNAUTHENTICATED", "PERMISSION_DENIED"].contains(&client_error.code())
-        })
 }
 
 fn secret(headers: &HeaderMap) -> Option<String> {

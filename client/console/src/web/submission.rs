@@ -10,7 +10,7 @@ use axum::Form;
 use axum::extract::{FromRequest, FromRequestParts as _, Request};
 use axum::http::StatusCode;
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, Client};
+use candor_client::{ChangeOptions, Client, ErrorCode};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use parking_lot::Mutex;
@@ -164,8 +164,8 @@ pub(super) async fn replicate(console: Arc<Console>, client: Client) -> anyhow::
 /// Turns a node's refusal of a token into a message for its holder.
 pub(super) fn explain(error: anyhow::Error) -> PageError {
     let message = match error.downcast_ref() {
-        Some(candor_client::Error::Rejected { code, message, .. })
-            if code == "PERMISSION_DENIED" =>
+        Some(rejection @ candor_client::Error::Rejected { message, .. })
+            if rejection.error_code() == Some(ErrorCode::PermissionDenied) =>
         {
             message.clone()
         }
@@ -211,7 +211,7 @@ async fn try_invalid_erasure(client: &Client) -> anyhow::Result<()> {
     let subject = Subject::Decision(TASKS_CASE.to_owned());
     let options = ChangeOptions::default();
     match client.erase(&subject, [0; 32], "", "", options).await {
-        Err(candor_client::Error::Rejected { code, .. }) if code == "INVALID_FIELD" => Ok(()),
+        Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => Ok(()),
         Err(error) => Err(error.into()),
         Ok(_) => anyhow::bail!("a node accepted an erasure without a reason"),
     }

@@ -708,7 +708,7 @@ fn a_check_of_no_entries_is_not_a_yes() {
     with_ledger(async |ledger| {
         let browser = Browser::new(&ledger).await;
         let checked = (
-            crate::replica::now(),
+            candor_runtime::now(),
             crate::replica::CheckResult::Valid(String::new()),
         );
         browser.console.health.lock().checked = Some(checked);

@@ -4,11 +4,12 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{AnchorOptions, Client, Story};
+use candor_client::{AnchorOptions, Client, ErrorCode, Story};
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
+use candor_records::review::ReviewAction;
 use candor_records::view::Record;
 use serde::Deserialize;
 
@@ -60,7 +61,7 @@ async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError>
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
     } else {
         match client.story(&subject, params.contents.is_some()).await {
-            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 format!("No case has the ID `{}`.", escaped(&params.id))
             }
             story => return Ok(story?),

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
+use candor_records::review::ReviewAction;
 
 use crate::web::Shared;
 use crate::web::error::PageError;
@@ -10,16 +11,6 @@ use crate::web::form::{Fields, invalid};
 use crate::web::frame::url;
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
-
-/// The actions of a review, each with its label.
-pub(super) const ACTIONS: [(&str, &str); 6] = [
-    ("confirm", "Confirm"),
-    ("use", "Use"),
-    ("not_use", "Do not use"),
-    ("override", "Override"),
-    ("reverse", "Reverse"),
-    ("stop", "Stop"),
-];
 
 pub(in crate::web) async fn record(
     State(console): Shared,
@@ -43,21 +34,21 @@ pub(in crate::web) async fn record(
 
 /// The reason is stored as erasable content.
 fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
-    let action = form.get("action");
-    let reason = form.optional("reason");
-    if ACTIONS.iter().all(|(name, _)| *name != action) {
+    let Some(action) = ReviewAction::parse(form.get("action")) else {
         return Err(invalid("action", "Select an action."));
-    }
-    if reason.is_none() && !["confirm", "use"].contains(&action) {
+    };
+
+    let reason = form.optional("reason");
+    if reason.is_none() && action.is_override() {
         return Err(invalid("reason", "A reason is required for this action."));
     }
-    if form.get("prediction").is_empty() && action == "override" {
+    if form.get("prediction").is_empty() && action == ReviewAction::Override {
         let message = "An override requires the new decision.";
         return Err(invalid("prediction", message));
     }
 
     let fields = serde_json::json!({
-        "action": action, "reviewer": form.word("reviewer")?, "prediction": form.optional("prediction"),
+        "action": action.name(), "reviewer": form.word("reviewer")?, "prediction": form.optional("prediction"),
         "reason_code": form.has("contested").then_some("contested"),
     });
     let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;

@@ -9,6 +9,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Finding, Judgement, Question, Rating};
 use candor_records::retraction::{retracted, standing};
+use candor_records::review::ReviewAction;
 use candor_records::view::{Record, value_text};
 
 use super::timeline::Timeline;
@@ -108,13 +109,11 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
     let review = review.filter(|review| review.entry.seq > decision.entry.seq);
     let result = text(*decision, "prediction");
     let replacement = review.and_then(|review| text(review, "prediction"));
-    let change = match (review.and_then(|review| review.text("action")), replacement) {
+    let change = match (review.and_then(ReviewAction::from_record), replacement) {
         (_, Some(replacement)) if Some(&replacement) != result.as_ref() => {
             format!(", changed to “{replacement}” by a reviewer")
         }
-        (Some("override" | "reverse" | "stop" | "not_use"), _) => {
-            ", set aside by a reviewer".to_owned()
-        }
+        (Some(action), _) if action.is_override() => ", set aside by a reviewer".to_owned(),
         _ => String::new(),
     };
 

@@ -8,10 +8,11 @@ use candor_ledger::ids::Seq;
 use candor_records::json::from_canonical;
 use candor_records::mandate::{Document, Mandate, document_title};
 use candor_records::view::Record;
+use candor_runtime::now;
 
 use super::escape_text;
 use super::terms::Proposal;
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 
 pub(super) struct Approval {
     pub(super) seq: Seq,

@@ -11,10 +11,11 @@ use candor_client::{ChangeOptions, Client, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_records::view::Record;
+use candor_runtime::now;
 use serde::Deserialize;
 
 use super::{count, escape_text, format_thousands, pluralize, time};
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;

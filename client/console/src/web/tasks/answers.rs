@@ -12,11 +12,12 @@ use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::fingerprint::{Fingerprint, name_problem};
 use candor_ledger::ids::Seq;
 use candor_records::view::Record;
+use candor_runtime::now;
 use futures::future::try_join_all;
 use serde::Deserialize;
 
 use super::{count, escape_text, format_thousands, time};
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;
 use crate::sql::output::csv;

@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use parking_lot::Mutex;
-
-use crate::replica::now;
 
 /// How long a page waits for current figures if it has earlier ones.
 const WAIT: Duration = Duration::from_millis(500);

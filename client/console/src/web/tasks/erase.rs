@@ -8,7 +8,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{Client, Erasure, ErasurePreview, Gap, Remaining, RemainingReason};
+use candor_client::{Client, Erasure, ErasurePreview, ErrorCode, Gap, Remaining, RemainingReason};
 use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
@@ -95,7 +95,9 @@ pub(super) async fn confirm(
     let change = async move {
         match client.erase_person(&person, &reason, &approver).await {
             Ok(erasure) => Ok(outcome(&erasure, &client)),
-            Err(error) if error.code() == "PERMISSION_DENIED" => Err(error.into()),
+            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
+                Err(error.into())
+            }
             Err(error) => Err(anyhow!(
                 "The erasure did not finish, and may have erased some of the data. It is safe to \
                  repeat. The cause: {error}"

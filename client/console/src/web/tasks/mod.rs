@@ -12,6 +12,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_runtime::now;
 use serde_json::Value;
 
 mod access;
@@ -31,7 +32,7 @@ use super::Console;
 use super::status::ChecklistItem;
 use super::submission::TASKS_CASE;
 use super::unit::pluralize;
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use cached::Cached;
 
 /// The kind under which changes of settings and retention runs are recorded.

@@ -7,7 +7,8 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Answer, Finding, Mandate, Question, Rating};
+use candor_records::mandate::{Finding, Mandate, Question, Rating};
+use candor_runtime::now;
 use tokio::task::block_in_place;
 
 use super::cached::Dated;
@@ -15,7 +16,7 @@ use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
 use crate::governance::{Judge, Tally, Verdicts, approvers};
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number, saved};
@@ -409,14 +410,8 @@ async fn reviews(
     beyond: &str,
     tally: &Tally,
 ) -> anyhow::Result<Check> {
-    // A review that came late is a violation, but is no longer awaited.
-    let is_missed = |finding: &Finding| {
-        finding.answer == Answer::No
-            && finding.reason.contains("a review is required by")
-            && !finding.reason.contains(" later")
-    };
     let missed = judge
-        .findings(tables, (beyond, Vec::new()), is_missed)
+        .findings(tables, (beyond, Vec::new()), Finding::is_review_overdue)
         .await?
         .num_rows();
 

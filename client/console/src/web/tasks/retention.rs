@@ -5,7 +5,7 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::Client;
+use candor_client::{Client, ErrorCode};
 
 use super::cached::Dated;
 use super::runs::RunRow;
@@ -117,7 +117,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
 
     // This fails unless the case exists: a hold on a mistyped ID would protect nothing.
     let trail = match client.auditlog(&subject.to_string()).await {
-        Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => {
+        Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
             let message = format!("No case has the ID `{id}`. Nothing was changed.");
             return Err(invalid("id", message));
         }

@@ -7,12 +7,13 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
+use candor_runtime::now;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
 use super::{pluralize, record_task};
-use crate::replica::{CheckResult, format_time, now};
+use crate::replica::{CheckResult, format_time};
 use crate::retention::Rules;
 use crate::retention::schedule::{self, Run, Schedule, next_hour};
 use crate::sql::{Engine, Limits};

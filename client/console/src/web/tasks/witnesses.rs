@@ -15,11 +15,12 @@ use candor_ledger::policy::{Policy, Witness};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::verify_consistency;
 use candor_ledger::verify::Fault;
+use candor_runtime::now;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::cached::Dated;
 use super::{escape_text, format_thousands, pluralize, time, with_age};
-use crate::replica::{format_time, now};
+use crate::replica::format_time;
 use crate::web::Console;
 use crate::web::status::{Check, ChecklistItem, Status};
 
