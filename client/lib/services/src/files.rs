@@ -17,9 +17,13 @@ pub fn read_text(path: &Path) -> anyhow::Result<String> {
 pub fn read_certificate(path: &Path) -> anyhow::Result<Vec<u8>> {
     let name = path.display();
     let text = read_text(path).context("expected a certificate in PEM")?;
-    let bodies = text.split("-----BEGIN CERTIFICATE-----").skip(1);
-    let bodies = bodies.filter_map(|rest| rest.split_once("-----END CERT"));
-    let bodies: Vec<_> = bodies.map(|(body, _)| body).collect();
+    let bodies: Vec<_> = text
+        .split("-----BEGIN CERTIFICATE-----")
+        .skip(1)
+        .filter_map(|rest| rest.split_once("-----END CERT"))
+        .map(|(body, _)| body)
+        .collect();
+
     let [body] = bodies.as_slice() else {
         let count = bodies.len();
         bail!("`{name}` has {count} PEM certificates: expected exactly one");

@@ -8,14 +8,14 @@ pub struct HumanDuration(pub Duration);
 
 impl fmt::Display for HumanDuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let s = self.0.as_secs();
-        let us = self.0.subsec_micros();
-        match s {
-            0 if us < 1_000 => write!(f, "{us} us"),
-            0 if us < 100_000 => write!(f, "{}.{} ms", us / 1_000, us / 100 % 10),
-            0 => write!(f, "{} ms", us / 1_000),
-            1..120 => write!(f, "{s}.{} s", us / 100_000),
-            _ => write!(f, "{} min {} s", s / 60, s % 60),
+        let seconds = self.0.as_secs();
+        let micros = self.0.subsec_micros();
+        match seconds {
+            0 if micros < 1_000 => write!(f, "{micros} us"),
+            0 if micros < 100_000 => write!(f, "{}.{} ms", micros / 1_000, micros / 100 % 10),
+            0 => write!(f, "{} ms", micros / 1_000),
+            1..120 => write!(f, "{seconds}.{} s", micros / 100_000),
+            _ => write!(f, "{} min {} s", seconds / 60, seconds % 60),
         }
     }
 }

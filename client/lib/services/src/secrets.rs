@@ -28,6 +28,7 @@ pub fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
 pub fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
     let name = path.display();
     let metadata = fs::metadata(path).with_context(|| format!("cannot read `{name}`"))?;
+
     let mode = metadata.mode();
     let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
     if mode & forbidden != 0 {
@@ -36,5 +37,6 @@ pub fn read_secret(path: &Path) -> anyhow::Result<Zeroizing<String>> {
             mode & 0o777
         );
     }
+
     Ok(Zeroizing::new(read_text(path)?))
 }

@@ -15,7 +15,7 @@ use crate::files::read_certificate;
 use crate::secrets::fill_random;
 
 #[derive(Clone)]
-pub(super) struct Authority {
+pub(super) struct AuthorityClient {
     pub(super) name: String,
     url: Url,
     /// Only this authority, as an auditor's policy pins it.
@@ -24,7 +24,7 @@ pub(super) struct Authority {
     metrics: Metrics,
 }
 
-impl Authority {
+impl AuthorityClient {
     pub(super) fn new(
         config: &config::Authority,
         http: &Http,
@@ -53,11 +53,12 @@ impl Authority {
         let mut nonce = [0; 8];
         fill_random(&mut nonce);
         let nonce = u64::from_le_bytes(nonce);
+
         let request = timestamp::request(note, nonce);
-        let sent = self
+        let response = self
             .http
-            .post(&self.url, "application/timestamp-query", request);
-        let response = sent.await?;
+            .post(&self.url, "application/timestamp-query", request)
+            .await?;
         ensure!(response.status.is_success(), "{}", response.describe());
 
         let token = timestamp::token_of(&response.body, nonce).map_err(|error| anyhow!(error))?;

@@ -98,7 +98,7 @@ pub(super) struct Daily {
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Index {
-    #[serde(default = "yes")]
+    #[serde(default = "default_enabled")]
     pub(super) enabled: bool,
     #[serde(default = "seconds::<3_600>", deserialize_with = "interval")]
     pub(super) interval: Duration,
@@ -134,6 +134,7 @@ impl Config {
             "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]` or `[index]`, as in \
              `candor anchor example`"
         );
+
         if let Some(listen) = self.listen {
             ensure!(
                 listen.ip().is_loopback()
@@ -145,7 +146,10 @@ impl Config {
         if let Some(heads) = &self.heads {
             let names = heads.witnesses.iter().map(|witness| &witness.name);
             check_list("heads.witness", names, WITNESSES_MAX)?;
-            let keys = heads.witnesses.iter().map(|it| it.key.to_string());
+            let keys = heads
+                .witnesses
+                .iter()
+                .map(|witness| witness.key.to_string());
             let count = heads.witnesses.len();
             ensure!(
                 keys.collect::<BTreeSet<_>>().len() == count,
@@ -160,7 +164,10 @@ impl Config {
         }
 
         if let Some(timestamps) = &self.timestamps {
-            let names = timestamps.authorities.iter().map(|it| &it.name);
+            let names = timestamps
+                .authorities
+                .iter()
+                .map(|authority| &authority.name);
             // One content of the record is the checkpoint.
             check_list("timestamps.authority", names, CONTENTS_MAX - 1)?;
         }
@@ -168,23 +175,31 @@ impl Config {
     }
 
     fn resolve(&mut self, base: &Path) {
-        let authorities = self
-            .timestamps
-            .iter_mut()
-            .flat_map(|it| &mut it.authorities);
-        let paths = [&mut self.client, &mut self.state].into_iter();
-        let paths = paths.chain(self.heads.as_mut().map(|heads| &mut heads.key));
-        let paths = paths.chain(&mut self.metrics_token_file);
-        let tls = self.tls.iter_mut();
-        let paths = paths.chain(tls.flat_map(|tls| [&mut tls.certificate, &mut tls.key]));
-        for path in paths.chain(authorities.map(|it| &mut it.certificate)) {
-            *path = base.join(&*path);
+        let resolve = |path: &mut PathBuf| *path = base.join(&*path);
+        resolve(&mut self.client);
+        resolve(&mut self.state);
+        if let Some(file) = &mut self.metrics_token_file {
+            resolve(file);
+        }
+        if let Some(tls) = &mut self.tls {
+            resolve(&mut tls.certificate);
+            resolve(&mut tls.key);
         }
 
+        if let Some(heads) = &mut self.heads {
+            resolve(&mut heads.key);
+        }
+        if let Some(timestamps) = &mut self.timestamps {
+            for authority in &mut timestamps.authorities {
+                resolve(&mut authority.certificate);
+            }
+        }
         if let Some(index) = &mut self.index {
             index.settings.resolve_paths(base);
         }
-        if let Some(daily) = self.daily.as_mut().filter(|it| !it.to.contains("://")) {
+        if let Some(daily) = &mut self.daily
+            && !daily.to.contains("://")
+        {
             daily.to = base.join(&daily.to).to_string_lossy().into_owned();
         }
     }
@@ -228,7 +243,7 @@ fn seconds<const N: u64>() -> Duration {
     Duration::from_secs(N)
 }
 
-fn yes() -> bool {
+fn default_enabled() -> bool {
     true
 }
 
@@ -279,12 +294,14 @@ mod tests {
         let key = key.verifier_key().to_string();
         let example = EXAMPLE.replace("witness.example.org+KEY_ID+BASE64", &key);
         assert!(Config::parse(&example).unwrap().index.unwrap().enabled);
+
         let exposed = example.replace("127.0.0.1:7390", "0.0.0.0:7390");
         let with_token = |text: &str| text.replace("# metrics_token_file", "metrics_token_file");
         let with_tls = format!("{exposed}[tls]\ncertificate = \"c\"\nkey = \"k\"\n");
         assert!(Config::parse(&with_token(&exposed)).is_err());
         assert!(Config::parse(&with_tls).is_err());
         Config::parse(&with_token(&with_tls)).unwrap();
+
         for (old, new, expected) in [
             ("\"1m\"", "\"0s\"", "line 24: the duration"),
             ("quorum = 1", "quorum = 2", "`heads.quorum` is 2"),

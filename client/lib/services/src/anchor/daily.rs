@@ -14,7 +14,7 @@ use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
-use super::authority::Authority;
+use super::authority::AuthorityClient;
 use super::metrics::Metrics;
 use super::task::{Task, join_problems};
 use crate::clock::{TimeAhead, now, require_past};
@@ -22,20 +22,20 @@ use crate::clock::{TimeAhead, now, require_past};
 /// The time from the start of a day until the next day's first checkpoint is overdue.
 const NEXT_DUE_MS: u64 = 25 * 3_600_000;
 
-pub(super) struct Daily {
+pub(super) struct DailyTask {
     client: Client,
     storage: Storage,
-    authorities: Vec<Authority>,
+    authorities: Vec<AuthorityClient>,
     metrics: Metrics,
     /// The last day whose files are all written.
     finished: Option<Day>,
 }
 
-impl Daily {
+impl DailyTask {
     pub(super) fn new(
         client: Client,
         location: &str,
-        authorities: Vec<Authority>,
+        authorities: Vec<AuthorityClient>,
         metrics: Metrics,
     ) -> anyhow::Result<Self> {
         Ok(Self {
@@ -51,12 +51,15 @@ impl Daily {
     async fn finish(&mut self, day: Day, newest: &VerifiedCheckpoint) -> anyhow::Result<()> {
         let (note, sealed) = self.anchor(day, newest).await?;
         self.metrics.anchored(day.start());
+
         let mut problems = Vec::new();
         for authority in &self.authorities {
-            let outcome = self.stamp(day, (&note, sealed), authority).await;
-            problems.extend(outcome.err().map(|error| format!("{error:#}")));
+            if let Err(error) = self.stamp(day, &note, sealed, authority).await {
+                problems.push(format!("{error:#}"));
+            }
         }
         join_problems(&problems)?;
+
         self.finished = Some(day);
         Ok(())
     }
@@ -83,7 +86,7 @@ impl Daily {
     ) -> anyhow::Result<(Bytes, Micros)> {
         let name = format!("{day}.{CHECKPOINT_EXTENSION}");
         let note = Bytes::from(newest.note().encode());
-        let place = self.storage.describe(&name);
+        let path = self.storage.describe(&name);
 
         // Read first: a store that ignores the condition of `create` would add a second version.
         let existing = self.storage.read(&name).await?;
@@ -94,32 +97,36 @@ impl Daily {
         let stored = match existing {
             Some(stored) => stored,
             None if self.storage.create(&name, note.clone()).await? => {
-                tracing::info!("wrote {place}: {} entries", newest.size());
+                tracing::info!("wrote {path}: {} entries", newest.size());
                 return Ok((note, newest.sealed()));
             }
+            // Another process created the file since the read above.
             None => self.storage.read(&name).await?.unwrap_or_default(),
         };
-        let invalid = || format!("{place} exists, but is not a checkpoint");
+
+        let invalid = || format!("{path} exists, but is not a checkpoint");
         let text = Note::parse(&stored).with_context(invalid)?.text;
         let checkpoint = Checkpoint::parse(&text).with_context(invalid)?;
         ensure!(
             Day::of(checkpoint.sealed) == day,
-            "{place} exists, but was sealed on another day"
+            "{path} exists, but was sealed on another day"
         );
 
         let newest = Head::of(newest.checkpoint());
         let anchored = Head::of(&checkpoint);
-        let linked = self.client.link_trees(&newest, &anchored).await;
-        linked
-            .with_context(|| format!("cannot prove that the ledger is consistent with {place}"))?;
+        self.client
+            .link_trees(&newest, &anchored)
+            .await
+            .with_context(|| format!("cannot prove that the ledger is consistent with {path}"))?;
         Ok((stored, checkpoint.sealed))
     }
 
     async fn stamp(
         &self,
         day: Day,
-        (note, sealed): (&[u8], Micros),
-        authority: &Authority,
+        note: &[u8],
+        sealed: Micros,
+        authority: &AuthorityClient,
     ) -> anyhow::Result<()> {
         let name = format!("{day}.{}.{TOKEN_EXTENSION}", authority.name);
         if self.storage.read(&name).await?.is_none() {
@@ -130,13 +137,14 @@ impl Daily {
     }
 }
 
-impl Task for Daily {
+impl Task for DailyTask {
     const NAME: &str = "daily";
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
         let sealed = checkpoint.sealed();
         require_past(sealed)?;
+
         let day = Day::of(sealed);
         if self.finished != Some(day) {
             self.finish(day, &checkpoint).await?;

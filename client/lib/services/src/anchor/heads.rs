@@ -18,21 +18,21 @@ use tokio::time::Instant;
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
-use super::task::{Task, join_problems, time_left};
-use super::witness::{Refusal, Witness};
+use super::task::{Task, join_problems, time_remaining};
+use super::witness::{Refusal, WitnessClient};
 use crate::clock::require_past;
 use crate::secrets::read_secret;
 
 /// The stored heads that are read at the start.
 const RESUME_RECORDS: usize = 64;
 
-pub(super) struct Heads {
+pub(super) struct HeadsTask {
     client: Client,
     key: HeadKey,
     idle_interval: Duration,
     metrics: Metrics,
     /// Each witness, with the size of its newest cosignature in the ledger.
-    witnesses: Vec<(Witness, TreeSize)>,
+    witnesses: Vec<(WitnessClient, TreeSize)>,
     /// `None` until the stored heads were read.
     progress: Option<Progress>,
 }
@@ -54,7 +54,7 @@ pub(super) fn read_key(path: &Path) -> anyhow::Result<HeadKey> {
     })
 }
 
-impl Heads {
+impl HeadsTask {
     pub(super) fn new(
         client: Client,
         config: &config::Heads,
@@ -70,9 +70,18 @@ impl Heads {
             config.key.display()
         );
 
-        let witness = |it: &config::Witness| (Witness::new(it.clone(), http.clone()), TreeSize(0));
+        let witnesses = config
+            .witnesses
+            .iter()
+            .map(|witness| {
+                (
+                    WitnessClient::new(witness.clone(), http.clone()),
+                    TreeSize(0),
+                )
+            })
+            .collect();
         Ok(Self {
-            witnesses: config.witnesses.iter().map(witness).collect(),
+            witnesses,
             idle_interval: config.idle_interval,
             progress: None,
             client,
@@ -84,17 +93,21 @@ impl Heads {
     async fn resume(&mut self) -> anyhow::Result<Progress> {
         let stored = self.client.stored_heads(RESUME_RECORDS).await?;
         for (witness, size) in &mut self.witnesses {
-            let newest = stored.iter().find(|it| {
-                let lines = it.note.signatures.iter();
-                witness.cosignature(&it.note.text, lines).is_some()
+            let newest = stored.iter().find(|head| {
+                let lines = head.note.signatures.iter();
+                witness.cosignature(&head.note.text, lines).is_some()
             });
             *size = newest.map_or(TreeSize(0), |stored| stored.head.size);
             self.metrics.witnessed(&witness.config.name, *size);
         }
 
-        let (target, wait) = stored.first().map_or_else(Default::default, |newest| {
-            (newest.head.size, time_left(newest.time, self.idle_interval))
-        });
+        let (target, wait) = match stored.first() {
+            Some(newest) => (
+                newest.head.size,
+                time_remaining(newest.time, self.idle_interval),
+            ),
+            None => (TreeSize(0), Duration::ZERO),
+        };
         Ok(Progress {
             target,
             due: Instant::now() + wait,
@@ -108,10 +121,12 @@ impl Heads {
             Some(progress) => progress,
             None => self.resume().await?,
         };
+
         let size = checkpoint.size();
         let unseen = Seq(progress.idle_until.0)..Seq(size.0);
         if progress.due <= Instant::now() || self.client.has_activity(unseen).await? {
-            (progress.target, progress.due) = (size, Instant::now() + self.idle_interval);
+            progress.target = size;
+            progress.due = Instant::now() + self.idle_interval;
         }
 
         progress.idle_until = progress.idle_until.max(size);
@@ -120,7 +135,7 @@ impl Heads {
     }
 }
 
-impl Task for Heads {
+impl Task for HeadsTask {
     const NAME: &str = "heads";
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {
@@ -128,26 +143,28 @@ impl Task for Heads {
         let size = checkpoint.size();
         let target = self.target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
+        self.metrics.sealed(size);
+
         let client = &self.client;
         let metrics = &self.metrics;
         let head = &head;
-        metrics.sealed(size);
-
-        let due = self.witnesses.iter_mut().filter(|(_, it)| *it < target);
+        let due = self
+            .witnesses
+            .iter_mut()
+            .filter(|(_, stored)| *stored < target);
         let requests = due.map(|(witness, stored)| async move {
             let outcome = cosign(client, witness, head, size, metrics).await;
             (&witness.config.name, stored, outcome)
         });
+
+        // A head states no time, so it is sent even if ledger time is ahead.
+        let mut problems = Vec::new();
+        if let Err(ahead) = require_past(checkpoint.sealed()) {
+            problems.push(ahead.to_string());
+        }
+
         let mut cosigned = Vec::new();
         let mut lines = Vec::new();
-        let mut problems = Vec::new();
-
-        // A head states no time, so it is sent all the same.
-        problems.extend(
-            require_past(checkpoint.sealed())
-                .err()
-                .map(|ahead| ahead.to_string()),
-        );
         for (name, stored, outcome) in join_all(requests).await {
             match outcome {
                 Ok(line) => {
@@ -160,8 +177,10 @@ impl Task for Heads {
             }
         }
 
-        let stored = client.store_head(size, head, lines).await;
-        stored.context("cannot store the cosignatures")?;
+        client
+            .store_head(size, head, lines)
+            .await
+            .context("cannot store the cosignatures")?;
         for (name, stored) in cosigned {
             *stored = size;
             metrics.witnessed(name, size);
@@ -173,14 +192,15 @@ impl Task for Heads {
 
 async fn cosign(
     client: &Client,
-    witness: &mut Witness,
+    witness: &mut WitnessClient,
     head: &Note,
     size: TreeSize,
     metrics: &Metrics,
 ) -> Result<NoteSignature, Refusal> {
-    if let Some(refusal) = witness.pause() {
+    if let Some(refusal) = witness.refusal_while_paused() {
         return Err(refusal);
     }
+
     let path_from = |old| client.consistency_path(old, size);
     let outcome = witness.submit(head, size, path_from).await;
     let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");

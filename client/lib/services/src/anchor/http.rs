@@ -42,14 +42,18 @@ impl Http {
     ) -> anyhow::Result<Response> {
         let request = self.0.post(url.clone()).header(CONTENT_TYPE, media_type);
         // The URL may contain a password.
-        let sent = request.body(body).send().await;
-        let response = sent.map_err(reqwest::Error::without_url)?;
+        let response = request
+            .body(body)
+            .send()
+            .await
+            .map_err(reqwest::Error::without_url)?;
+
         let retry_after = response.headers().get(RETRY_AFTER);
         let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok());
         let status = response.status();
-        let body = client::read_body(response, RESPONSE_LEN_MAX).await?;
-        let body =
-            body.with_context(|| format!("the response has more than {RESPONSE_LEN_MAX} bytes"))?;
+        let body = client::read_body(response, RESPONSE_LEN_MAX)
+            .await?
+            .with_context(|| format!("the response has more than {RESPONSE_LEN_MAX} bytes"))?;
         Ok(Response {
             status,
             retry_after: retry_after.map(Duration::from_secs),

@@ -9,12 +9,12 @@ use super::task::Task;
 use crate::clock::require_past;
 use crate::index::{Builder, Settings};
 
-pub(super) struct Indexing {
+pub(super) struct IndexTask {
     client: Client,
     builder: Builder,
 }
 
-impl Indexing {
+impl IndexTask {
     pub(super) fn open(
         client: Client,
         state: &Path,
@@ -26,7 +26,7 @@ impl Indexing {
     }
 }
 
-impl Task for Indexing {
+impl Task for IndexTask {
     const NAME: &str = "index";
 
     async fn step(&mut self, _: bool) -> anyhow::Result<()> {

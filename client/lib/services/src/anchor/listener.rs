@@ -22,7 +22,7 @@ use crate::files::read_text;
 
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-struct Metrics {
+struct MetricsEndpoint {
     registry: Registry,
     /// Read for each request, so that a new token needs no restart.
     token_file: Option<PathBuf>,
@@ -34,24 +34,33 @@ pub(super) async fn bind(
     config: &Config,
     registry: Registry,
 ) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
-    let tls = config.tls.as_ref();
-    let tls = tls.map(|files| Acceptor::open(&files.certificate, &files.key));
-    let tls = tls.transpose().map_err(anyhow::Error::msg)?;
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|files| Acceptor::open(&files.certificate, &files.key))
+        .transpose()
+        .map_err(anyhow::Error::msg)?;
+
+    // An unusable token file fails the start, not the first request.
     let token_file = config.metrics_token_file.clone();
-    token_file.as_deref().map(read_token).transpose()?;
-    let listener = TcpListener::bind(address).await;
-    let listener = listener.with_context(|| format!("cannot listen on `{address}`"))?;
+    if let Some(file) = &token_file {
+        read_token(file)?;
+    }
+
+    let listener = TcpListener::bind(address)
+        .await
+        .with_context(|| format!("cannot listen on `{address}`"))?;
     let app = Router::new()
         .route("/metrics", get(metrics))
         .route("/livez", get(async || "ok\n"))
-        .with_state(Arc::new(Metrics {
+        .with_state(Arc::new(MetricsEndpoint {
             registry,
             token_file,
         }));
     Ok(candor_runtime::server::serve(listener, tls, app, pending()))
 }
 
-async fn metrics(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Response {
+async fn metrics(State(metrics): State<Arc<MetricsEndpoint>>, headers: HeaderMap) -> Response {
     if let Some(file) = &metrics.token_file
         && !has_token(&headers, file)
     {
@@ -59,19 +68,23 @@ async fn metrics(State(metrics): State<Arc<Metrics>>, headers: HeaderMap) -> Res
         let message = "send the token of `metrics_token_file` as a bearer token\n";
         return (StatusCode::UNAUTHORIZED, challenge, message).into_response();
     }
+
     let mut text = String::new();
     encode(&mut text, &metrics.registry).expect("invariant: writing to a string cannot fail");
     ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
 }
 
 fn has_token(headers: &HeaderMap, file: &Path) -> bool {
-    let sent = headers.get(header::AUTHORIZATION);
-    let sent = sent.and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
-    let expected = read_token(file).inspect_err(|error| tracing::warn!("{error:#}"));
-    // Comparing digests takes no time that depends on the secret.
+    let presented = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+    let Ok(expected) = read_token(file).inspect_err(|error| tracing::warn!("{error:#}")) else {
+        return false;
+    };
+
+    // Digests are compared, so that the time of the comparison reveals nothing about the token.
     let digest = |token: &str| sha256_parts(&[token.as_bytes()]);
-    sent.zip(expected.ok())
-        .is_some_and(|(sent, expected)| digest(sent) == digest(&expected))
+    presented.is_some_and(|token| digest(token) == digest(&expected))
 }
 
 fn read_token(file: &Path) -> anyhow::Result<String> {

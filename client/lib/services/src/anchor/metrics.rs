@@ -11,40 +11,42 @@ use prometheus_client::registry::Registry;
 use crate::clock::require_past;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
-type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
+type Labelled<const N: usize, M> = Family<[(&'static str, String); N], M>;
 
 #[derive(Clone, Default)]
 pub(super) struct Metrics {
-    failures: By<1, Counter>,
-    last_success: By<1, Gauge>,
+    failures: Labelled<1, Counter>,
+    last_success: Labelled<1, Gauge>,
     sealed: Gauge,
-    witnessed: By<1, Gauge>,
-    submissions: By<2, Counter>,
-    tokens: By<2, Counter>,
+    witnessed: Labelled<1, Gauge>,
+    submissions: Labelled<2, Counter>,
+    tokens: Labelled<2, Counter>,
     anchored_day: Gauge,
 }
 
 impl Metrics {
     pub(super) fn register(registry: &mut Registry) -> Self {
-        let all = Self::default();
+        let metrics = Self::default();
         let registry = registry.sub_registry_with_prefix("candor_anchor");
+
         let help =
             "Steps that failed at least in part, by `task` (heads, timestamps, daily, index)";
-        registry.register("failures", help, all.failures.clone());
+        registry.register("failures", help, metrics.failures.clone());
         let help = "Unix time of the last step without a failure, by `task`";
-        registry.register("last_success_seconds", help, all.last_success.clone());
-        let help = "Entries under the newest checkpoint, as of the last round of heads";
-        registry.register("sealed_entries", help, all.sealed.clone());
+        registry.register("last_success_seconds", help, metrics.last_success.clone());
 
+        let help = "Entries under the newest checkpoint, as of the last round of heads";
+        registry.register("sealed_entries", help, metrics.sealed.clone());
         let help = "Entries under the newest stored cosignature, by `witness`";
-        registry.register("witnessed_entries", help, all.witnessed.clone());
+        registry.register("witnessed_entries", help, metrics.witnessed.clone());
         let help = "Heads submitted, by `witness` and `outcome`";
-        registry.register("submissions", help, all.submissions.clone());
+        registry.register("submissions", help, metrics.submissions.clone());
+
         let help = "Time stamps requested, by `authority` and `outcome` (ok, failed)";
-        registry.register("tokens", help, all.tokens.clone());
+        registry.register("tokens", help, metrics.tokens.clone());
         let help = "Unix time at which the last anchored day began";
-        registry.register("anchored_day_seconds", help, all.anchored_day.clone());
-        all
+        registry.register("anchored_day_seconds", help, metrics.anchored_day.clone());
+        metrics
     }
 
     /// Creates a task's series, so that one which never succeeds is seen.

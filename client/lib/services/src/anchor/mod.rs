@@ -55,15 +55,22 @@ pub fn policy(config: &Path, trust: Option<&Path>) -> anyhow::Result<String> {
             lines.push(format!("{keyword} {} {}", witness.name, witness.key));
         }
 
-        let names: Vec<_> = heads.witnesses.iter().map(|it| it.name.as_str()).collect();
+        let names: Vec<_> = heads
+            .witnesses
+            .iter()
+            .map(|witness| witness.name.as_str())
+            .collect();
         let quorum = heads.quorum();
         let names = names.join(" ");
         lines.push(format!("group {GROUP} {quorum} {names}\nwitnessed {GROUP}"));
     }
 
-    for authority in config.timestamps.iter().flat_map(|it| &it.authorities) {
-        lines.push(authority::policy_line(authority)?);
+    if let Some(timestamps) = &config.timestamps {
+        for authority in &timestamps.authorities {
+            lines.push(authority::policy_line(authority)?);
+        }
     }
+
     let lines: String = lines.into_iter().map(|line| line + "\n").collect();
     let Some(path) = trust else {
         return Ok(lines);

@@ -11,16 +11,16 @@ use futures::future::{BoxFuture, FutureExt as _};
 use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
-use super::authority::Authority;
+use super::authority::AuthorityClient;
 use super::config::Config;
-use super::daily::Daily;
-use super::heads::Heads;
+use super::daily::DailyTask;
+use super::heads::HeadsTask;
 use super::http::Http;
-use super::indexing::Indexing;
+use super::indexing::IndexTask;
 use super::listener;
 use super::metrics::Metrics;
 use super::task::{self, RETRY_INTERVAL};
-use super::timestamps::Timestamps;
+use super::timestamps::TimestampsTask;
 
 /// Runs the tasks of a configuration file until `stop` completes or, with `once`, each of them one time.
 pub async fn run_file(
@@ -42,6 +42,7 @@ pub async fn run_file(
     let _lock = lock(&config.state)?;
     let mut registry = Registry::default();
     let tasks = tasks(&config, &client, once, &mut registry)?;
+
     let work = async {
         if once {
             return run_once(tasks).await;
@@ -52,6 +53,7 @@ pub async fn run_file(
         outcome = work => outcome,
         () = stop => if once { Err(anyhow::anyhow!("interrupted")) } else { Ok(()) },
     };
+
     client.flush()?;
     outcome
 }
@@ -65,26 +67,29 @@ fn tasks(
 ) -> anyhow::Result<Vec<BoxFuture<'static, bool>>> {
     let metrics = Metrics::register(registry);
     let http = Http::new(config.timeout)?;
-    let authorities = config.timestamps.iter().flat_map(|it| &it.authorities);
-    let authorities = authorities.map(|it| Authority::new(it, &http, &metrics));
-    let authorities = authorities.collect::<anyhow::Result<Vec<_>>>()?;
+    let authorities = config
+        .timestamps
+        .iter()
+        .flat_map(|timestamps| &timestamps.authorities)
+        .map(|authority| AuthorityClient::new(authority, &http, &metrics))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+
     let mut tasks = Vec::new();
     if let Some(index) = config.index.as_ref().filter(|index| index.enabled) {
-        let task = Indexing::open(client.clone(), &config.state, &index.settings, registry)?;
+        let task = IndexTask::open(client.clone(), &config.state, &index.settings, registry)?;
         tasks.push(task::run(task, index.interval, once, metrics.clone()));
     }
-
     if let Some(timestamps) = &config.timestamps {
-        let task = Timestamps::new(client.clone(), authorities.clone(), timestamps.interval);
+        let task = TimestampsTask::new(client.clone(), authorities.clone(), timestamps.interval);
         let interval = timestamps.interval.min(RETRY_INTERVAL);
         tasks.push(task::run(task, interval, once, metrics.clone()));
     }
     if let Some(heads) = &config.heads {
-        let task = Heads::new(client.clone(), heads, &http, metrics.clone())?;
+        let task = HeadsTask::new(client.clone(), heads, &http, metrics.clone())?;
         tasks.push(task::run(task, heads.interval, once, metrics.clone()));
     }
     if let Some(daily) = &config.daily {
-        let task = Daily::new(client.clone(), &daily.to, authorities, metrics.clone())?;
+        let task = DailyTask::new(client.clone(), &daily.to, authorities, metrics.clone())?;
         tasks.push(task::run(task, RETRY_INTERVAL, once, metrics));
     }
     Ok(tasks)
@@ -94,8 +99,12 @@ async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
     let count = tasks.len();
     let mut failed = 0;
     for task in tasks {
-        failed += usize::from(!task.await);
+        let succeeded = task.await;
+        if !succeeded {
+            failed += 1;
+        }
     }
+
     ensure!(
         failed == 0,
         "{failed} of {count} tasks failed: see the warnings above"

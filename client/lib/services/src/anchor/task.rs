@@ -18,9 +18,9 @@ pub(super) trait Task: Send + 'static {
     /// Its name in logs and metrics.
     const NAME: &str;
 
-    /// Does the work that is due. With `now`, it does not wait for its interval. A step may be
+    /// Does the work that is due. With `force`, it does not wait for its interval. A step may be
     /// cancelled at any point.
-    fn step(&mut self, now: bool) -> impl Future<Output = anyhow::Result<()>> + Send;
+    fn step(&mut self, force: bool) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 
 /// Returns a future that runs a task for ever, or with `once` a single time. It then yields whether
@@ -39,6 +39,7 @@ pub(super) fn run<T: Task>(
             if let Err(error) = &outcome {
                 tracing::warn!("{}: {}", T::NAME, escaped(&format!("{error:#}")));
             }
+
             match outcome {
                 _ if once => return outcome.is_ok(),
                 Ok(()) => tokio::time::sleep(interval).await,
@@ -59,7 +60,7 @@ pub(super) fn join_problems(problems: &[String]) -> anyhow::Result<()> {
 
 /// Returns how much is left of an interval that began at a ledger time. Nothing is left if that
 /// time is in the future, because the true start is then unknown.
-pub(super) fn time_left(since: Micros, interval: Duration) -> Duration {
+pub(super) fn time_remaining(since: Micros, interval: Duration) -> Duration {
     if require_past(since).is_err() {
         return Duration::ZERO;
     }

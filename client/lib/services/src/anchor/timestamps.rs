@@ -7,13 +7,13 @@ use candor_client::Client;
 use candor_ledger::ids::{Seq, TreeSize};
 use futures::future::join_all;
 
-use super::authority::Authority;
-use super::task::{Task, join_problems, time_left};
+use super::authority::AuthorityClient;
+use super::task::{Task, join_problems, time_remaining};
 use crate::clock::require_past;
 
-pub(super) struct Timestamps {
+pub(super) struct TimestampsTask {
     client: Client,
-    authorities: Vec<Authority>,
+    authorities: Vec<AuthorityClient>,
     interval: Duration,
     /// The size up to which the ledger is known to be stamped or idle.
     idle_until: TreeSize,
@@ -21,8 +21,12 @@ pub(super) struct Timestamps {
     is_overdue: bool,
 }
 
-impl Timestamps {
-    pub(super) fn new(client: Client, authorities: Vec<Authority>, interval: Duration) -> Self {
+impl TimestampsTask {
+    pub(super) fn new(
+        client: Client,
+        authorities: Vec<AuthorityClient>,
+        interval: Duration,
+    ) -> Self {
         Self {
             client,
             authorities,
@@ -33,20 +37,23 @@ impl Timestamps {
     }
 }
 
-impl Task for Timestamps {
+impl Task for TimestampsTask {
     const NAME: &str = "timestamps";
 
-    async fn step(&mut self, now: bool) -> anyhow::Result<()> {
+    async fn step(&mut self, force: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
         let size = checkpoint.size();
         let sealed = checkpoint.sealed();
-        require_past(sealed).inspect_err(|_| self.is_overdue = true)?;
+        if let Err(ahead) = require_past(sealed) {
+            self.is_overdue = true;
+            return Err(ahead.into());
+        }
 
         // The ledger decides what is due, so restarts and second processes add no stamps.
         let (round, last) = self.client.last_timestamp().await?;
         if let Some(last) = &last {
-            let is_due = time_left(last.recorded.entry.time, self.interval).is_zero();
-            if !(now || is_due || self.is_overdue) {
+            let is_due = time_remaining(last.recorded.entry.time, self.interval).is_zero();
+            if !(force || is_due || self.is_overdue) {
                 return Ok(());
             }
             self.idle_until = self.idle_until.max(last.size);
@@ -62,7 +69,7 @@ impl Task for Timestamps {
         let requests = self
             .authorities
             .iter()
-            .map(|it| it.stamp(note.as_bytes(), sealed));
+            .map(|authority| authority.stamp(note.as_bytes(), sealed));
         let mut tokens = Vec::new();
         let mut problems = Vec::new();
         for (authority, outcome) in self.authorities.iter().zip(join_all(requests).await) {
@@ -74,10 +81,10 @@ impl Task for Timestamps {
 
         if !tokens.is_empty() {
             let names: Vec<_> = tokens.iter().map(|(name, _)| *name).collect();
-            let stored =
-                self.client
-                    .store_timestamp(round, &checkpoint, tokens, problems.is_empty());
-            stored.await.context("cannot store the time stamps")?;
+            self.client
+                .store_timestamp(round, &checkpoint, tokens, problems.is_empty())
+                .await
+                .context("cannot store the time stamps")?;
             self.is_overdue = false;
             tracing::info!("`{}` time-stamped {size} entries", names.join("`, `"));
         }

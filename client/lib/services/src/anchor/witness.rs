@@ -24,10 +24,13 @@ const BUSY_MAX: Duration = Duration::from_mins(10);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error(
-        "it has cosigned {held} entries, but the ledger has {size}: unless a second `candor \
+        "it has cosigned {cosigned_size} entries, but the ledger has {size}: unless a second `candor \
          anchor` was faster, the ledger was rolled back or the head key was stolen"
     )]
-    Ahead { held: TreeSize, size: TreeSize },
+    Ahead {
+        cosigned_size: TreeSize,
+        size: TreeSize,
+    },
     #[error("it is busy ({0})")]
     Busy(String),
     #[error(
@@ -76,18 +79,25 @@ impl Refusal {
     }
 }
 
-pub(super) struct Witness {
+pub(super) struct WitnessClient {
     pub(super) config: config::Witness,
     url: Url,
     http: Http,
     /// The size that it is believed to hold.
-    held: TreeSize,
+    cosigned_size: TreeSize,
     paused_until: Option<Instant>,
-    /// When it was first busy since its last cosignature, and whether that has lasted too long.
-    busy: Option<(Instant, bool)>,
+    /// Set from its first busy response until its next cosignature.
+    busy: Option<BusyPeriod>,
 }
 
-impl Witness {
+#[derive(Clone, Copy)]
+struct BusyPeriod {
+    since: Instant,
+    /// Whether its last response came after [`BUSY_MAX`].
+    is_stuck: bool,
+}
+
+impl WitnessClient {
     pub(super) fn new(config: config::Witness, http: Http) -> Self {
         let mut url = config.url.clone();
         let prefix = config.url.path().trim_end_matches('/');
@@ -97,29 +107,34 @@ impl Witness {
             config,
             url,
             http,
-            held: TreeSize(0),
+            cosigned_size: TreeSize(0),
             paused_until: None,
             busy: None,
         }
     }
 
     /// Returns its refusal if it asked not to be called yet.
-    pub(super) fn pause(&self) -> Option<Refusal> {
-        let is_paused = self.paused_until.is_some_and(|it| Instant::now() < it);
-        is_paused.then(|| self.delay("it asked for a pause".to_owned()))
+    pub(super) fn refusal_while_paused(&self) -> Option<Refusal> {
+        let is_paused = self
+            .paused_until
+            .is_some_and(|until| Instant::now() < until);
+        is_paused.then(|| self.busy_refusal("it asked for a pause".to_owned()))
     }
 
-    /// Takes note of a response that asks for patience.
-    fn note_busy(&mut self, detail: String) -> Refusal {
-        let since = self.busy.map_or_else(Instant::now, |(since, _)| since);
-        self.busy = Some((since, since.elapsed() >= BUSY_MAX));
-        self.delay(detail)
+    /// Records a response that asks for a later retry.
+    fn record_busy(&mut self, detail: String) -> Refusal {
+        let since = self.busy.map_or_else(Instant::now, |busy| busy.since);
+        self.busy = Some(BusyPeriod {
+            since,
+            is_stuck: since.elapsed() >= BUSY_MAX,
+        });
+        self.busy_refusal(detail)
     }
 
-    fn delay(&self, detail: String) -> Refusal {
+    fn busy_refusal(&self, detail: String) -> Refusal {
         match self.busy {
-            Some((since, true)) => {
-                let minutes = since.elapsed().as_secs() / 60;
+            Some(busy) if busy.is_stuck => {
+                let minutes = busy.since.elapsed().as_secs() / 60;
                 Refusal::Stuck(format!("busy for {minutes} minutes; {detail}"))
             }
             _ => Refusal::Busy(detail),
@@ -148,68 +163,82 @@ impl Witness {
         F: Future<Output = Result<Vec<NodeHash>, candor_client::Error>>,
     {
         // Asking again from 0 shows whether a witness that was ahead still is.
-        let mut old = Some(self.held).filter(|it| *it <= size).unwrap_or_default();
+        let mut old = if self.cosigned_size <= size {
+            self.cosigned_size
+        } else {
+            TreeSize(0)
+        };
         for _ in 0..ATTEMPTS_MAX {
             let path = if old == TreeSize(0) || old == size {
                 Vec::new()
             } else {
                 path_from(old).await.map_err(Refusal::Ledger)?
             };
-            let sent = self
+            let response = self
                 .http
-                .post(&self.url, "text/plain", body(old, &path, head));
-            let response = sent.await.map_err(Refusal::Unreachable)?;
-            if response.status.as_u16() != 409 {
+                .post(&self.url, "text/plain", request_body(old, &path, head))
+                .await
+                .map_err(Refusal::Unreachable)?;
+            if response.status != reqwest::StatusCode::CONFLICT {
                 let cosignature = self.read(head, &response)?;
-                (self.held, self.busy) = (size, None);
+                self.cosigned_size = size;
+                self.busy = None;
                 return Ok(cosignature);
             }
 
-            let stated = held_size(&response)?;
-            self.held = stated;
-            if stated > size {
-                return Err(Refusal::Ahead { held: stated, size });
+            let witness_size = parse_conflict_size(&response)?;
+            self.cosigned_size = witness_size;
+            if witness_size > size {
+                return Err(Refusal::Ahead {
+                    cosigned_size: witness_size,
+                    size,
+                });
             }
 
             // Version 1.0 of the protocol reports another root at the same size in this way.
-            if stated == old {
+            if witness_size == old {
                 return Err(Refusal::Inconsistent(response.describe()));
             }
-            old = stated;
+            old = witness_size;
         }
-        Err(self.note_busy("its size keeps changing".to_owned()))
+        Err(self.record_busy("its size keeps changing".to_owned()))
     }
 
     fn read(&mut self, head: &Note, response: &Response) -> Result<NoteSignature, Refusal> {
-        let described = response.describe();
+        let detail = response.describe();
         match response.status.as_u16() {
             200 => {
                 let body = String::from_utf8_lossy(&response.body);
-                let lines = body.lines().filter_map(|it| NoteSignature::parse(it).ok());
-                let lines: Vec<_> = lines.collect();
+                let lines: Vec<_> = body
+                    .lines()
+                    .filter_map(|line| NoteSignature::parse(line).ok())
+                    .collect();
                 let found = self.cosignature(&head.text, lines.iter()).cloned();
                 found.ok_or_else(|| {
                     Refusal::Invalid("it has no valid cosignature by the configured `key`".into())
                 })
             }
-            403 => Err(Refusal::UnknownKey(described)),
-            404 => Err(Refusal::UnknownLog(described)),
-            422 => Err(Refusal::Inconsistent(described)),
+            403 => Err(Refusal::UnknownKey(detail)),
+            404 => Err(Refusal::UnknownLog(detail)),
+            422 => Err(Refusal::Inconsistent(detail)),
             // `candor-audit watch` says so if waiting will not help.
-            503 if response.body.starts_with(b"refused: ") => Err(Refusal::Refused(described)),
-            503 if response.body.starts_with(b"stuck: ") => Err(Refusal::Stuck(described)),
+            503 if response.body.starts_with(b"refused: ") => Err(Refusal::Refused(detail)),
+            503 if response.body.starts_with(b"stuck: ") => Err(Refusal::Stuck(detail)),
             status @ (429 | 503) => {
-                let default = (status == 429).then_some(RATE_LIMIT_PAUSE);
-                let pause = response.retry_after.or(default).unwrap_or_default();
+                let pause = match response.retry_after {
+                    Some(pause) => pause,
+                    None if status == 429 => RATE_LIMIT_PAUSE,
+                    None => Duration::ZERO,
+                };
                 self.paused_until = Some(Instant::now() + pause.min(RETRY_AFTER_MAX));
-                Err(self.note_busy(described))
+                Err(self.record_busy(detail))
             }
-            _ => Err(Refusal::Invalid(described)),
+            _ => Err(Refusal::Invalid(detail)),
         }
     }
 }
 
-fn body(old: TreeSize, path: &[NodeHash], head: &Note) -> Vec<u8> {
+fn request_body(old: TreeSize, path: &[NodeHash], head: &Note) -> Vec<u8> {
     let mut body = format!("old {old}\n");
     for hash in path {
         writeln!(body, "{hash}").expect("invariant: writing to a string cannot fail");
@@ -218,7 +247,7 @@ fn body(old: TreeSize, path: &[NodeHash], head: &Note) -> Vec<u8> {
 }
 
 /// Reads the size in a 409 response.
-fn held_size(response: &Response) -> Result<TreeSize, Refusal> {
+fn parse_conflict_size(response: &Response) -> Result<TreeSize, Refusal> {
     let size = String::from_utf8_lossy(&response.body).trim().parse();
     size.map(TreeSize)
         .map_err(|_| Refusal::Invalid(response.describe()))
@@ -266,7 +295,7 @@ mod tests {
         let hash = NodeHash([1; 32]);
         let log = HeadKey::generate("log.example", &mut |bytes| bytes.fill(1)).unwrap();
         let head = log.sign(&Head::new("log.example", size, hash)).unwrap();
-        let key = |seed| WitnessKey::generate("w.example", &mut |it| it.fill(seed)).unwrap();
+        let key = |seed| WitnessKey::generate("w.example", &mut |bytes| bytes.fill(seed)).unwrap();
         let line = |seed, text: &str| {
             let signatures = vec![key(seed).cosign(text, 5).unwrap()];
             let text = String::new();
@@ -297,7 +326,9 @@ mod tests {
             (&[(HANG, "")], "unreachable"),
         ];
         for (responses, expected) in cases {
-            let owned = responses.iter().map(|it| (it.0, it.1.to_owned()));
+            let owned = responses
+                .iter()
+                .map(|&(status, body)| (status, body.to_owned()));
             let (url, requests) = serve(owned.collect()).await;
             let status = responses.last().unwrap().0;
             let timeout = Duration::from_millis(if status == HANG { 50 } else { 60_000 });
@@ -307,7 +338,7 @@ mod tests {
                 key: key(2).verifier_key().clone(),
                 checker: false,
             };
-            let mut witness = Witness::new(config, Http::new(timeout).unwrap());
+            let mut witness = WitnessClient::new(config, Http::new(timeout).unwrap());
             let outcome = witness
                 .submit(&head, size, |_| async { Ok(vec![hash]) })
                 .await;
@@ -315,7 +346,7 @@ mod tests {
             assert_eq!(label, expected, "{status}: {outcome:?}");
 
             let is_paused = expected == "busy" && status != 409;
-            assert_eq!(witness.pause().is_some(), is_paused);
+            assert_eq!(witness.refusal_while_paused().is_some(), is_paused);
             if outcome.is_ok() {
                 let expected = ["old 0".to_owned(), format!("old 4\n{hash}")];
                 assert_eq!(*requests.lock().unwrap(), expected);
@@ -339,13 +370,15 @@ mod tests {
             key: key.verifier_key().clone(),
             checker: false,
         };
-        let mut witness = Witness::new(config, Http::new(Duration::from_mins(1)).unwrap());
+        let mut witness = WitnessClient::new(config, Http::new(Duration::from_mins(1)).unwrap());
         for expected in ["busy", "stuck", "cosigned", "busy"] {
             let outcome = witness.submit(&head, size, |_| async { Ok(vec![]) }).await;
             let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
             assert_eq!(label, expected);
             assert_eq!(
-                witness.pause().map_or("cosigned", |it| it.label()),
+                witness
+                    .refusal_while_paused()
+                    .map_or("cosigned", |refusal| refusal.label()),
                 expected
             );
             tokio::time::pause();

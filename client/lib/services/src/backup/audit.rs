@@ -11,7 +11,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;
 
 use super::Progress;
-use super::checkpoints::{CheckpointReader, Stated};
+use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::encoding::{Reference, ValueName};
 use super::location::Location;
 use super::manifest::Manifest;
@@ -33,19 +33,19 @@ pub(super) struct Audit<'a> {
     /// Whether keys or members changed since the last checkpoint.
     has_changed: bool,
     /// The first checkpoint after each such change.
-    changes: Vec<Stated>,
+    changes: Vec<ParsedCheckpoint>,
     erased: BTreeSet<ValueName>,
     progress: Progress<'a>,
     total: u64,
 }
 
 /// What a completed audit found.
-pub(super) struct Audited {
+pub(super) struct AuditSummary {
     /// The ledger time of the newest checkpoint.
     pub(super) sealed: Micros,
     pub(super) params: Params,
     /// The first checkpoint after each change of keys or members.
-    pub(super) changes: Vec<Stated>,
+    pub(super) changes: Vec<ParsedCheckpoint>,
     /// The values that the audited entries erased.
     pub(super) erased: BTreeSet<ValueName>,
     /// The state from which the next audit can resume.
@@ -81,9 +81,12 @@ impl<'a> Audit<'a> {
         progress: Progress<'a>,
     ) -> anyhow::Result<Self> {
         let mut audit = Self::new(policy, location, manifest, progress);
-        let saved = manifest.audit.as_ref().and_then(|it| hex::decode(it).ok());
+        let saved = manifest
+            .audit
+            .as_ref()
+            .and_then(|state| hex::decode(state).ok());
         if let (Some(saved), Some(newest)) = (saved, manifest.generations.last())
-            && let Some(end) = Stated::end_at(location, manifest, newest.entries).await?
+            && let Some(end) = ParsedCheckpoint::end_at(location, manifest, newest.entries).await?
             && let Some(replay) = Replay::resume(policy, &saved, &end.note)
         {
             audit.checkpoints = CheckpointReader::after(location, manifest, end.size);
@@ -118,37 +121,43 @@ impl<'a> Audit<'a> {
     /// refers to.
     pub(super) async fn entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
         if !self.replay.push_entry(line, &mut |_, _, _| ()) {
+            // The replay has stopped. Only finishing it, which consumes it, yields the findings.
             let fresh = Replay::new(self.policy);
             require_proved(std::mem::replace(&mut self.replay, fresh).finish())?;
         }
 
         (self.progress)(self.size(), self.total);
-        while let Some(stated) = self.checkpoints.next_upto(self.size()).await? {
-            self.replay.push_checkpoint(&label(&stated), &stated.note);
+        while let Some(checkpoint) = self.checkpoints.next_upto(self.size()).await? {
+            self.replay
+                .push_checkpoint(&label(&checkpoint), &checkpoint.note);
             if std::mem::take(&mut self.has_changed) {
-                self.changes.push(stated);
+                self.changes.push(checkpoint);
             }
         }
 
         let entry = Entry::parse(line)?;
         match &entry.body {
             Body::Member(_) | Body::Keys(_) => self.has_changed = true,
-            Body::Erase(erase) => drop(self.erased.insert((entry.tenant.clone(), erase.digest))),
+            Body::Erase(erase) => {
+                self.erased.insert((entry.tenant.clone(), erase.digest));
+            }
             _ => (),
         }
         Ok(references(&entry))
     }
 
     /// Completes the audit. Fails with the findings if the ledger is not proved to its end.
-    pub(super) async fn finish(mut self) -> anyhow::Result<Audited> {
-        while let Some(stated) = self.checkpoints.next_upto(self.total).await? {
-            self.replay.push_beyond(&label(&stated), &stated.note);
+    pub(super) async fn finish(mut self) -> anyhow::Result<AuditSummary> {
+        while let Some(checkpoint) = self.checkpoints.next_upto(self.total).await? {
+            self.replay
+                .push_beyond(&label(&checkpoint), &checkpoint.note);
         }
 
         let saved = self.replay.save().map(hex::encode);
         let log = self.replay.log();
         self.replay.ignore_clock();
         let report = require_proved(self.replay.finish())?;
+
         let size = report.size;
         let unsealed = report.unsealed;
         ensure!(
@@ -157,7 +166,7 @@ impl<'a> Audit<'a> {
         );
 
         let log = log.context("the ledger has no entries")?;
-        Ok(Audited {
+        Ok(AuditSummary {
             sealed: log.time,
             params: log.params,
             changes: self.changes,
@@ -175,16 +184,17 @@ pub(super) fn references(entry: &Entry) -> Vec<Reference> {
     };
     match &entry.body {
         Body::Write(write) => vec![reference(write.output_hash, write.output_len)],
-        Body::RecordAdd(record) => {
-            let contents = record.content.values();
-            contents.map(|it| reference(it.digest, it.len)).collect()
-        }
+        Body::RecordAdd(record) => record
+            .content
+            .values()
+            .map(|content| reference(content.digest, content.len))
+            .collect(),
         _ => Vec::new(),
     }
 }
 
-fn label(stated: &Stated) -> String {
-    format!("the checkpoint of size {}", stated.size)
+fn label(checkpoint: &ParsedCheckpoint) -> String {
+    format!("the checkpoint of size {}", checkpoint.size)
 }
 
 fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
@@ -192,12 +202,18 @@ fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
         return Ok(report);
     }
 
-    // A policy that does not fit objects to every checkpoint.
-    let (shown, more) = report
+    // A wrong policy causes a finding for every checkpoint, so list only the first few.
+    let mut findings: Vec<_> = report
         .findings
-        .split_at(report.findings.len().min(FINDINGS_SHOWN));
-    let mut findings: Vec<_> = shown.iter().map(ToString::to_string).collect();
-    findings.extend((!more.is_empty()).then(|| format!("and {} more", more.len())));
+        .iter()
+        .take(FINDINGS_SHOWN)
+        .map(ToString::to_string)
+        .collect();
+    let omitted = report.findings.len() - findings.len();
+    if omitted > 0 {
+        findings.push(format!("and {omitted} more"));
+    }
+
     let findings = findings.join("; ");
     let outcome = report.outcome.as_str();
     Err(NotProved(format!("{outcome}: {findings}")).into())

@@ -19,14 +19,14 @@ const HOUR_US: u64 = 60 * MINUTE_US;
 
 /// A checkpoint's note with what it states, which is not verified.
 #[derive(Clone, Debug)]
-pub(super) struct Stated {
+pub(super) struct ParsedCheckpoint {
     pub(super) size: u64,
     pub(super) sealed: Micros,
     pub(super) chain: ChainHash,
     pub(super) note: Bytes,
 }
 
-impl Stated {
+impl ParsedCheckpoint {
     pub(super) fn parse(note: Bytes) -> anyhow::Result<Self> {
         let parse = || anyhow::Ok(Checkpoint::parse(&Note::parse(&note)?.text)?);
         let checkpoint = parse().context("cannot parse a checkpoint")?;
@@ -55,10 +55,12 @@ impl Stated {
 /// Returns the tier of a checkpoint that was sealed at `sealed`, if the next was at `next`.
 pub(super) fn tier(sealed: Micros, next: Micros) -> Tier {
     let is_last_of = |slot_us| sealed.0 / slot_us != next.0 / slot_us;
-    match (is_last_of(HOUR_US), is_last_of(MINUTE_US)) {
-        (true, _) => Tier::Hour,
-        (false, true) => Tier::Minute,
-        (false, false) => Tier::Recent,
+    if is_last_of(HOUR_US) {
+        Tier::Hour
+    } else if is_last_of(MINUTE_US) {
+        Tier::Minute
+    } else {
+        Tier::Recent
     }
 }
 
@@ -73,7 +75,9 @@ pub(super) fn thin(manifest: &mut Manifest, params: &Params, now: Micros) {
             // The audit may require any checkpoint that is younger than the first age.
             Tier::Minute => is_within(params.thin_hour_after_ms.max(params.thin_minute_after_ms)),
             Tier::Hour | Tier::Change => true,
-            Tier::End => generations.iter().any(|it| it.entries == file.last),
+            Tier::End => generations
+                .iter()
+                .any(|generation| generation.entries == file.last),
         }
     });
 }
@@ -83,15 +87,19 @@ pub(super) struct CheckpointReader<'a> {
     location: &'a Location,
     /// By descending first size.
     files: Vec<CheckpointFile>,
-    loaded: BTreeMap<u64, Stated>,
+    loaded: BTreeMap<u64, ParsedCheckpoint>,
     position: u64,
 }
 
 impl<'a> CheckpointReader<'a> {
     /// Starts after the checkpoint of this size.
     pub(super) fn after(location: &'a Location, manifest: &Manifest, position: u64) -> Self {
-        let files = manifest.checkpoints.iter().filter(|it| it.last > position);
-        let mut files: Vec<_> = files.cloned().collect();
+        let mut files: Vec<_> = manifest
+            .checkpoints
+            .iter()
+            .filter(|file| file.last > position)
+            .cloned()
+            .collect();
         files.sort_by_key(|file| std::cmp::Reverse(file.first));
         Self {
             location,
@@ -102,24 +110,37 @@ impl<'a> CheckpointReader<'a> {
     }
 
     /// Returns the next checkpoint if it covers at most `size` entries.
-    pub(super) async fn next_upto(&mut self, size: u64) -> anyhow::Result<Option<Stated>> {
+    pub(super) async fn next_upto(
+        &mut self,
+        size: u64,
+    ) -> anyhow::Result<Option<ParsedCheckpoint>> {
+        // Tiers overlap, so any file that starts before the next loaded checkpoint may have an
+        // earlier one.
         loop {
-            let next = self.loaded.keys().next().map_or(size, |it| size.min(*it));
+            let next = self
+                .loaded
+                .keys()
+                .next()
+                .map_or(size, |smallest| size.min(*smallest));
             let Some(due) = self.files.pop_if(|file| file.first <= next) else {
                 break;
             };
             for note in notes(&self.location.load(&due.file).await?)? {
-                let stated = Stated::parse(note)?;
-                if stated.size > self.position {
-                    self.loaded.entry(stated.size).or_insert(stated);
+                let checkpoint = ParsedCheckpoint::parse(note)?;
+                if checkpoint.size > self.position {
+                    self.loaded.entry(checkpoint.size).or_insert(checkpoint);
                 }
             }
         }
 
-        let next = self.loaded.first_entry().filter(|it| *it.key() <= size);
-        let next = next.map(std::collections::btree_map::OccupiedEntry::remove);
-        self.position = next.as_ref().map_or(self.position, |next| next.size);
-        Ok(next)
+        match self.loaded.first_entry() {
+            Some(entry) if *entry.key() <= size => {
+                let checkpoint = entry.remove();
+                self.position = checkpoint.size;
+                Ok(Some(checkpoint))
+            }
+            _ => Ok(None),
+        }
     }
 }
 

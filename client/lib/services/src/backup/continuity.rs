@@ -4,16 +4,16 @@ use candor_client::Source;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::ids::Seq;
 
-use super::checkpoints::Stated;
-use super::damage::or_damaged;
+use super::checkpoints::ParsedCheckpoint;
+use super::damage::catch_damage;
 use super::location::Location;
 use super::manifest::Manifest;
-use super::published::Published;
+use super::published::ManifestState;
 
 /// Returns whether the cluster has the last entry of the backup, or `None` if the backup does not
 /// show which that is. No signature is checked.
 pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Result<Option<bool>> {
-    let manifest = Published::find(&location.storage).await?.manifest;
+    let manifest = ManifestState::find(&location.storage).await?.manifest;
     continues(cluster, location, &manifest.unwrap_or_default()).await
 }
 
@@ -22,8 +22,12 @@ pub(super) async fn continues(
     location: &Location,
     manifest: &Manifest,
 ) -> anyhow::Result<Option<bool>> {
-    let size = manifest.generations.last().map_or(0, |it| it.entries);
-    let Ok(Some(end)) = or_damaged(Stated::end_at(location, manifest, size).await)? else {
+    let size = manifest
+        .generations
+        .last()
+        .map_or(0, |generation| generation.entries);
+    let Ok(Some(end)) = catch_damage(ParsedCheckpoint::end_at(location, manifest, size).await)?
+    else {
         return Ok(None);
     };
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::digest::sha3_256;
 
-/// The length of a value's mark in a file of digests. A false match only costs a read.
-const MARK_BYTES: usize = 8;
+/// The length of a digest's prefix in a file of digests. A false match only costs a read.
+const PREFIX_BYTES: usize = 8;
 
 /// A value's tenant and SHA3-256.
 pub(super) type ValueName = (String, [u8; 32]);
@@ -45,7 +45,7 @@ pub(super) fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) 
 }
 
 pub(super) fn notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
-    list("notes", bytes, |reader| {
+    decode_list("notes", bytes, |reader| {
         Ok(bytes.slice_ref(reader.varint_bytes()?))
     })
 }
@@ -62,7 +62,7 @@ pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
 }
 
 pub(super) fn values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
-    list("outputs", bytes, |reader| {
+    decode_list("outputs", bytes, |reader| {
         let tenant = reader.varint_text()?;
         let value = reader.varint_bytes()?;
         Ok(Value {
@@ -72,18 +72,21 @@ pub(super) fn values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
     })
 }
 
-/// Returns the mark of a value in a file of digests.
-pub(super) fn mark(name: &ValueName) -> &[u8] {
-    name.1.split_at(MARK_BYTES).0
+/// Returns the part of a value's digest that a file of digests stores.
+pub(super) fn digest_prefix(name: &ValueName) -> &[u8] {
+    name.1.split_at(PREFIX_BYTES).0
 }
 
-pub(super) fn encode_marks(values: &[Value]) -> Vec<u8> {
-    let marks = values.iter().flat_map(|value| mark(&value.name));
-    marks.copied().collect()
+pub(super) fn encode_prefixes(values: &[Value]) -> Vec<u8> {
+    values
+        .iter()
+        .flat_map(|value| digest_prefix(&value.name))
+        .copied()
+        .collect()
 }
 
-pub(super) fn marks(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    bytes.chunks(MARK_BYTES)
+pub(super) fn decode_prefixes(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.chunks(PREFIX_BYTES)
 }
 
 /// Encodes a list of values that no node had.
@@ -97,7 +100,7 @@ pub(super) fn encode_references(references: &[Reference]) -> Vec<u8> {
 }
 
 pub(super) fn references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
-    list("absent outputs", bytes, |reader| {
+    decode_list("absent outputs", bytes, |reader| {
         Ok(Reference {
             name: (reader.varint_text()?, reader.array()?),
             len: reader.u64()?,
@@ -105,15 +108,16 @@ pub(super) fn references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
     })
 }
 
-fn list<'a, T>(
+fn decode_list<'a, T>(
     what: &'static str,
     bytes: &'a [u8],
     item: impl Fn(&mut Reader<'a>) -> Result<T, Malformed>,
 ) -> Result<Vec<T>, Malformed> {
     let mut reader = Reader::new(what, bytes);
     let count = reader.varint()?;
-    let items = (0..count).map(|_| item(&mut reader));
-    let items = items.collect::<Result<_, _>>()?;
+    let items = (0..count)
+        .map(|_| item(&mut reader))
+        .collect::<Result<_, _>>()?;
     reader.finish()?;
     Ok(items)
 }

@@ -26,7 +26,7 @@ impl Generation {
         }
     }
 
-    pub(super) fn of_format1(entries: u64) -> Self {
+    pub(super) fn from_format1(entries: u64) -> Self {
         Self {
             number: 1,
             entries,
@@ -54,10 +54,10 @@ pub struct Retention {
 impl Retention {
     pub(super) fn apply(self, generations: &mut Vec<Generation>) {
         let newest = generations.iter().rev().take(self.last.max(1));
-        let mut kept: BTreeSet<_> = newest.map(|generation| generation.number).collect();
-        kept.extend(last_of_each(generations, "2026-12-31".len()).take(self.daily));
-        kept.extend(last_of_each(generations, "2026-12".len()).take(self.monthly));
-        generations.retain(|generation| kept.contains(&generation.number));
+        let mut retained: BTreeSet<_> = newest.map(|generation| generation.number).collect();
+        retained.extend(last_of_each(generations, "2026-12-31".len()).take(self.daily));
+        retained.extend(last_of_each(generations, "2026-12".len()).take(self.monthly));
+        generations.retain(|generation| retained.contains(&generation.number));
     }
 }
 
@@ -91,9 +91,10 @@ mod tests {
             rule.apply(&mut generations);
         }
 
-        let hour = |it: &Generation| it.created().unwrap().to_string()[5..13].to_owned();
-        let kept: Vec<_> = generations.iter().map(hour).collect();
+        let hour =
+            |generation: &Generation| generation.created().unwrap().to_string()[5..13].to_owned();
+        let retained: Vec<_> = generations.iter().map(hour).collect();
         let expected = "02-28T23 03-31T23 04-09T23 04-10T23 04-11T03 04-11T04";
-        assert_eq!(kept.join(" "), expected);
+        assert_eq!(retained.join(" "), expected);
     }
 }

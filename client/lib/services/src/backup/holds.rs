@@ -53,6 +53,7 @@ pub(super) async fn held_values(
             held.remove(&(entry.tenant, erase.digest));
         }
     }
+
     held.retain(|(tenant, digest)| holds.protecting(tenant, digest).is_some());
     Ok(held)
 }

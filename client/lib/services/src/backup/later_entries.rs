@@ -19,10 +19,12 @@ use candor_storage::Storage;
 use super::encoding::ValueName;
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
-use super::published::Published;
+use super::published::ManifestState;
+
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// A source of entries that are newer than the backup.
-pub(super) struct Source {
+pub(super) struct EntrySource {
     name: String,
     kind: SourceKind,
 }
@@ -39,7 +41,7 @@ enum SourceKind {
     Backup(Box<(Location, Manifest)>),
 }
 
-impl Source {
+impl EntrySource {
     /// Opens a directory or bucket and detects which kind of source it is. A newer backup may refer
     /// to the same archive as the one that is `restored`.
     pub(super) async fn open(name: &str, restored: &Location) -> anyhow::Result<Self> {
@@ -53,10 +55,15 @@ impl Source {
                 is_archived: false,
             }
         } else if let Ok(files) = fs::read_dir(folder.join("ledger/entries")) {
-            let paths = files.map(|file| file.map(|file| file.path()));
-            let mut paths: Vec<PathBuf> = paths.collect::<Result<_, _>>()?;
-            paths.retain(|path| path.extension().is_some_and(|it| it == "jsonl"));
+            let mut paths = files
+                .map(|file| file.map(|file| file.path()))
+                .collect::<Result<Vec<_>, _>>()?;
+            paths.retain(|path| {
+                path.extension()
+                    .is_some_and(|extension| extension == "jsonl")
+            });
             paths.sort();
+
             let from = archived_entries(folder)?;
             let first_local = folder.join(format!("ledger/entries/{from:012}.jsonl"));
             paths.retain(|path| *path >= first_local);
@@ -69,13 +76,14 @@ impl Source {
         } else {
             let archive = restored.archive.as_ref().map(Storage::location);
             let location = Location::open(name, archive, false)?;
-            let published = Published::find(&location.storage).await?;
+            let published = ManifestState::find(&location.storage).await?;
             if published.manifest.is_none() && published.damaged.is_empty() {
                 bail!("`{name}` is not a node's data directory, an export or a backup");
             }
             let manifest = published.require(&location.storage)?;
             SourceKind::Backup(Box::new((location, manifest)))
         };
+
         let name = name.to_owned();
         Ok(Self { name, kind })
     }
@@ -87,7 +95,11 @@ fn archived_entries(folder: &Path) -> anyhow::Result<u64> {
     let mut entries = 0;
     if indexes.is_dir() {
         for file in fs::read_dir(indexes)? {
-            if file?.path().extension().is_some_and(|it| it == "index") {
+            if file?
+                .path()
+                .extension()
+                .is_some_and(|extension| extension == "index")
+            {
                 entries += ENTRIES_PER_FILE;
             }
         }
@@ -110,7 +122,7 @@ pub(super) struct LaterEntries {
 }
 
 /// The read position in one source.
-struct Cursor {
+struct ReadPosition {
     seq: u64,
     /// The hash of the previous entry, if known.
     prev: Option<ChainHash>,
@@ -130,8 +142,8 @@ impl LaterEntries {
     }
 
     /// Reads a source, which must belong to the same ledger and continue the backup's hash chain.
-    pub(super) async fn read(&mut self, source: &Source) -> anyhow::Result<()> {
-        let mut cursor = Cursor { seq: 0, prev: None };
+    pub(super) async fn read(&mut self, source: &EntrySource) -> anyhow::Result<()> {
+        let mut cursor = ReadPosition { seq: 0, prev: None };
         let read = async {
             match &source.kind {
                 SourceKind::Files {
@@ -148,6 +160,7 @@ impl LaterEntries {
                         self.backup_size,
                         from - 1
                     );
+
                     if let Some(receipt) = genesis {
                         let receipt = text::read(&fs::read(receipt)?)?;
                         self.require_genesis(
@@ -162,6 +175,8 @@ impl LaterEntries {
                 }
                 SourceKind::Backup(backup) => {
                     let (location, Manifest { entries, size, .. }) = &**backup;
+                    // The genesis entry identifies the ledger. Other entries of the restored backup
+                    // need no reading.
                     for range in [0..1, self.backup_size.min(*size)..*size] {
                         cursor.seq = range.start;
                         let mut reader = EntryReader::new(location, entries, range);
@@ -175,6 +190,7 @@ impl LaterEntries {
                 }
             }
         };
+
         read.await
             .with_context(|| format!("cannot use `{}`", source.name))?;
         self.size = self.size.max(Some(cursor.seq));
@@ -183,7 +199,7 @@ impl LaterEntries {
 
     /// Adds entries of a later generation, from the sequence number `seq` on.
     pub(super) fn push_audited(&mut self, seq: u64, lines: &[Bytes]) -> anyhow::Result<()> {
-        let mut cursor = Cursor { seq, prev: None };
+        let mut cursor = ReadPosition { seq, prev: None };
         for line in lines {
             self.push_entry(line, &mut cursor)?;
         }
@@ -191,12 +207,12 @@ impl LaterEntries {
         Ok(())
     }
 
-    fn read_file(&mut self, path: &Path, cursor: &mut Cursor) -> anyhow::Result<()> {
+    fn read_file(&mut self, path: &Path, cursor: &mut ReadPosition) -> anyhow::Result<()> {
         let mut file = BufReader::new(File::open(path)?);
         let mut line = Vec::new();
         while file.read_until(b'\n', &mut line)? > 0 {
             let trimmed = line
-                .strip_prefix(b"\xef\xbb\xbf")
+                .strip_prefix(UTF8_BOM)
                 .unwrap_or(&line)
                 .trim_ascii_end();
             // A node that crashed may have left its last entry partially written.
@@ -209,7 +225,7 @@ impl LaterEntries {
         Ok(())
     }
 
-    fn push_entry(&mut self, line: &[u8], cursor: &mut Cursor) -> anyhow::Result<()> {
+    fn push_entry(&mut self, line: &[u8], cursor: &mut ReadPosition) -> anyhow::Result<()> {
         let seq = cursor.seq;
         cursor.seq += 1;
         if seq == 0 {
@@ -221,17 +237,18 @@ impl LaterEntries {
         }
 
         let entry = Entry::parse(line).with_context(|| format!("entry {seq} is corrupt"))?;
-        let previous = cursor.prev.replace(ChainHash::of(line));
         let previous = if seq == self.backup_size {
             Some(self.head)
         } else {
-            previous
+            cursor.prev
         };
+        cursor.prev = Some(ChainHash::of(line));
         ensure!(
             entry.seq.0 == seq && previous.is_none_or(|hash| hash == entry.prev),
             "entry {seq} does not continue the hash chain: the source is corrupt or has a \
                  different history"
         );
+
         match self.seen.last_mut() {
             Some((_, end)) if *end == seq => *end += 1,
             _ => self.seen.push((seq, seq + 1)),
@@ -260,6 +277,7 @@ impl LaterEntries {
     pub(super) fn unseen(&self) -> u64 {
         let mut ranges = self.seen.clone();
         ranges.sort_unstable();
+
         let mut next = self.backup_size;
         let mut unseen = 0;
         for (start, end) in ranges {

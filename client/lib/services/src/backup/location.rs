@@ -9,7 +9,7 @@ use candor_ledger::digest::sha3_256;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
-use super::damage::Damaged;
+use super::damage::DamagedFile;
 use super::encoding::lines;
 use super::manifest::{EntryFile, File};
 
@@ -42,7 +42,7 @@ impl Location {
     }
 
     /// Returns the storage that holds a file.
-    pub(super) fn holder(&self, file: &File) -> anyhow::Result<&Storage> {
+    pub(super) fn storage_for(&self, file: &File) -> anyhow::Result<&Storage> {
         if !file.archived {
             return Ok(&self.storage);
         }
@@ -53,16 +53,21 @@ impl Location {
 
     /// Reads a file and verifies its digest.
     pub(super) async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
-        let storage = self.holder(file)?;
-        let stored = storage.read(&file.name).await?;
-        let stored = stored.ok_or_else(|| Damaged::missing(storage, &file.name))?;
+        let storage = self.storage_for(file)?;
+        let stored = storage
+            .read(&file.name)
+            .await?
+            .ok_or_else(|| DamagedFile::missing(storage, &file.name))?;
+
         let contents = if file.archived {
             unpack(&stored)
         } else {
             Some(stored)
         };
-        let intact = contents.filter(|contents| digest(contents) == file.sha3_256);
-        Ok(intact.ok_or_else(|| Damaged::corrupt(storage, &file.name))?)
+        match contents {
+            Some(contents) if digest(&contents) == file.sha3_256 => Ok(contents),
+            _ => Err(DamagedFile::corrupt(storage, &file.name).into()),
+        }
     }
 
     /// Writes a file durably, for the run with this number.
@@ -106,7 +111,9 @@ pub(super) struct EntryReader<'a> {
 
 impl<'a> EntryReader<'a> {
     pub(super) fn new(location: &'a Location, files: &[EntryFile], range: Range<u64>) -> Self {
-        let files = files.iter().filter(|it| overlap(&it.entries, &range));
+        let files = files
+            .iter()
+            .filter(|stored| overlap(&stored.entries, &range));
         Self {
             location,
             files: files.cloned().collect::<Vec<_>>().into_iter(),
@@ -125,6 +132,7 @@ impl<'a> EntryReader<'a> {
         let EntryFile { entries, file } = next.with_context(|| {
             format!("the backup has {start} entries, but its manifest lists {end}")
         })?;
+
         let contents = self.location.load(&file).await?;
         let mut lines: Vec<_> = lines(&contents).collect();
         let found = lines.len();
@@ -132,8 +140,9 @@ impl<'a> EntryReader<'a> {
         ensure!(
             u64::try_from(found)? == listed,
             "{} has {found} entries, but its manifest lists {listed}",
-            self.location.holder(&file)?.describe(&file.name)
+            self.location.storage_for(&file)?.describe(&file.name)
         );
+
         self.remaining.start = entries.end;
         lines.truncate(usize::try_from(end.min(entries.end) - entries.start)?);
         Ok(Some(lines.split_off((start - entries.start).try_into()?)))

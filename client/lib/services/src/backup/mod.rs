@@ -5,7 +5,7 @@
 use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
-use self::published::Published;
+use self::published::ManifestState;
 
 mod audit;
 mod checkpoints;
@@ -68,7 +68,7 @@ pub struct Status {
 
 /// Reads a backup's status, or returns `None` if no run has completed.
 pub async fn status(storage: &Storage) -> anyhow::Result<Option<Status>> {
-    let published = Published::find(storage).await?;
+    let published = ManifestState::find(storage).await?;
     if published.manifest.is_none() {
         published.require_intact()?;
     }
@@ -77,6 +77,6 @@ pub async fn status(storage: &Storage) -> anyhow::Result<Option<Status>> {
 
 /// Reads a backup's status and its generations, oldest first.
 pub async fn list(storage: &Storage) -> anyhow::Result<(Status, Vec<Generation>)> {
-    let manifest = Published::find(storage).await?.require(storage)?;
+    let manifest = ManifestState::find(storage).await?.require(storage)?;
     Ok((manifest.status(), manifest.generations))
 }

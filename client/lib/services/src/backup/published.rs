@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail, ensure};
 use candor_storage::Storage;
 
-use super::damage::{Damaged, or_damaged};
+use super::damage::{DamagedFile, catch_damage};
 use super::manifest::Manifest;
 
 const COPY: &str = "manifest";
@@ -26,31 +26,36 @@ pub(super) const OVERTAKEN: &str =
     "another run updated the backup in the meantime; the work of this one is discarded";
 
 /// The state of a backup's manifest, which is stored twice.
-pub(super) struct Published {
+pub(super) struct ManifestState {
     /// The newest manifest that is intact.
     pub(super) manifest: Option<Manifest>,
     /// The highest number in use.
     pub(super) number: u64,
-    pub(super) damaged: Vec<Damaged>,
+    pub(super) damaged: Vec<DamagedFile>,
 }
 
-impl Published {
+impl ManifestState {
     pub(super) async fn find(storage: &Storage) -> anyhow::Result<Self> {
-        let copy = or_damaged(Manifest::load(storage, COPY).await)?;
+        let copy = catch_damage(Manifest::load(storage, COPY).await)?;
         let has_copy = !matches!(copy, Ok(None));
-        let mut damaged = Vec::from_iter(copy.as_ref().err().cloned());
-        let mut manifest = copy.unwrap_or_default();
-        let copied = manifest.as_ref().map_or(0, |copy| copy.number);
-        let number = highest_from(storage, copied).await?;
+        let (mut manifest, mut damaged) = match copy {
+            Ok(manifest) => (manifest, Vec::new()),
+            Err(damage) => (None, vec![damage]),
+        };
+
+        let copy_number = manifest.as_ref().map_or(0, |copy| copy.number);
+        let number = highest_from(storage, copy_number).await?;
         if number > 0 {
-            let name = numbered(number);
-            match or_damaged(Manifest::load(storage, &name).await)? {
+            let name = manifest_name(number);
+            match catch_damage(Manifest::load(storage, &name).await)? {
                 Ok(Some(newest)) if newest.number == number => manifest = Some(newest),
-                Ok(Some(_)) => damaged.push(Damaged::corrupt(storage, &name)),
-                Ok(None) => damaged.push(Damaged::missing(storage, &name)),
+                Ok(Some(_)) => damaged.push(DamagedFile::corrupt(storage, &name)),
+                Ok(None) => damaged.push(DamagedFile::missing(storage, &name)),
                 Err(damage) => damaged.push(damage),
             }
-            damaged.extend((!has_copy).then(|| Damaged::missing(storage, COPY)));
+            if !has_copy {
+                damaged.push(DamagedFile::missing(storage, COPY));
+            }
         }
 
         Ok(Self {
@@ -88,6 +93,7 @@ impl Published {
         const ADVICE: &str = "put it back, or use an empty location";
         self.require_intact()
             .with_context(|| format!("the backup has no intact manifest: {ADVICE}"))?;
+
         let entries = storage.list(ENTRIES).await?.unwrap_or_default();
         if !entries.is_empty() && storage.len(UNFINISHED).await?.is_none() {
             let manifest = storage.describe(COPY);
@@ -102,7 +108,7 @@ pub(super) async fn publish(
     storage: &Storage,
     manifest: &Manifest,
 ) -> anyhow::Result<Option<String>> {
-    let name = numbered(manifest.number);
+    let name = manifest_name(manifest.number);
     let bytes = manifest.encode()?;
     let mut warning = None;
     let created = storage.create(&name, bytes.clone()).await;
@@ -125,6 +131,7 @@ pub(super) async fn publish(
         is_ours && highest_from(storage, manifest.number).await? == manifest.number,
         OVERTAKEN
     );
+
     storage.write(COPY, bytes).await?;
     Ok(warning)
 }
@@ -136,32 +143,34 @@ pub(super) async fn remove_unlisted(
     manifest: &mut Manifest,
 ) -> anyhow::Result<Vec<(String, String)>> {
     let mut listed: BTreeSet<_> = manifest.files().map(|file| file.name.clone()).collect();
-    listed.insert(numbered(manifest.number));
+    listed.insert(manifest_name(manifest.number));
     let mut unlisted: BTreeSet<_> = manifest.obsolete.iter().cloned().collect();
     for folder in FOLDERS.into_iter().chain([MANIFESTS]) {
         let names = storage.list(folder).await?.unwrap_or_default().into_keys();
         unlisted.extend(names);
     }
 
-    let is_ours = |name: &&String| run_of(name).is_some_and(|run| run <= manifest.number);
-    let mut kept = Vec::new();
+    let is_ours = |name: &&String| run_number(name).is_some_and(|run| run <= manifest.number);
+    let mut retained = Vec::new();
     for name in unlisted.difference(&listed).filter(is_ours) {
         if !name.starts_with(VALUES) {
             storage.remove(name).await?;
         } else if let Some(reason) = storage.purge(name).await? {
-            kept.push((storage.describe(name), reason));
+            retained.push((storage.describe(name), reason));
         }
     }
+
     storage.remove(UNFINISHED).await?;
-    Ok(kept)
+    Ok(retained)
 }
 
 /// Returns the number of the run that wrote a file, or `None` if it is not a backup's. A suffix
 /// `#N` marks an interrupted write.
-pub(super) fn run_of(name: &str) -> Option<u64> {
+pub(super) fn run_number(name: &str) -> Option<u64> {
     let (folder, file) = name.split_once('/')?;
     let (digits, rest) = file.split_at_checked(12)?;
     let number = digits.parse().ok()?;
+
     let is_plain = |byte: u8| byte.is_ascii_hexdigit() || b"-.#".contains(&byte);
     match folder {
         _ if !rest.bytes().all(is_plain) => None,
@@ -173,17 +182,18 @@ pub(super) fn run_of(name: &str) -> Option<u64> {
     }
 }
 
-fn numbered(number: u64) -> String {
+fn manifest_name(number: u64) -> String {
     format!("{MANIFESTS}/{number:012}")
 }
 
 /// Returns the highest number of a manifest, at least `known`.
 async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
     if let Some(names) = storage.list(MANIFESTS).await? {
-        let number = |name: &String| run_of(name).filter(|run| numbered(*run) == *name);
+        let number = |name: &String| run_number(name).filter(|run| manifest_name(*run) == *name);
         return Ok(names.keys().filter_map(number).fold(known, u64::max));
     }
-    while storage.len(&numbered(known + 1)).await?.is_some() {
+
+    while storage.len(&manifest_name(known + 1)).await?.is_some() {
         known += 1;
     }
     Ok(known)
@@ -206,7 +216,13 @@ mod tests {
     async fn a_run_that_was_overtaken_publishes_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let storage = Storage::open(folder.path().to_str().unwrap(), false).unwrap();
-        let newest = async || Published::find(&storage).await.unwrap().manifest.unwrap();
+        let newest = async || {
+            ManifestState::find(&storage)
+                .await
+                .unwrap()
+                .manifest
+                .unwrap()
+        };
         publish(&storage, &manifest(1, 10)).await.unwrap();
         publish(&storage, &manifest(1, 11)).await.unwrap_err();
         assert_eq!(newest().await.size, 10);

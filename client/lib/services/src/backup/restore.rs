@@ -12,14 +12,14 @@ use candor_node::env::real::RealEnv;
 
 use super::audit::Audit;
 use super::checkpoints::CheckpointReader;
-use super::damage::{Damaged, or_damaged};
+use super::damage::{DamagedFile, catch_damage};
 use super::encoding::Value;
 use super::holds::held_values;
-use super::later_entries::{LaterEntries, Source};
+use super::later_entries::{EntrySource, LaterEntries};
 use super::location::{EntryReader, Location};
 use super::manifest::{Manifest, Tier};
-use super::published::Published;
-use super::verify::Expected;
+use super::published::ManifestState;
+use super::verify::ExpectedValues;
 use super::{Generation, Progress, Summary};
 use crate::human::Count;
 
@@ -65,13 +65,14 @@ pub async fn restore(
     let plan = Plan::new(location, request.generation).await?;
     let mut sources = Vec::new();
     for name in request.reapply_from {
-        sources.push(Source::open(name, location).await?);
+        sources.push(EntrySource::open(name, location).await?);
     }
 
     let name = request.folder.display();
     let context = || format!("`{name}`");
     let env = RealEnv::open(request.folder).with_context(context)?;
     let node = Restore::begin(env).with_context(context)?;
+
     let audit = Audit::new(policy, location, &plan.manifest, progress);
     let written = Box::pin(plan.write(node, audit, &sources)).await;
     written.with_context(|| {
@@ -92,16 +93,20 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     async fn new(location: &'a Location, number: Option<u64>) -> anyhow::Result<Self> {
-        let published = Published::find(&location.storage).await?;
-        let spare = |damage: &Damaged| format!("{damage}, so the other manifest is used");
-        let warnings = published.damaged.iter().map(spare).collect();
+        let published = ManifestState::find(&location.storage).await?;
+        let warning = |damage: &DamagedFile| format!("{damage}, so the other manifest is used");
+        let warnings = published.damaged.iter().map(warning).collect();
         let manifest = published.require(&location.storage)?;
+
+        // Fail before anything is written if a file is in an archive that was not named.
         for entries in &manifest.entries {
-            location.holder(&entries.file)?;
+            location.storage_for(&entries.file)?;
         }
 
         let mut generations = manifest.generations.iter();
-        let generation = generations.rfind(|it| number.is_none_or(|number| it.number == number));
+        let generation =
+            generations.rfind(|candidate| number.is_none_or(|number| candidate.number == number));
+
         let mut plan = Self {
             generation: *generation.context("no such generation: see `candor backup list`")?,
             audited_size: manifest.size,
@@ -119,7 +124,7 @@ impl<'a> Plan<'a> {
         let size = self.generation.entries;
         for stored in self.manifest.entries.clone() {
             if (size..self.audited_size).contains(&stored.entries.start)
-                && let Err(damage) = or_damaged(self.location.load(&stored.file).await)?
+                && let Err(damage) = catch_damage(self.location.load(&stored.file).await)?
             {
                 self.end_audit_by(stored.entries.start, &damage);
             }
@@ -127,7 +132,7 @@ impl<'a> Plan<'a> {
 
         for stored in std::mem::take(&mut self.manifest.checkpoints) {
             if stored.last > size
-                && let Err(damage) = or_damaged(self.location.load(&stored.file).await)?
+                && let Err(damage) = catch_damage(self.location.load(&stored.file).await)?
             {
                 if matches!(stored.tier, Tier::Change | Tier::End) {
                     self.end_audit_by(stored.last - 1, &damage);
@@ -141,14 +146,16 @@ impl<'a> Plan<'a> {
         }
 
         let manifest = &self.manifest;
-        let audited = self.audited_size;
-        let ends = manifest.generations.iter().map(|it| it.entries);
-        let ends = ends.filter(|end| *end <= audited && manifest.end_at(*end).is_some());
-        self.audited_size = ends.fold(size, u64::max);
+        self.audited_size = manifest
+            .generations
+            .iter()
+            .map(|generation| generation.entries)
+            .filter(|end| *end <= self.audited_size && manifest.end_at(*end).is_some())
+            .fold(size, u64::max);
         Ok(())
     }
 
-    fn end_audit_by(&mut self, size: u64, damage: &Damaged) {
+    fn end_audit_by(&mut self, size: u64, damage: &DamagedFile) {
         self.audited_size = self.audited_size.min(size);
         self.lacks_checkpoints = true;
         self.warnings.push(format!(
@@ -161,7 +168,7 @@ impl<'a> Plan<'a> {
         &self,
         mut node: Restore<RealEnv>,
         mut audit: Audit<'_>,
-        sources: &[Source],
+        sources: &[EntrySource],
     ) -> anyhow::Result<Restored> {
         let location = self.location;
         let manifest = &self.manifest;
@@ -182,6 +189,7 @@ impl<'a> Plan<'a> {
         let entries = EntryReader::new(location, &manifest.entries, 0..size);
         let on_hold = held_values(entries, &redo, &later.erased).await?;
         expected.erase(later.erased.difference(&on_hold).chain(&audited.erased));
+
         let write = |values: &[Value]| {
             for value in values {
                 node.value(&value.name.0, &value.bytes)?;
@@ -189,11 +197,13 @@ impl<'a> Plan<'a> {
             Ok(node.save()?)
         };
         let outputs = expected.read(location, manifest, size, write).await?;
+
         let missing_outputs = match expected.awaited().count() {
             // The entries that cannot be read may have erased them.
             count if count == 0 || self.audited_size < manifest.size => count.try_into()?,
             _ => expected.require_absent(location, manifest).await?,
         };
+
         let sealed = self.write_checkpoints(&mut node).await?;
         node.redo(&redo)?;
         node.finish()?;
@@ -217,10 +227,10 @@ impl<'a> Plan<'a> {
         &self,
         node: &mut Restore<RealEnv>,
         audit: &mut Audit<'_>,
-    ) -> anyhow::Result<(Expected, LaterEntries)> {
+    ) -> anyhow::Result<(ExpectedValues, LaterEntries)> {
         let files = &self.manifest.entries;
         let size = self.generation.entries;
-        let mut expected = Expected::default();
+        let mut expected = ExpectedValues::default();
         let mut genesis = None;
         let mut head = ChainHash::EMPTY;
         let mut reader = EntryReader::new(self.location, files, 0..size);
@@ -228,8 +238,12 @@ impl<'a> Plan<'a> {
             for line in &lines {
                 expected.add(audit.entry(line).await?);
             }
-            genesis = genesis.or_else(|| lines.first().map(|line| line.to_vec()));
-            head = lines.last().map_or(head, |line| ChainHash::of(line));
+            if genesis.is_none() {
+                genesis = lines.first().map(|line| line.to_vec());
+            }
+            if let Some(last) = lines.last() {
+                head = ChainHash::of(last);
+            }
             node.entries(&lines.iter().map(|line| &**line).collect::<Vec<_>>())?;
         }
 
@@ -250,18 +264,20 @@ impl<'a> Plan<'a> {
         let mut reader = CheckpointReader::after(self.location, &self.manifest, 0);
         let size = self.generation.entries;
         let mut batch = Vec::new();
-        let mut last = (0, Micros(0));
-        while let Some(stated) = reader.next_upto(size).await? {
-            last = (stated.size, stated.sealed);
-            batch.push(stated.note.to_vec());
+        let mut last_size = 0;
+        let mut last_sealed = Micros(0);
+        while let Some(checkpoint) = reader.next_upto(size).await? {
+            last_size = checkpoint.size;
+            last_sealed = checkpoint.sealed;
+            batch.push(checkpoint.note.to_vec());
             if batch.len() == CHECKPOINT_BATCH {
                 node.checkpoints(&std::mem::take(&mut batch))?;
             }
         }
 
         node.checkpoints(&batch)?;
-        ensure!(last.0 == size, "the generation's checkpoint is missing");
-        Ok(last.1)
+        ensure!(last_size == size, "the generation's checkpoint is missing");
+        Ok(last_sealed)
     }
 }
 

@@ -6,11 +6,11 @@ use anyhow::{Context as _, bail};
 use candor_ledger::policy::Policy;
 
 use super::audit::Audit;
-use super::damage::Damaged;
+use super::damage::DamagedFile;
 use super::encoding::{Reference, Value, ValueName, references, values};
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
-use super::published::Published;
+use super::published::ManifestState;
 use super::{Progress, Summary};
 
 /// The result of [`verify`].
@@ -29,12 +29,15 @@ pub async fn verify(
     policy: &Policy,
     progress: Progress<'_>,
 ) -> anyhow::Result<Verified> {
-    let published = Published::find(&location.storage).await?;
+    let published = ManifestState::find(&location.storage).await?;
     published.require_intact()?;
     let manifest = published.require(&location.storage)?;
+
     let verified = verify_files(location, &manifest, policy, progress).await;
-    if verified.as_ref().is_err_and(anyhow::Error::is::<Damaged>)
-        && Published::find(&location.storage).await?.number > manifest.number
+    if verified
+        .as_ref()
+        .is_err_and(anyhow::Error::is::<DamagedFile>)
+        && ManifestState::find(&location.storage).await?.number > manifest.number
     {
         bail!("a run updated the backup while it was being verified: verify it again");
     }
@@ -48,7 +51,7 @@ pub(super) async fn verify_files(
     progress: Progress<'_>,
 ) -> anyhow::Result<Verified> {
     let mut audit = Audit::new(policy, location, manifest, progress);
-    let mut expected = Expected::default();
+    let mut expected = ExpectedValues::default();
     let mut entries = EntryReader::new(location, &manifest.entries, 0..manifest.size);
     while let Some(lines) = entries.next().await? {
         for line in lines {
@@ -62,7 +65,13 @@ pub(super) async fn verify_files(
         .read(location, manifest, manifest.size, |_| Ok(()))
         .await?;
     let missing_outputs = expected.require_absent(location, manifest).await?;
-    for digests in manifest.values.iter().filter_map(|it| it.digests.as_ref()) {
+
+    // Loading a file verifies its digest.
+    for digests in manifest
+        .values
+        .iter()
+        .filter_map(|stored| stored.digests.as_ref())
+    {
         location.load(digests).await?;
     }
 
@@ -78,7 +87,7 @@ pub(super) async fn verify_files(
 
 /// The values that a ledger's entries refer to.
 #[derive(Default)]
-pub(super) struct Expected(BTreeMap<ValueName, State>);
+pub(super) struct ExpectedValues(BTreeMap<ValueName, State>);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -87,7 +96,7 @@ enum State {
     Settled,
 }
 
-impl Expected {
+impl ExpectedValues {
     pub(super) fn add(&mut self, references: Vec<Reference>) {
         let awaited = |reference: Reference| (reference.name, State::Awaited);
         self.0.extend(references.into_iter().map(awaited));
@@ -109,7 +118,11 @@ impl Expected {
         mut each: impl FnMut(&[Value]) -> anyhow::Result<()>,
     ) -> anyhow::Result<u64> {
         let mut count = 0;
-        for stored in manifest.values.iter().filter(|it| it.entries.start < size) {
+        for stored in manifest
+            .values
+            .iter()
+            .filter(|stored| stored.entries.start < size)
+        {
             let mut awaited = Vec::new();
             for value in values(&location.load(&stored.file).await?)? {
                 match self.settle(&value.name) {
@@ -131,8 +144,10 @@ impl Expected {
 
     /// Returns the values that were not found.
     pub(super) fn awaited(&self) -> impl Iterator<Item = &ValueName> {
-        let awaited = self.0.iter().filter(|(_, state)| **state == State::Awaited);
-        awaited.map(|(name, _)| name)
+        self.0
+            .iter()
+            .filter(|(_, state)| **state == State::Awaited)
+            .map(|(name, _)| name)
     }
 
     /// Requires that the backup lists each value that was not found as absent. Returns their number.

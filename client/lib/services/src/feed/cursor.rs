@@ -52,7 +52,7 @@ impl Cursor {
 
 /// The JSON in a cursor file.
 #[derive(Deserialize, Serialize)]
-struct Stored {
+struct StoredCursor {
     version: u32,
     origin: String,
     next: u64,
@@ -63,8 +63,8 @@ struct Stored {
     file_len: Option<u64>,
 }
 
-impl Stored {
-    fn of(cursor: &Cursor) -> Self {
+impl StoredCursor {
+    fn from_cursor(cursor: &Cursor) -> Self {
         let nodes = cursor.tree.nodes().iter();
         Self {
             version: VERSION,
@@ -85,8 +85,13 @@ impl Stored {
             version == VERSION,
             "it has version {version}, which needs a newer `candor`"
         );
-        let nodes = stored.frontier.iter().map(|it| parse_hex(it).map(NodeHash));
-        let nodes = nodes.collect::<Option<_>>().context("invalid hash")?;
+
+        let nodes = stored
+            .frontier
+            .iter()
+            .map(|hash| parse_hex(hash).map(NodeHash))
+            .collect::<Option<_>>()
+            .context("invalid hash")?;
         Ok(Cursor {
             origin: stored.origin,
             tree: Frontier::from_nodes(TreeSize(stored.next), nodes)?,
@@ -114,6 +119,7 @@ impl CursorFile {
             !path.is_dir(),
             "the cursor `{name}` is a directory: name a file"
         );
+
         let lock = file::lock(&with_suffix(&path, ".lock")).with_context(cannot_use)?;
         let lock = lock.with_context(|| format!("another feed is using the cursor `{name}`"))?;
         Ok(Self { path, _lock: lock })
@@ -132,7 +138,8 @@ impl CursorFile {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.with_context(|| format!("cannot read the cursor `{name}`"))?,
         };
-        let cursor = Stored::parse(&bytes).with_context(|| {
+
+        let cursor = StoredCursor::parse(&bytes).with_context(|| {
             format!(
                 "`{name}` is not a valid cursor (restore it, or name a new file and pass --from)"
             )
@@ -147,7 +154,7 @@ impl CursorFile {
 
     /// Replaces the file atomically and durably.
     pub(super) fn save(&self, cursor: &Cursor) -> anyhow::Result<()> {
-        let text = serde_json::to_string(&Stored::of(cursor))? + "\n";
+        let text = serde_json::to_string(&StoredCursor::from_cursor(cursor))? + "\n";
         let temporary = with_suffix(&self.path, ".tmp");
         AtomicWrite::new(&self.path)
             .temporary(&temporary)

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::cursor::{Cursor, CursorFile};
-use super::line::{Kind, Line};
+use super::line::{FeedLine, Kind};
 use super::outcome::Outcome;
 use super::retry::{Backoff, Shutdown};
 use super::sink::Sink;
@@ -29,7 +29,7 @@ pub(super) struct Delivery<'a> {
     retry_limit: Option<Duration>,
     shutdown: Shutdown,
     report: Report<'a>,
-    warned: Option<Instant>,
+    last_warning: Option<Instant>,
 }
 
 impl<'a> Delivery<'a> {
@@ -50,7 +50,7 @@ impl<'a> Delivery<'a> {
             retry_limit: options.retry_limit(),
             shutdown,
             report,
-            warned: None,
+            last_warning: None,
         };
         delivery.advance(&[])?;
         Ok(delivery)
@@ -60,17 +60,18 @@ impl<'a> Delivery<'a> {
         &self.cursor
     }
 
-    pub(super) async fn deliver(&mut self, mut lines: &[Line]) -> anyhow::Result<()> {
+    pub(super) async fn deliver(&mut self, mut lines: &[FeedLine]) -> anyhow::Result<()> {
         while !lines.is_empty() {
-            let sent;
-            (sent, lines) = lines.split_at(self.send_batch(lines).await?);
+            let count = self.send_batch(lines).await?;
+            let (sent, remaining) = lines.split_at(count);
             self.advance(sent)?;
+            lines = remaining;
         }
         Ok(())
     }
 
     /// Sends the first of these lines until they are accepted, and returns their number.
-    async fn send_batch(&mut self, lines: &[Line]) -> anyhow::Result<usize> {
+    async fn send_batch(&mut self, lines: &[FeedLine]) -> anyhow::Result<usize> {
         let mut backoff = Backoff::new(&self.shutdown, self.report, self.retry_limit);
         loop {
             self.shutdown.check()?;
@@ -101,7 +102,7 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    fn advance(&mut self, delivered: &[Line]) -> anyhow::Result<()> {
+    fn advance(&mut self, delivered: &[FeedLine]) -> anyhow::Result<()> {
         let cursor = &mut self.cursor;
         for line in delivered {
             cursor.time = line.time;
@@ -114,20 +115,24 @@ impl<'a> Delivery<'a> {
 
         if let Err(ahead) = require_past(cursor.time)
             && self
-                .warned
+                .last_warning
                 .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {
-            self.warned = Some(Instant::now());
+            self.last_warning = Some(Instant::now());
             let warning = format!("the feed cannot tell whether its node has stalled: {ahead}");
             (self.report)(Event::Warning(warning));
         }
+
         cursor.file_len = self.sink.file_len();
-        self.file.as_ref().map_or(Ok(()), |file| file.save(cursor))
+        match &self.file {
+            Some(file) => file.save(cursor),
+            None => Ok(()),
+        }
     }
 }
 
 /// Returns as many lines as the limits allow, and at least one.
-fn first_batch(lines: &[Line], count_max: usize) -> &[Line] {
+fn first_batch(lines: &[FeedLine], count_max: usize) -> &[FeedLine] {
     let mut len = 0;
     let fitting = lines.iter().take(count_max).take_while(|line| {
         len += line.text.len() + 1;
@@ -136,10 +141,10 @@ fn first_batch(lines: &[Line], count_max: usize) -> &[Line] {
     lines.split_at(fitting.count().max(1)).0
 }
 
-fn rejected(reason: &str, batch: &[Line], cursor: &Cursor) -> Rejected {
+fn rejected(reason: &str, batch: &[FeedLine], cursor: &Cursor) -> Rejected {
     let next = cursor.next();
     let last = batch.last();
-    let (batch, otherwise) = match (last.and_then(Line::seq), last.map(|line| &line.kind)) {
+    let (batch, otherwise) = match (last.and_then(FeedLine::seq), last.map(|line| &line.kind)) {
         (Some(last), _) if last == next => (
             format!("entry {last}"),
             format!("pass `--skip-to {}` to leave it out", last.0 + 1),

@@ -59,21 +59,23 @@ impl LineFile {
     }
 
     fn write(&mut self, lines: &[u8]) -> anyhow::Result<()> {
-        let mut present = 0;
+        let mut written_len = 0;
         let expected = self.confirmed + u64::try_from(self.unconfirmed.len())?;
         if self.file.metadata()?.len() != expected {
             // Log rotation has truncated the file in place.
             self.unconfirmed.clear();
         } else if lines.starts_with(&self.unconfirmed) || self.unconfirmed.starts_with(lines) {
-            present = lines.len().min(self.unconfirmed.len());
-            self.unconfirmed.drain(..present);
+            // The previous process wrote these same bytes before it died.
+            written_len = lines.len().min(self.unconfirmed.len());
+            self.unconfirmed.drain(..written_len);
         } else {
+            // It wrote something else. Complete lines stay, and only a torn one is cut off.
             let complete = u64::try_from(complete_len(&self.unconfirmed))?;
             self.file.set_len(self.confirmed + complete)?;
             self.unconfirmed.clear();
         }
 
-        self.file.write_all(lines.split_at(present).1)?;
+        self.file.write_all(lines.split_at(written_len).1)?;
         self.file.sync_data()?;
         let len = self.file.metadata()?.len();
         self.confirmed = len.saturating_sub(u64::try_from(self.unconfirmed.len())?);
@@ -83,9 +85,10 @@ impl LineFile {
 
 fn open_locked(path: &Path) -> anyhow::Result<File> {
     ensure!(
-        fs::metadata(path).map_or(true, |it| it.is_file()),
+        fs::metadata(path).map_or(true, |metadata| metadata.is_file()),
         "it is not a regular file; to write to a pipe, omit --out"
     );
+
     let mut options = File::options();
     options.read(true).append(true).create(true).mode(0o640);
     let file = try_lock(options.open(path)?)?.context("another feed is writing to it")?;
@@ -104,7 +107,8 @@ fn split(file: &File, confirmed: Option<u64>) -> anyhow::Result<(u64, Vec<u8>)> 
     // After a power failure, a file can end in zeros.
     let is_ours = confirmed.is_some() && (start == 0 || !complete.is_empty());
     ensure!(
-        torn.first().is_none_or(|it| is_ours && b"{\0".contains(it)),
+        torn.first()
+            .is_none_or(|byte| is_ours && b"{\0".contains(byte)),
         "its last line is incomplete, and this feed did not write it"
     );
 
@@ -113,7 +117,7 @@ fn split(file: &File, confirmed: Option<u64>) -> anyhow::Result<(u64, Vec<u8>)> 
         Some(before) => tail.get(before) == Some(&b'\n'),
         None => start == 0,
     };
-    let at = confirmed.and_then(|it| usize::try_from(it.checked_sub(start)?).ok());
+    let at = confirmed.and_then(|len| usize::try_from(len.checked_sub(start)?).ok());
     let at = at.filter(starts_line).unwrap_or(complete.len());
     Ok((start + u64::try_from(at)?, tail.split_off(at)))
 }
@@ -129,10 +133,10 @@ mod tests {
     #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
     use super::*;
 
-    fn resume(left: &str, confirmed: Option<u64>, batches: &[&str]) -> anyhow::Result<String> {
+    fn resume(existing: &str, confirmed: Option<u64>, batches: &[&str]) -> anyhow::Result<String> {
         let dir = tempfile::tempdir()?;
         let path = dir.path().join("feed.jsonl");
-        fs::write(&path, left)?;
+        fs::write(&path, existing)?;
         let mut file = LineFile::open(&path, confirmed)?;
         for batch in batches {
             file.append(batch.as_bytes())?;
@@ -153,13 +157,16 @@ mod tests {
 
     #[test]
     fn only_a_torn_line_of_the_feed_is_ever_removed() {
-        for (left, confirmed, expected) in [
+        for (existing, confirmed, expected) in [
             ("{0}\n{other}\n{to", 4, "{0}\n{other}\n{1}\n"),
             ("{0}\n\0\0\0", 4, "{0}\n{1}\n"),
             ("{rotated}\n{to", 4, "{rotated}\n{1}\n"),
             ("{to", 400, "{1}\n"),
         ] {
-            assert_eq!(resume(left, Some(confirmed), &["{1}\n"]).unwrap(), expected);
+            assert_eq!(
+                resume(existing, Some(confirmed), &["{1}\n"]).unwrap(),
+                expected
+            );
         }
         resume("{\"foreign\": true}", None, &[]).unwrap_err();
         resume("{0}\nforeign", Some(4), &[]).unwrap_err();

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::cursor::{Cursor, CursorFile};
 use super::delivery::Delivery;
-use super::line::Line;
+use super::line::FeedLine;
 use super::retry::{Backoff, Shutdown};
 use super::sink::Sink;
 use super::{Event, Options, Report, position};
@@ -18,7 +18,7 @@ use super::{Event, Options, Report, position};
 const REMEDY: &str = "It was restored from a backup, or rewritten. Keep the cursor and the \
                       delivered lines as evidence; to feed this ledger anyway, name a new cursor";
 
-pub(super) struct Follower<'a> {
+pub(super) struct FeedRunner<'a> {
     client: &'a Client,
     ledger: candor_client::Follower,
     options: &'a Options,
@@ -27,7 +27,7 @@ pub(super) struct Follower<'a> {
     checkpoint_sent: Option<Instant>,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> FeedRunner<'a> {
     pub(super) fn new(
         client: &'a Client,
         options: &'a Options,
@@ -53,8 +53,9 @@ impl<'a> Follower<'a> {
     ) -> anyhow::Result<()> {
         let client = self.client;
         let options = self.options;
-        let cursor = self.retrying(async || self.open(stored.clone()).await);
-        let cursor = cursor.await?;
+        let cursor = self
+            .retrying(async || self.open(stored.clone()).await)
+            .await?;
         let first = cursor.next();
         (self.report)(Event::Started {
             origin: client.origin().to_owned(),
@@ -62,8 +63,9 @@ impl<'a> Follower<'a> {
             ignores_from: stored.is_some() && options.from.is_some(),
         });
 
-        let gap = cursor.gap_from;
-        let gap = gap.map(|from| Line::gap(&cursor.origin, from, &cursor.tree, cursor.time));
+        let gap = cursor
+            .gap_from
+            .map(|from| FeedLine::gap(&cursor.origin, from, &cursor.tree, cursor.time));
         let mut delivery = Delivery::start(
             sink,
             file,
@@ -73,6 +75,7 @@ impl<'a> Follower<'a> {
             self.report,
         )?;
         delivery.deliver(gap.as_slice()).await?;
+
         loop {
             let passed = delivery.cursor().tree.size();
             let checkpoint = self.retrying(async || self.latest(passed).await).await?;
@@ -83,6 +86,7 @@ impl<'a> Follower<'a> {
                 (self.report)(Event::Finished { first, next });
                 return Ok(());
             }
+
             let pause = tokio::time::sleep(options.poll_interval);
             self.shutdown.guard(pause).await?;
         }
@@ -91,14 +95,21 @@ impl<'a> Follower<'a> {
     /// Returns the cursor to start from, verified against the ledger.
     async fn open(&self, stored: Option<Cursor>) -> anyhow::Result<Cursor> {
         let client = self.client;
-        let from = self.options.from.filter(|_| stored.is_none());
+        // `--from` positions only a new cursor.
+        let from = if stored.is_none() {
+            self.options.from
+        } else {
+            None
+        };
         let mut cursor = stored.unwrap_or_else(|| Cursor::at_genesis(client.origin()));
+
         let passed = cursor.tree.size();
         let checkpoint = self.latest(passed).await?;
         ensure!(
             self.ledger.is_prefix(&cursor.tree, &checkpoint).await?,
             "the ledger's first {passed} entries are not those that the cursor has passed. {REMEDY}"
         );
+
         for start in from.into_iter().chain(self.options.skip_to) {
             position::skip_to(client, &checkpoint, &mut cursor, start).await?;
         }
@@ -141,14 +152,14 @@ impl<'a> Follower<'a> {
     }
 
     /// Converts the verified page that follows the cursor, up to an entry that must not be hidden.
-    fn lines(&self, page: &[RangeItem], cursor: &Cursor) -> anyhow::Result<Vec<Line>> {
+    fn lines(&self, page: &[RangeItem], cursor: &Cursor) -> anyhow::Result<Vec<FeedLine>> {
         let mut lines = Vec::with_capacity(page.len());
         let mut time = cursor.time;
         for (item, seq) in page.iter().zip((cursor.next().0..).map(Seq)) {
             let line = match item {
-                RangeItem::Entry(bytes) => Line::entry(seq, bytes)?,
+                RangeItem::Entry(bytes) => FeedLine::entry(seq, bytes)?,
                 RangeItem::Hidden(leaf) if self.options.allow_hidden => {
-                    Line::hidden(seq, *leaf, time)
+                    FeedLine::hidden(seq, *leaf, time)
                 }
                 RangeItem::Hidden(_) => break,
             };
@@ -172,7 +183,9 @@ impl<'a> Follower<'a> {
             .is_none_or(|at| at.elapsed() >= interval);
         let is_new = delivery.cursor().checkpoint < checkpoint.size();
         if is_due && is_new {
-            delivery.deliver(&[Line::checkpoint(checkpoint)]).await?;
+            delivery
+                .deliver(&[FeedLine::checkpoint(checkpoint)])
+                .await?;
             self.checkpoint_sent = Some(Instant::now());
         }
         Ok(())

@@ -7,7 +7,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use serde_json::{Value, json};
 
-pub(super) struct Line {
+pub(super) struct FeedLine {
     /// One JSON object, without LF.
     pub(super) text: String,
     pub(super) time: Micros,
@@ -29,16 +29,18 @@ pub(super) enum Kind {
     Gap(TreeSize),
 }
 
-impl Line {
+impl FeedLine {
     /// Reads a verified entry as plain JSON, so that entries of a newer format pass too.
     pub(super) fn entry(seq: Seq, bytes: &[u8]) -> anyhow::Result<Self> {
         let read = || {
             let text = str::from_utf8(bytes).ok()?;
             let json: Value = serde_json::from_str(text).ok()?;
             let time = Micros::parse(json.get("time")?.as_str()?).ok()?;
-            let is_valid = json.get("seq")? == seq.0 && !text.contains(['\n', '\r']);
+            if json.get("seq")? != seq.0 || text.contains(['\n', '\r']) {
+                return None;
+            }
             let leaf = leaf_hash(bytes);
-            is_valid.then(|| Self {
+            Some(Self {
                 text: text.to_owned(),
                 time,
                 kind: Kind::Entry { seq, leaf, json },

@@ -26,7 +26,7 @@ mod sink;
 use cursor::CursorFile;
 pub use delivery::Rejected;
 use file::LineFile;
-use follower::Follower;
+use follower::FeedRunner;
 use otlp::Exporter;
 pub use otlp::{OtlpOptions, Timestamp};
 pub use position::Start;
@@ -87,7 +87,10 @@ impl Default for Options {
 
 impl Options {
     fn retry_limit(&self) -> Option<Duration> {
-        self.retry_for.or(self.once.then_some(ONCE_RETRY_FOR))
+        match self.retry_for {
+            None if self.once => Some(ONCE_RETRY_FOR),
+            limit => limit,
+        }
     }
 }
 
@@ -131,8 +134,9 @@ pub async fn run(
     stop: impl Future<Output = ()> + Send + 'static,
     report: impl Fn(Event) + Sync,
 ) -> anyhow::Result<()> {
-    let exporter = options.otlp.as_ref();
-    let exporter = exporter
+    let exporter = options
+        .otlp
+        .as_ref()
         .map(|otlp| Exporter::new(otlp, client.origin()))
         .transpose()?;
     let file = options
@@ -144,6 +148,7 @@ pub async fn run(
         Some(file) => file.load(client.origin())?,
         None => None,
     };
+
     let sink = match (exporter, &options.out) {
         (Some(exporter), _) => Sink::Otlp(Box::new(exporter)),
         (None, Some(out)) if file.as_ref().is_some_and(|file| file.uses(out)) => {
@@ -164,10 +169,12 @@ pub async fn run(
         }
         (None, None) => Sink::Stdout(Box::new(stdout)),
     };
-    let follower = Follower::new(client, options, Shutdown::after(stop), &report);
+
+    let follower = FeedRunner::new(client, options, Shutdown::after(stop), &report);
     follower.run(sink, file, stored).await
 }
 
 fn has_data(path: &Path) -> bool {
-    path.metadata().is_ok_and(|it| it.is_file() && it.len() > 0)
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0)
 }

@@ -10,7 +10,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, leaf_hash};
 
 use super::cursor::Cursor;
-use super::line::Line;
+use super::line::FeedLine;
 use crate::Usage;
 use crate::clock::now;
 
@@ -84,8 +84,11 @@ async fn tree_before(
     next: Seq,
 ) -> anyhow::Result<(Frontier, Micros)> {
     let last = checkpoint.size().last().context("the ledger is empty")?;
+    // A range cannot start past the last entry. In that case read the last entry, and add it to the
+    // tree below.
     let first = next.min(last);
     let mut range = client.range(first, last, Arc::clone(checkpoint))?;
+
     let mut seq = first;
     while let Some(page) = range.page().await? {
         for item in page {
@@ -94,7 +97,7 @@ async fn tree_before(
                 if next > last {
                     tree.push(leaf_hash(&bytes));
                 }
-                return Ok((tree, Line::entry(seq, &bytes)?.time));
+                return Ok((tree, FeedLine::entry(seq, &bytes)?.time));
             }
             seq.0 += 1;
         }

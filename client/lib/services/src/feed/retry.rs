@@ -79,9 +79,11 @@ impl<'a> Backoff<'a> {
         let wait = self
             .delays
             .next_delay()
-            .mul_f64(rand::random_range(0.5..=1.0));
-        let wait = wait.max(at_least);
-        if let Some(limit) = self.limit.filter(|it| self.started.elapsed() + wait > *it) {
+            .mul_f64(rand::random_range(0.5..=1.0))
+            .max(at_least);
+        if let Some(limit) = self.limit
+            && self.started.elapsed() + wait > limit
+        {
             let limit = HumanDuration(limit);
             bail!("{reason}; giving up, because --retry-for is {limit}: run the feed again later");
         }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use anyhow::Context as _;
 
 use super::file::LineFile;
-use super::line::Line;
+use super::line::FeedLine;
 use super::otlp::Exporter;
 use super::outcome::Outcome;
 
@@ -23,8 +23,8 @@ pub struct ClosedPipe;
 
 impl Sink {
     /// Makes one attempt. An error is a problem that neither a retry nor skipping entries solves.
-    pub(super) async fn send(&mut self, lines: &[Line]) -> anyhow::Result<Outcome> {
-        let text = || -> String { lines.iter().flat_map(|it| [&*it.text, "\n"]).collect() };
+    pub(super) async fn send(&mut self, lines: &[FeedLine]) -> anyhow::Result<Outcome> {
+        let text = || -> String { lines.iter().flat_map(|line| [&*line.text, "\n"]).collect() };
         match self {
             Self::Otlp(exporter) => return exporter.export(lines).await,
             Self::File(file) => file.append(text().as_bytes())?,

@@ -28,7 +28,7 @@ pub(super) enum Freshness {
     Request(TreeSize),
 }
 
-pub(super) struct Follower {
+pub(super) struct Indexer {
     pub(super) client: Client,
     ledger: candor_client::Follower,
     directory: Directory,
@@ -40,7 +40,7 @@ pub(super) struct Follower {
     rebuilds: Counter,
 }
 
-impl Follower {
+impl Indexer {
     pub(super) fn open(
         client: Client,
         dir: &Path,
@@ -57,15 +57,15 @@ impl Follower {
             runs: Gauge::default(),
             rebuilds: Counter::default(),
         };
-        let covered = follower.covered.clone();
-        let runs = follower.runs.clone();
+
+        let help = "Entries under recorded runs";
         registry.register(
             "candor_index_covered_entries",
-            "Entries under recorded runs",
-            covered,
+            help,
+            follower.covered.clone(),
         );
-        registry.register("candor_index_runs", "Runs that a proof shows", runs);
-
+        let help = "Runs that a proof shows";
+        registry.register("candor_index_runs", help, follower.runs.clone());
         let help = "Times that the index was damaged or of another history, and was rebuilt";
         registry.register("candor_index_rebuilds", help, follower.rebuilds.clone());
         Ok(follower)
@@ -105,14 +105,16 @@ impl Follower {
             Freshness::NewEntries => TreeSize(u64::MAX),
             Freshness::Request(size) => size,
         };
+
         if builder.cover().size() < min_size {
             let checkpoint = self.checkpoint(builder.size(), freshness).await?;
             builder = self.read(builder, &checkpoint).await?;
+
             let until = builder.cover().runs().last().map(|run| run.until);
-            let is_dated =
+            let is_outdated =
                 until.is_none_or(|until| until.plus_millis(IDLE_REUSE_MS) < checkpoint.sealed());
             let wants_date = matches!(freshness, Freshness::Request(_));
-            if builder.has_new_leaves()? || (wants_date && is_dated) {
+            if builder.has_new_leaves()? || (wants_date && is_outdated) {
                 builder = self.record_run(builder).await?;
             }
         }
@@ -125,11 +127,15 @@ impl Follower {
 
     async fn take_builder(&self, slot: &mut Option<Builder>) -> anyhow::Result<Builder> {
         let must_rebuild = self.must_rebuild.swap(false, Ordering::Relaxed);
-        if let Some(builder) = slot.take().filter(|_| !must_rebuild) {
+        if let Some(builder) = slot.take()
+            && !must_rebuild
+        {
             return Ok(builder);
         }
 
-        self.rebuilds.inc_by(must_rebuild.into());
+        if must_rebuild {
+            self.rebuilds.inc();
+        }
         let directory = self.directory.clone();
         blocking(move || {
             if must_rebuild {
@@ -217,6 +223,7 @@ impl Follower {
             }
             added => added.context("cannot record the index run")?.seq(),
         };
+
         let from = run.run().from.0;
         let to = run.run().to.0;
         tracing::info!(from, to, record = record.0, "recorded an index run");

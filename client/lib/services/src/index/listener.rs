@@ -32,6 +32,7 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
              `ca_file`, `certificate_file` and `key_file` in `[index]`, or none with a loopback address"
         ),
     };
+
     let listener = std::net::TcpListener::bind(address)
         .with_context(|| format!("cannot listen on `{address}` (`index.listen`)"))?;
     listener.set_nonblocking(true)?;
@@ -39,9 +40,9 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
     let accepted = stream::unfold(TcpListener::from_std(listener)?, |listener| async {
         Some((server::accept(&listener).await, listener))
     });
-    let secured = accepted.map(move |stream| secure(stream, tls.clone()));
-    let secured = secured.buffer_unordered(HANDSHAKES_MAX);
-    Ok(secured
+    Ok(accepted
+        .map(move |stream| secure(stream, tls.clone()))
+        .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|stream| async { stream.map(Ok) })
         .boxed())
 }

@@ -15,7 +15,7 @@ mod sending;
 mod service;
 mod tenants;
 
-use follower::{Follower, Freshness};
+use follower::{Freshness, Indexer};
 
 /// The keys of the table `[index]`.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -49,7 +49,7 @@ impl Settings {
 
 /// Keeps the index up to date. The service stops when this is dropped.
 pub(crate) struct Builder {
-    follower: Arc<Follower>,
+    follower: Arc<Indexer>,
     _service: JoinSet<()>,
 }
 
@@ -62,7 +62,7 @@ impl Builder {
         settings: &Settings,
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
-        let follower = Arc::new(Follower::open(client, dir, registry)?);
+        let follower = Arc::new(Indexer::open(client, dir, registry)?);
         let mut service = JoinSet::new();
         if let Some(address) = settings.listen {
             let incoming = listener::bind(address, settings)?;

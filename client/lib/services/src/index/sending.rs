@@ -26,15 +26,16 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_mins(5);
 type Part = Result<Frame<Bytes>, Status>;
 
 /// Returns the same response, and drops `permit` only once the memory of `body` is free.
-pub(super) fn holding(body: Body, permit: impl Send + 'static) -> Body {
+pub(super) fn with_permit(body: Body, permit: impl Send + 'static) -> Body {
     let (parts, receiver) = mpsc::channel(0);
     tokio::spawn(async move {
         _ = timeout(RESPONSE_TIMEOUT, send(body, parts)).await;
         drop(permit);
     });
     // A complete response ends with its trailers, before this.
-    let cut = stream::once(async { Err(Status::unavailable("the response was read too slowly")) });
-    Body::new(StreamBody::new(receiver.chain(cut)))
+    let timeout_error =
+        stream::once(async { Err(Status::unavailable("the response was read too slowly")) });
+    Body::new(StreamBody::new(receiver.chain(timeout_error)))
 }
 
 /// Returns `None` if the reader has stalled or gone.
@@ -76,7 +77,7 @@ mod tests {
         let body = Body::new(StreamBody::new(stream::iter(frames.map(Part::Ok))));
         let permits = Arc::new(Semaphore::new(1));
         let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
-        (message, holding(body, permit), permits)
+        (message, with_permit(body, permit), permits)
     }
 
     #[tokio::test(start_paused = true)]

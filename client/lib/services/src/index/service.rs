@@ -20,11 +20,12 @@ use candor_ledger::index::{
 use candor_ledger::verify::quoted;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::codegen::http;
+use tonic::metadata::MetadataMap;
 use tonic::server::Grpc;
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::follower::{Follower, Freshness, blocking};
+use super::follower::{Freshness, Indexer, blocking};
 use super::listener::Incoming;
 use super::sending;
 use super::tenants::NewTenants;
@@ -43,10 +44,10 @@ struct Permit {
     _held: Arc<SemaphorePermit<'static>>,
 }
 
-pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
+pub(super) async fn serve(indexer: Arc<Indexer>, incoming: Incoming) {
     let tenants = Arc::new(NewTenants::default());
     let route = tower::service_fn(move |request: http::Request<tonic::body::Body>| {
-        let follower = Arc::clone(&follower);
+        let indexer = Arc::clone(&indexer);
         let tenants = Arc::clone(&tenants);
         async move {
             if request.uri().path() != PROVE {
@@ -54,12 +55,12 @@ pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
                 return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
             }
 
-            let method = tower::service_fn(|request| prove(&follower, &tenants, request));
-            let grpc = Grpc::new(ProstCodec::default());
-            let mut grpc = grpc.max_decoding_message_size(REQUEST_LEN_MAX);
+            let method = tower::service_fn(|request| prove(&indexer, &tenants, request));
+            let mut grpc =
+                Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_LEN_MAX);
             let mut response = grpc.unary(method, request).await;
             Ok(match response.extensions_mut().remove::<Permit>() {
-                Some(permit) => response.map(|body| sending::holding(body, permit)),
+                Some(permit) => response.map(|body| sending::with_permit(body, permit)),
                 None => response,
             })
         }
@@ -75,35 +76,15 @@ pub(super) async fn serve(follower: Arc<Follower>, incoming: Incoming) {
 }
 
 async fn prove(
-    follower: &Arc<Follower>,
+    indexer: &Arc<Indexer>,
     tenants: &NewTenants,
     request: Request<ProveRequest>,
 ) -> Result<Response<ProveResponse>, Status> {
     let (headers, _, request) = request.into_parts();
-    let token = headers
-        .get("authorization")
-        .and_then(|value| value.to_str().ok());
-    let token = token
-        .and_then(|value| value.strip_prefix("Bearer "))
-        .ok_or_else(|| {
-            Status::unauthenticated("the index needs a token; a client certificate is not enough")
-        })?;
-
-    // Everybody with a right to read may read the genesis entry.
-    let genesis = follower.client.tenant_of_entry_as(token, Seq(0)).await;
-    genesis.map_err(|error| refused(&error))?;
-    let caller = follower.client.caller_as(Some(token)).await;
-    if caller
-        .map_err(|error| refused(&error))?
-        .is_some_and(|it| it.period.is_some())
-    {
-        let message = "the index spans the whole ledger, and this token is limited to a period";
-        return Err(Status::permission_denied(message));
-    }
-
+    let token = authenticate(indexer, &headers).await?;
     let names = parse_names(&request)?;
     let groups = parse_groups(&request)?;
-    let cover = authorized_cover(follower, tenants, &request, token).await?;
+    let cover = authorized_cover(indexer, tenants, &request, token).await?;
 
     let last = cover.size().0.saturating_sub(1);
     let to = request.to.map_or(last, |to| to.min(last));
@@ -117,9 +98,9 @@ async fn prove(
 
     let permit = PROOFS.acquire().await;
     let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
-    // The work goes on if the caller gives up.
+    // The blocking task goes on if the caller gives up, so it also holds the permit.
     let while_working = Arc::clone(&permit);
-    let runs = blocking(move || {
+    let proof = blocking(move || {
         let _permit = while_working;
         let tenant = &request.tenant;
         if names.iter().any(Name::is_wildcard)
@@ -134,25 +115,61 @@ async fn prove(
         } else {
             cover.prove_between(&groups, &entries, GROUP_LEAVES_MAX)?
         };
+
         let mut register = Vec::new();
         if request.register {
             let bounds = ProvedRegister::bounds(tenant);
             let all = Seq(0)..=Seq(last);
             register = cover.prove_between(&bounds, &all, MATCHES_MAX)?;
         }
-        let proofs = [runs, register].map(|runs| runs.iter().map(WireRun::from).collect());
-        Ok(Some(proofs))
+
+        Ok(Some(ProveResponse {
+            to,
+            runs: runs.iter().map(WireRun::from).collect(),
+            register: register.iter().map(WireRun::from).collect(),
+        }))
     });
-    let runs = runs.await.map_err(|error| failed(follower, &error))?;
-    let [runs, register] = runs.ok_or_else(|| {
-        Status::failed_precondition(
-            "the tenant has records with keyed pseudonyms, so a complete answer about a person \
+
+    let proof = proof
+        .await
+        .map_err(|error| to_status(indexer, &error))?
+        .ok_or_else(|| {
+            Status::failed_precondition(
+                "the tenant has records with keyed pseudonyms, so a complete answer about a person \
              needs its key: set `tenant_key_file` in the client configuration",
-        )
-    })?;
-    let mut response = Response::new(ProveResponse { to, runs, register });
+            )
+        })?;
+
+    let mut response = Response::new(proof);
     response.extensions_mut().insert(Permit { _held: permit });
     Ok(response)
+}
+
+/// Returns the caller's token, if a node accepts it for reads without a limit on the period.
+async fn authenticate<'a>(indexer: &Indexer, headers: &'a MetadataMap) -> Result<&'a str, Status> {
+    let token = headers
+        .get("authorization")
+        .and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "))
+        .ok_or_else(|| {
+            Status::unauthenticated("the index needs a token; a client certificate is not enough")
+        })?;
+
+    // Everybody with a right to read may read the genesis entry.
+    let client = &indexer.client;
+    client
+        .tenant_of_entry_as(token, Seq(0))
+        .await
+        .map_err(|error| token_status(&error))?;
+
+    let caller = client
+        .caller_as(Some(token))
+        .await
+        .map_err(|error| token_status(&error))?;
+    if caller.is_some_and(|caller| caller.period.is_some()) {
+        let message = "the index spans the whole ledger, and this token is limited to a period";
+        return Err(Status::permission_denied(message));
+    }
+    Ok(token)
 }
 
 fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
@@ -185,12 +202,19 @@ fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Sta
         let group = Group::of(&request.tenant, by);
         Some(group.first_guard()..=group.last_guard())
     };
-    let groups: Option<Vec<_>> = request.groups.iter().map(parse).collect();
-    let groups = groups.filter(|groups| groups.len() <= LISTABLE.len());
-    let invalid =
-        || Status::invalid_argument("expected the groups `decision`, `lifecycle` or `model`");
-    let mut bounds = groups.ok_or_else(invalid)?;
-    if let Some(events) = request.events.as_ref().filter(|_| !bounds.is_empty()) {
+    let mut bounds = request
+        .groups
+        .iter()
+        .map(parse)
+        .collect::<Option<Vec<_>>>()
+        .filter(|groups| groups.len() <= LISTABLE.len())
+        .ok_or_else(|| {
+            Status::invalid_argument("expected the groups `decision`, `lifecycle` or `model`")
+        })?;
+
+    if let Some(events) = &request.events
+        && !bounds.is_empty()
+    {
         bounds.push(events.bounds(&request.tenant));
     }
     Ok(bounds)
@@ -199,32 +223,32 @@ fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Sta
 /// Brings the index up to date for a caller who may read the tenant's entries. Only such a caller
 /// causes a run, unless the tenant has no entry to try the token on: its proofs show only guards.
 async fn authorized_cover(
-    follower: &Arc<Follower>,
+    indexer: &Arc<Indexer>,
     tenants: &NewTenants,
     request: &ProveRequest,
     token: &str,
 ) -> Result<Cover, Status> {
     let tenant = &request.tenant;
-    let failed = |error| failed(follower, &error);
-    let covering = |size| follower.refresh(Freshness::Request(TreeSize(size)));
+    let to_status = |error| to_status(indexer, &error);
+    let covering = |size| indexer.refresh(Freshness::Request(TreeSize(size)));
 
     // Any index covers size 0, so this reads and records nothing.
-    let current = covering(0).await.map_err(failed)?;
-    let mut entry = any_entry(&current, tenant).await.map_err(failed)?;
+    let current = covering(0).await.map_err(to_status)?;
+    let mut entry = any_entry(&current, tenant).await.map_err(to_status)?;
     if entry.is_none() {
-        let found = tenants.any_entry(&follower.client, tenant, current.size());
-        entry = found.await.map_err(|error| failed(error.into()))?;
+        let found = tenants.any_entry(&indexer.client, tenant, current.size());
+        entry = found.await.map_err(|error| to_status(error.into()))?;
     }
     if let Some(seq) = entry {
-        authorize(follower, seq, tenant, token).await?;
+        authorize(indexer, seq, tenant, token).await?;
     }
 
-    let cover = covering(request.min_size).await.map_err(failed)?;
+    let cover = covering(request.min_size).await.map_err(to_status)?;
     // The tenant's first entry may have arrived in between.
     if entry.is_none()
-        && let Some(seq) = any_entry(&cover, tenant).await.map_err(failed)?
+        && let Some(seq) = any_entry(&cover, tenant).await.map_err(to_status)?
     {
-        authorize(follower, seq, tenant, token).await?;
+        authorize(indexer, seq, tenant, token).await?;
     }
     Ok(cover)
 }
@@ -233,17 +257,21 @@ async fn any_entry(cover: &Cover, tenant: &str) -> anyhow::Result<Option<Seq>> {
     let cover = cover.clone();
     let tenant = tenant.to_owned();
     blocking(move || {
-        let mut entries = By::ALL.iter().map(|by| cover.any_entry(&tenant, *by));
-        entries.find_map(Result::transpose).transpose()
+        for by in By::ALL.iter().copied() {
+            if let Some(seq) = cover.any_entry(&tenant, by)? {
+                return Ok(Some(seq));
+            }
+        }
+        Ok(None)
     })
     .await
 }
 
 /// Requires that the token can read `seq`, an entry of the tenant.
-async fn authorize(follower: &Follower, seq: Seq, tenant: &str, token: &str) -> Result<(), Status> {
-    match follower.client.tenant_of_entry_as(token, seq).await {
+async fn authorize(indexer: &Indexer, seq: Seq, tenant: &str, token: &str) -> Result<(), Status> {
+    match indexer.client.tenant_of_entry_as(token, seq).await {
         Ok(found) if found == tenant => Ok(()),
-        Err(error) if error.code() != "ENTRY_NOT_FOUND" => Err(refused(&error)),
+        Err(error) if error.code() != "ENTRY_NOT_FOUND" => Err(token_status(&error)),
         _ => Err(Status::permission_denied(format!(
             "the token may not read the entries of tenant {}",
             quoted(tenant)
@@ -252,7 +280,7 @@ async fn authorize(follower: &Follower, seq: Seq, tenant: &str, token: &str) -> 
 }
 
 /// Passes on a node's verdict on the caller's token.
-fn refused(error: &Error) -> Status {
+fn token_status(error: &Error) -> Status {
     match error {
         Error::Rejected { code, message, .. } if code == "UNAUTHENTICATED" => {
             Status::unauthenticated(message)
@@ -264,13 +292,13 @@ fn refused(error: &Error) -> Status {
     }
 }
 
-fn failed(follower: &Follower, error: &anyhow::Error) -> Status {
+fn to_status(indexer: &Indexer, error: &anyhow::Error) -> Status {
     match error.downcast_ref() {
         Some(error @ IndexError::TooManyMatches { .. }) => Status::out_of_range(format!(
             "{error}: ask for a part of the ledger at a time (`--entries FROM..TO`)"
         )),
         Some(reason @ IndexError::Corrupt(_)) => {
-            follower.discard(reason);
+            indexer.discard(reason);
             Status::unavailable("the index is damaged; repeat the request to rebuild it")
         }
         _ => {

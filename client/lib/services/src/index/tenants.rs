@@ -29,6 +29,7 @@ impl NewTenants {
         let checkpoint = client.checkpoint(None).await?;
         let mut scan = self.0.lock().await;
         scan.next = scan.next.max(covered.0);
+
         if let Some(last) = checkpoint.size().last().filter(|last| scan.next <= last.0) {
             let mut range = client.range(Seq(scan.next), last, checkpoint)?;
             while !scan.found.contains_key(tenant)

@@ -18,13 +18,13 @@ use crate::backup::manifest::{EntryFile, File};
 const OBJECT_ENTRIES: u64 = 65_536;
 
 /// The entry files in an archive.
-pub(super) struct Objects<'a> {
+pub(super) struct ArchivedObjects<'a> {
     archive: Option<&'a Storage>,
     /// By first entry. After a restore, an archive may have objects of two histories.
     names: BTreeMap<u64, Vec<String>>,
 }
 
-impl<'a> Objects<'a> {
+impl<'a> ArchivedObjects<'a> {
     pub(super) async fn list(location: &'a Location) -> anyhow::Result<Self> {
         let archive = location.archive.as_ref();
         let mut names = BTreeMap::<_, Vec<_>>::new();
@@ -32,7 +32,9 @@ impl<'a> Objects<'a> {
             let listed = archive.list("").await?;
             for name in listed.context("cannot list the archive")?.into_keys() {
                 let stem = name.strip_suffix(".jsonl.gz").unwrap_or_default();
-                if let Some(Ok(first)) = stem.split_once('-').map(|(first, _)| first.parse()) {
+                if let Some((first, _)) = stem.split_once('-')
+                    && let Ok(first) = first.parse()
+                {
                     names.entry(first).or_default().push(name);
                 }
             }
@@ -57,10 +59,12 @@ impl<'a> Objects<'a> {
         lines: &[u8],
         run: u64,
     ) -> anyhow::Result<Option<File>> {
-        let is_whole = entries.end - entries.start == OBJECT_ENTRIES;
-        let (Some(archive), true) = (self.archive, is_whole) else {
+        let Some(archive) = self.archive else {
             return Ok(None);
         };
+        if entries.end - entries.start != OBJECT_ENTRIES {
+            return Ok(None);
+        }
 
         for name in self.names.get(&entries.start).into_iter().flatten() {
             let object = archive.read(name).await?.unwrap_or_default();
@@ -83,9 +87,14 @@ impl Run<'_> {
     pub(super) async fn refer_to_archive(&mut self) -> anyhow::Result<()> {
         let location = self.context.location;
         let manifest = &mut self.manifest;
-        let objects = Objects::list(location).await?;
-        let archived = manifest.entries.iter().filter(|it| it.file.archived);
-        let mut referred: BTreeSet<_> = archived.map(|it| it.entries.start).collect();
+        let objects = ArchivedObjects::list(location).await?;
+        let mut referred: BTreeSet<_> = manifest
+            .entries
+            .iter()
+            .filter(|stored| stored.file.archived)
+            .map(|stored| stored.entries.start)
+            .collect();
+
         for &first in objects.names.keys() {
             let entries = first..first.saturating_add(OBJECT_ENTRIES);
             if referred.contains(&first) || entries.end > manifest.size {
@@ -102,7 +111,7 @@ impl Run<'_> {
 
             if let Some(file) = objects.find(&entries, &copy, manifest.number).await? {
                 manifest.entries.push(EntryFile { entries, file });
-                manifest.entries.sort_by_key(|it| it.entries.start);
+                manifest.entries.sort_by_key(|stored| stored.entries.start);
                 referred.insert(first);
             } else {
                 self.warnings.push(format!(
@@ -112,6 +121,7 @@ impl Run<'_> {
             }
         }
 
+        // A copy is still needed unless archived objects cover all of its entries.
         manifest.entries.retain(|EntryFile { entries, file }| {
             let mut objects = entries.start / OBJECT_ENTRIES..entries.end.div_ceil(OBJECT_ENTRIES);
             file.archived || !objects.all(|index| referred.contains(&(index * OBJECT_ENTRIES)))

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Due, Run};
-use crate::backup::damage::{Damaged, or_damaged};
+use super::{DueCheck, Run};
+use crate::backup::damage::{DamagedFile, catch_damage};
 use crate::backup::location::Location;
 use crate::backup::manifest::File;
 use crate::backup::published::FOLDERS;
@@ -13,38 +13,43 @@ const SHARE: u64 = 20;
 const SHARE_BYTES_MIN: u64 = 64 << 20;
 
 impl Run<'_> {
-    /// Adds the damaged files to `self.damaged`. Those that went longest without are read first.
+    /// Adds the damaged files to `self.damaged`. The least recently verified are read first.
     pub(super) async fn check_files(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<()> {
         let location = self.context.location;
         let run = self.manifest.number;
-        let listing = Listing::of(location).await?;
+        let listing = Listing::fetch(location).await?;
         if listing.own.is_none() {
             let warning = "the location cannot list its files, so old ones are not removed";
             self.warnings.push(warning.to_owned());
         }
 
         // Without the archive, its files are about to be copied.
-        let is_reachable = |file: &&mut File| location.holder(file).is_ok();
+        let is_reachable = |file: &&mut File| location.storage_for(file).is_ok();
         let mut files: Vec<_> = self.manifest.files().filter(is_reachable).collect();
         files.sort_by_key(|file| file.checked);
+
         let total: u64 = files.iter().filter_map(|file| file.len).sum();
-        let share = match self.due {
-            Due::Nothing => SHARE_BYTES_MIN.max(total / SHARE),
+        let budget_bytes = match self.due {
+            DueCheck::Nothing => SHARE_BYTES_MIN.max(total / SHARE),
             // The verification that follows can only find damage, not repair it.
-            Due::Verification | Due::Rehearsal => u64::MAX,
+            DueCheck::Verification | DueCheck::Rehearsal => u64::MAX,
         };
+
         for file in files {
-            let storage = location.holder(file)?;
+            let storage = location.storage_for(file)?;
             let Some(len) = listing.len(location, file).await? else {
-                self.damaged.push(Damaged::missing(storage, &file.name));
+                self.damaged.push(DamagedFile::missing(storage, &file.name));
                 continue;
             };
 
             let is_suspect = file.len != Some(len) || suspects.contains(&file.name);
-            if is_suspect || self.bytes_verified < share {
+            if is_suspect || self.bytes_verified < budget_bytes {
                 self.bytes_verified += len;
-                match or_damaged(location.load(file).await)? {
-                    Ok(_) => (file.len, file.checked) = (Some(len), run),
+                match catch_damage(location.load(file).await)? {
+                    Ok(_) => {
+                        file.len = Some(len);
+                        file.checked = run;
+                    }
                     Err(damaged) => self.damaged.push(damaged),
                 }
             }
@@ -60,7 +65,7 @@ struct Listing {
 }
 
 impl Listing {
-    async fn of(location: &Location) -> anyhow::Result<Self> {
+    async fn fetch(location: &Location) -> anyhow::Result<Self> {
         let mut own = Some(BTreeMap::new());
         for folder in FOLDERS {
             match (&mut own, location.storage.list(folder).await?) {
@@ -84,7 +89,7 @@ impl Listing {
         };
         match listed {
             Some(files) => Ok(files.get(&file.name).copied()),
-            None => location.holder(file)?.len(&file.name).await,
+            None => location.storage_for(file)?.len(&file.name).await,
         }
     }
 }

@@ -5,26 +5,33 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 
 use super::{FILE_BYTES, Run};
-use crate::backup::checkpoints::{Stated, tier};
+use crate::backup::checkpoints::{ParsedCheckpoint, tier};
 use crate::backup::encoding::encode_notes;
 use crate::backup::manifest::{CheckpointFile, Tier};
-use crate::backup::published::{CHECKPOINTS, run_of};
+use crate::backup::published::{CHECKPOINTS, run_number};
 
 impl Run<'_> {
     /// Starts the checkpoints anew if one of their files is damaged or has format 1, which has no
     /// tiers. The cluster has all that a backup keeps, except those at which generations end.
     pub(super) async fn repair_checkpoints(&mut self) -> anyhow::Result<()> {
-        let is_usable = |it: &CheckpointFile| {
-            !self.is_damaged(&it.file) && run_of(&it.file.name).is_some_and(|run| run > 0)
+        let is_usable = |stored: &CheckpointFile| {
+            !self.is_damaged(&stored.file)
+                && run_number(&stored.file.name).is_some_and(|run| run > 0)
         };
         if self.manifest.checkpoints.iter().all(is_usable) {
             return Ok(());
         }
 
-        let ends = self.manifest.checkpoints.iter();
-        let ends = ends.filter(|it| it.tier == Tier::End && is_usable(it));
-        self.manifest.checkpoints = ends.cloned().collect();
-        (self.manifest.sealed, self.manifest.audit) = (0, None);
+        self.manifest.checkpoints = self
+            .manifest
+            .checkpoints
+            .iter()
+            .filter(|stored| stored.tier == Tier::End && is_usable(stored))
+            .cloned()
+            .collect();
+        self.manifest.sealed = 0;
+        self.manifest.audit = None;
+
         for generation in std::mem::take(&mut self.manifest.generations) {
             let number = generation.number;
             let size = generation.entries;
@@ -48,8 +55,9 @@ impl Run<'_> {
         let location = self.context.location;
         let mut size = self.manifest.sealed;
         // A checkpoint's tier depends on the next one, so the last of the previous run has none yet.
-        let mut newest = Stated::end_at(location, &self.manifest, size).await?;
-        let mut pending: BTreeMap<Tier, (Vec<Stated>, usize)> = BTreeMap::new();
+        let mut newest = ParsedCheckpoint::end_at(location, &self.manifest, size).await?;
+        let mut pending: BTreeMap<Tier, (Vec<ParsedCheckpoint>, usize)> = BTreeMap::new();
+
         loop {
             let page = self.context.cluster.checkpoints(size).await?;
             if page.is_empty() {
@@ -75,18 +83,21 @@ impl Run<'_> {
             }
         }
 
-        let held = self.manifest.size;
+        let stored_entries = self.manifest.size;
         ensure!(
-            size >= held,
-            "the backup has {held} entries, but the cluster's newest checkpoint covers {size}"
+            size >= stored_entries,
+            "the backup has {stored_entries} entries, but the cluster's newest checkpoint covers {size}"
         );
+
         for (tier, (file, _)) in pending {
             self.store_checkpoints(tier, &file).await?;
         }
 
         // Written even if nothing is new: the response shows whether the bucket keeps versions.
-        let is_same_end = |it: &CheckpointFile| it.tier == Tier::End && it.last == size;
-        self.manifest.checkpoints.retain(|it| !is_same_end(it));
+        let is_same_end = |stored: &CheckpointFile| stored.tier == Tier::End && stored.last == size;
+        self.manifest
+            .checkpoints
+            .retain(|stored| !is_same_end(stored));
         let newest = newest.context("the cluster has no checkpoint")?;
         self.store_checkpoints(Tier::End, &[newest]).await?;
         self.manifest.sealed = size;
@@ -94,9 +105,13 @@ impl Run<'_> {
     }
 
     /// Keeps the checkpoints that follow a change of keys or members, which no audit can do without.
-    pub(super) async fn keep_changes(&mut self, changes: &[Stated]) -> anyhow::Result<()> {
+    pub(super) async fn keep_changes(
+        &mut self,
+        changes: &[ParsedCheckpoint],
+    ) -> anyhow::Result<()> {
         for change in changes {
-            let is_kept = |it: &CheckpointFile| it.tier == Tier::Change && it.last == change.size;
+            let is_kept =
+                |stored: &CheckpointFile| stored.tier == Tier::Change && stored.last == change.size;
             if !self.manifest.checkpoints.iter().any(is_kept) {
                 self.store_checkpoints(Tier::Change, std::slice::from_ref(change))
                     .await?;
@@ -105,12 +120,16 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn store_checkpoints(&mut self, tier: Tier, stated: &[Stated]) -> anyhow::Result<()> {
-        let (Some(first), Some(last)) = (stated.first(), stated.last()) else {
+    async fn store_checkpoints(
+        &mut self,
+        tier: Tier,
+        checkpoints: &[ParsedCheckpoint],
+    ) -> anyhow::Result<()> {
+        let (Some(first), Some(last)) = (checkpoints.first(), checkpoints.last()) else {
             return Ok(());
         };
 
-        let contents = encode_notes(stated.iter().map(|it| &it.note));
+        let contents = encode_notes(checkpoints.iter().map(|checkpoint| &checkpoint.note));
         let file = self.store(CHECKPOINTS, contents).await?;
         self.manifest.checkpoints.push(CheckpointFile {
             tier,

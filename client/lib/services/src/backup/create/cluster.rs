@@ -3,14 +3,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use bytes::Bytes;
 use candor_client::{Config, Environment, Source, TlsFiles};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
 
 use crate::backup::Status;
-use crate::backup::checkpoints::Stated;
+use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::encoding::{Reference, Value};
 
 /// Timeout of one request, for which a node reads 8 MiB from disk.
@@ -34,15 +34,15 @@ impl Cluster {
     }
 
     /// Fetches a page of the checkpoints after this size; none after the newest.
-    pub(super) async fn checkpoints(&self, after: u64) -> anyhow::Result<Vec<Stated>> {
+    pub(super) async fn checkpoints(&self, after: u64) -> anyhow::Result<Vec<ParsedCheckpoint>> {
         let page = self.0.notes(TreeSize(after)).await?;
-        page.into_iter().map(Stated::parse).collect()
+        page.into_iter().map(ParsedCheckpoint::parse).collect()
     }
 
     /// Fetches the checkpoint of this size, unless it was thinned.
-    pub(super) async fn checkpoint(&self, size: u64) -> anyhow::Result<Option<Stated>> {
+    pub(super) async fn checkpoint(&self, size: u64) -> anyhow::Result<Option<ParsedCheckpoint>> {
         let page = self.checkpoints(size.saturating_sub(1)).await?;
-        Ok(page.into_iter().find(|stated| stated.size == size))
+        Ok(page.into_iter().find(|checkpoint| checkpoint.size == size))
     }
 
     /// Fetches a non-empty page from the start of a range of entries.
@@ -56,6 +56,7 @@ impl Cluster {
             self.0.switch_node();
             tokio::time::sleep(RETRY_DELAY).await;
         }
+
         let first = range.start;
         bail!("no node has entry {first}, although a checkpoint covers it")
     }
@@ -67,7 +68,7 @@ impl Cluster {
     ) -> anyhow::Result<(Vec<Value>, Vec<Reference>)> {
         let mut fetched = Vec::new();
         for _ in 0..self.0.nodes() {
-            wanted = self.values_of_one_node(wanted, &mut fetched).await?;
+            wanted = self.values_from_current_node(wanted, &mut fetched).await?;
             if wanted.is_empty() {
                 break;
             }
@@ -76,19 +77,26 @@ impl Cluster {
         Ok((fetched, wanted))
     }
 
-    async fn values_of_one_node(
+    async fn values_from_current_node(
         &self,
         wanted: Vec<Reference>,
         fetched: &mut Vec<Value>,
     ) -> anyhow::Result<Vec<Reference>> {
-        let names: Vec<_> = wanted.iter().map(|it| it.name.clone()).collect();
+        let names: Vec<_> = wanted
+            .iter()
+            .map(|reference| reference.name.clone())
+            .collect();
         let mut remaining = names.as_slice();
         let mut wanted = wanted.into_iter();
         let mut absent = Vec::new();
+
         while !remaining.is_empty() {
             let page = self.0.values(remaining).await?;
-            let rest = remaining.get(page.len()..).filter(|_| !page.is_empty());
-            remaining = rest.context("a node returned different outputs than were requested")?;
+            remaining = match remaining.get(page.len()..) {
+                Some(rest) if !page.is_empty() => rest,
+                _ => bail!("a node returned different outputs than were requested"),
+            };
+
             for (bytes, reference) in page.into_iter().zip(&mut wanted) {
                 match bytes.filter(|bytes| sha3_256(bytes) == reference.name.1) {
                     Some(bytes) => fetched.push(Value {
@@ -104,10 +112,11 @@ impl Cluster {
 
     /// Tells the nodes of the backup, for their metrics. Returns a warning if none took it.
     pub(super) async fn report(&self, status: Status) -> Option<String> {
-        let verified = status.verified;
-        let rehearsed = status.rehearsed;
-        let reported = self.0.report_backup(status.created?, verified, rehearsed);
-        let error = reported.await.err()?;
+        let error = self
+            .0
+            .report_backup(status.created?, status.verified, status.rehearsed)
+            .await
+            .err()?;
         Some(format!(
             "no node took the report for its metrics, which those of 0.1.0 cannot: {error}"
         ))

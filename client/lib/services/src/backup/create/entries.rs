@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
 
-use super::archive::Objects;
+use super::archive::ArchivedObjects;
 use super::{FILE_BYTES, Run, SAVE_INTERVAL};
 use crate::backup::audit::Audit;
 use crate::backup::encoding::{Reference, push_line};
@@ -27,11 +27,14 @@ impl Run<'_> {
         let location = self.context.location;
         let mut files = self.manifest.entries.clone();
         for EntryFile { entries, file } in &mut files {
-            let holder = location.holder(file);
-            if holder.is_ok() && !self.is_damaged(file) {
+            let storage = location.storage_for(file);
+            if storage.is_ok() && !self.is_damaged(file) {
                 continue;
             }
-            let path = holder.map_or(format!("`{}`", file.name), |it| it.describe(&file.name));
+
+            let path = storage.map_or(format!("`{}`", file.name), |storage| {
+                storage.describe(&file.name)
+            });
             let fetched = self.fetch_entries(entries.clone(), &file.sha3_256).await;
             let lines = fetched.with_context(|| format!("cannot replace {path}"))?;
             *file = self.store(ENTRIES, lines).await?;
@@ -40,7 +43,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn fetch_entries(&self, mut range: Range<u64>, known: &str) -> anyhow::Result<Vec<u8>> {
+    async fn fetch_entries(
+        &self,
+        mut range: Range<u64>,
+        expected_digest: &str,
+    ) -> anyhow::Result<Vec<u8>> {
         let mut lines = Vec::new();
         while !range.is_empty() {
             for line in self.context.cluster.entries(range.clone()).await? {
@@ -50,7 +57,7 @@ impl Run<'_> {
         }
 
         ensure!(
-            digest(&lines) == known,
+            digest(&lines) == expected_digest,
             "the cluster's entries differ from those that were backed up"
         );
         Ok(lines)
@@ -69,15 +76,19 @@ impl Run<'_> {
             }
         }
 
-        let objects = Objects::list(location).await?;
+        let objects = ArchivedObjects::list(location).await?;
         let mut batch = Batch::default();
         while audit.size() < end {
             for line in self.context.cluster.entries(audit.size()..end).await? {
                 let references = audit.entry(&line).await?;
-                batch.bytes += references.iter().map(|it| it.len).sum::<u64>();
+                batch.bytes += references
+                    .iter()
+                    .map(|reference| reference.len)
+                    .sum::<u64>();
                 batch.bytes += u64::try_from(line.len())?;
                 batch.references.extend(references);
                 push_line(&mut batch.lines, &line);
+
                 let range = self.manifest.size..audit.size();
                 let is_full = batch.bytes >= FILE_BYTES.try_into()?;
                 if range.end == end || objects.ends_batch(&range, is_full) {
@@ -93,7 +104,7 @@ impl Run<'_> {
         &mut self,
         entries: Range<u64>,
         batch: Batch,
-        objects: &Objects<'_>,
+        objects: &ArchivedObjects<'_>,
     ) -> anyhow::Result<()> {
         self.copy_values(&entries, batch.references, 0).await?;
         let run = self.manifest.number;
@@ -101,9 +112,10 @@ impl Run<'_> {
             Some(archived) => archived,
             None => self.store(ENTRIES, batch.lines).await?,
         };
+
         self.manifest.size = entries.end;
         self.manifest.entries.push(EntryFile { entries, file });
-        if self.saved.elapsed() >= SAVE_INTERVAL {
+        if self.last_save.elapsed() >= SAVE_INTERVAL {
             self.save().await?;
         }
         Ok(())

@@ -15,14 +15,16 @@ use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
 use self::cluster::Cluster;
-use self::schedule::Due;
-use super::audit::{Audit, Audited, NotProved};
+use self::schedule::DueCheck;
+use super::audit::{Audit, AuditSummary, NotProved};
 use super::checkpoints::thin;
 use super::continuity::continues;
-use super::damage::{Damaged, or_damaged};
+use super::damage::{DamagedFile, catch_damage};
 use super::location::Location;
 use super::manifest::{File, Manifest};
-use super::published::{OVERTAKEN, Published, UNFINISHED, publish, remove_unlisted, run_of};
+use super::published::{
+    ManifestState, OVERTAKEN, UNFINISHED, publish, remove_unlisted, run_number,
+};
 use super::{Generation, Progress, Retention, Summary};
 use crate::clock::{now, require_past};
 
@@ -99,6 +101,7 @@ pub async fn create(
         progress,
         started: now(),
     };
+
     let mut suspects = BTreeSet::new();
     loop {
         let mut run = Run::start(context).await?;
@@ -116,7 +119,7 @@ pub async fn create(
         }
 
         // A file outside the verified share may turn out to be damaged when it is needed.
-        match error.downcast_ref::<Damaged>() {
+        match error.downcast_ref::<DamagedFile>() {
             Some(damaged) if suspects.insert(damaged.name.clone()) => (),
             _ => return Err(error),
         }
@@ -140,10 +143,10 @@ struct Run<'a> {
     manifest: Manifest,
     /// The number of entries in the published backup.
     size_before: u64,
-    due: Due,
-    saved: Instant,
+    due: DueCheck,
+    last_save: Instant,
     /// The files that need repair.
-    damaged: Vec<Damaged>,
+    damaged: Vec<DamagedFile>,
     /// The value files that this run replaced, and that the published manifest may still list.
     replaced: Vec<String>,
     new_values: u64,
@@ -157,7 +160,7 @@ impl<'a> Run<'a> {
     /// Starts from the manifest of an interrupted run, else from the published one, else from nothing.
     async fn start(context: Context<'a>) -> anyhow::Result<Self> {
         let storage = &context.location.storage;
-        let published = Published::find(storage).await?;
+        let published = ManifestState::find(storage).await?;
         if published.manifest.is_none() {
             published.require_unused(storage).await?;
         }
@@ -165,14 +168,18 @@ impl<'a> Run<'a> {
         let number = published.number + 1;
         let is_first = published.manifest.is_none();
         let base = published.manifest.unwrap_or_default();
-        let unfinished = or_damaged(Manifest::load(storage, UNFINISHED).await)?;
-        let unfinished = unfinished.unwrap_or_default();
+        // A damaged record of an interrupted run only means that its work is done again.
+        let unfinished =
+            catch_damage(Manifest::load(storage, UNFINISHED).await)?.unwrap_or_default();
+
         let mut run = Self {
             context,
             size_before: base.size,
-            due: Due::at(context.started, &base, context.options),
-            manifest: unfinished.filter(|it| it.number == number).unwrap_or(base),
-            saved: Instant::now(),
+            due: DueCheck::at(context.started, &base, context.options),
+            manifest: unfinished
+                .filter(|manifest| manifest.number == number)
+                .unwrap_or(base),
+            last_save: Instant::now(),
             damaged: published.damaged,
             replaced: Vec::new(),
             new_values: 0,
@@ -189,7 +196,7 @@ impl<'a> Run<'a> {
     }
 
     /// Repairs the backup, and copies and audits what is new. The published backup stays as it is.
-    async fn collect(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<Audited> {
+    async fn collect(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<AuditSummary> {
         let Context {
             location,
             policy,
@@ -197,6 +204,7 @@ impl<'a> Run<'a> {
             started,
             ..
         } = self.context;
+
         self.require_same_ledger().await?;
         self.check_files(suspects).await?;
         self.convert_absent().await?;
@@ -212,6 +220,7 @@ impl<'a> Run<'a> {
         self.copy_entries(&mut audit).await?;
         audit.require_checkpoint_of(started);
         let audited = audit.finish().await?;
+
         self.keep_changes(&audited.changes).await?;
         self.update_values(&audited.erased).await?;
         self.refer_to_archive().await?;
@@ -233,11 +242,12 @@ impl<'a> Run<'a> {
     }
 
     /// Publishes the generation, and does what is due afterwards.
-    async fn complete(mut self, audited: &Audited) -> anyhow::Result<Created> {
+    async fn complete(mut self, audited: &AuditSummary) -> anyhow::Result<Created> {
         let context = self.context;
         let manifest = &mut self.manifest;
         let generation = Generation::after(&manifest.generations, manifest.size, context.started);
         manifest.generations.push(generation);
+
         context.options.retention.apply(&mut manifest.generations);
         thin(manifest, &audited.params, audited.sealed);
         manifest.audit.clone_from(&audited.saved);
@@ -252,11 +262,14 @@ impl<'a> Run<'a> {
             bail!("{} {}", published(), self.failures.join("; and "));
         }
 
-        let scheduled = self.run_schedule().await;
-        scheduled.with_context(|| format!("{} {} failed", published(), self.due))?;
-        let report = context.cluster.report(self.manifest.status()).await;
-        self.warnings.extend(report);
+        self.run_schedule()
+            .await
+            .with_context(|| format!("{} {} failed", published(), self.due))?;
+
+        let warning = context.cluster.report(self.manifest.status()).await;
+        self.warnings.extend(warning);
         self.warnings.dedup();
+
         Ok(Created {
             backup: Summary {
                 generation: generation.number,
@@ -270,8 +283,8 @@ impl<'a> Run<'a> {
             bytes_verified: self.bytes_verified,
             bytes_read: bytes_read.saturating_sub(self.bytes_verified),
             bytes_written,
-            verified: self.due != Due::Nothing,
-            rehearsed: self.due == Due::Rehearsal,
+            verified: self.due != DueCheck::Nothing,
+            rehearsed: self.due == DueCheck::Rehearsal,
             warnings: self.warnings,
         })
     }
@@ -280,12 +293,13 @@ impl<'a> Run<'a> {
         let storage = &self.context.location.storage;
         self.warnings
             .extend(publish(storage, &self.manifest).await?);
-        let kept = remove_unlisted(storage, &mut self.manifest).await?;
-        let Some((file, reason)) = kept.first() else {
+
+        let retained = remove_unlisted(storage, &mut self.manifest).await?;
+        let Some((file, reason)) = retained.first() else {
             return Ok(());
         };
 
-        let more = match kept.len() - 1 {
+        let more = match retained.len() - 1 {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
@@ -306,7 +320,7 @@ impl<'a> Run<'a> {
         let storage = &self.context.location.storage;
         let mut remaining = Vec::new();
         for name in std::mem::take(&mut self.manifest.obsolete) {
-            let is_ours = run_of(&name).is_some();
+            let is_ours = run_number(&name).is_some();
             if is_ours && storage.purge(&name).await?.is_some() {
                 remaining.push(name);
             }
@@ -315,7 +329,7 @@ impl<'a> Run<'a> {
         // A file of this run that was repaired has its name again.
         let values = &self.manifest.values;
         self.replaced
-            .retain(|name| values.iter().all(|it| it.file.name != *name));
+            .retain(|name| values.iter().all(|stored| stored.file.name != *name));
         remaining.append(&mut self.replaced);
         self.manifest.obsolete = remaining;
         Ok(())
@@ -349,12 +363,12 @@ impl<'a> Run<'a> {
     async fn save(&mut self) -> anyhow::Result<()> {
         let storage = &self.context.location.storage;
         storage.write(UNFINISHED, self.manifest.encode()?).await?;
-        self.saved = Instant::now();
+        self.last_save = Instant::now();
         Ok(())
     }
 
     async fn is_overtaken(&self) -> bool {
-        let published = Published::find(&self.context.location.storage).await;
+        let published = ManifestState::find(&self.context.location.storage).await;
         published.is_ok_and(|published| published.number >= self.manifest.number)
     }
 

@@ -15,20 +15,24 @@ const SCRATCH_PREFIX: &str = "candor-rehearsal-";
 const SCRATCH_LOCK: &str = "lock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum DueCheck {
     Nothing,
     Verification,
     /// A restore also verifies everything.
     Rehearsal,
 }
 
-impl Due {
+impl DueCheck {
     pub(super) fn at(now: Micros, manifest: &Manifest, options: &Options) -> Self {
         // A time in the future comes from a wrong clock, and must not put the next one off.
         let is_due = |interval: Option<Duration>, last: Option<u64>| {
+            let Some(interval) = interval else {
+                return false;
+            };
             let age = last.and_then(|last| now.0.checked_sub(last));
-            interval.is_some_and(|it| age.is_none_or(|age| Duration::from_micros(age) >= it))
+            age.is_none_or(|age| Duration::from_micros(age) >= interval)
         };
+
         if is_due(options.rehearse_every, manifest.rehearsed) {
             Self::Rehearsal
         } else if is_due(options.verify_every, manifest.verified) {
@@ -39,7 +43,7 @@ impl Due {
     }
 }
 
-impl fmt::Display for Due {
+impl fmt::Display for DueCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Nothing | Self::Verification => "its verification",
@@ -55,22 +59,20 @@ impl Run<'_> {
         let manifest = &mut self.manifest;
         if context.options.rehearse_every.is_some() {
             let parent = scratch_parent(context.options);
-            let problem = |error| {
-                format!(
+            if let Err(error) = remove_abandoned(&parent) {
+                self.warnings.push(format!(
                     "cannot use `{}` for trial restores: {error}",
                     parent.display()
-                )
-            };
-            self.warnings
-                .extend(remove_abandoned(&parent).err().map(problem));
+                ));
+            }
         }
 
         match self.due {
-            Due::Nothing => return Ok(()),
-            Due::Verification => {
+            DueCheck::Nothing => return Ok(()),
+            DueCheck::Verification => {
                 verify_files(context.location, manifest, context.policy, context.progress).await?;
             }
-            Due::Rehearsal => {
+            DueCheck::Rehearsal => {
                 rehearse(context).await?;
                 manifest.rehearsed = Some(context.started.0);
             }
@@ -111,11 +113,13 @@ async fn rehearse(context: Context<'_>) -> anyhow::Result<()> {
     use crate::backup::{RestoreRequest, restore};
 
     let parent = scratch_parent(context.options);
-    let mut builder = tempfile::Builder::new();
-    let scratch = builder.prefix(SCRATCH_PREFIX).tempdir_in(&parent);
-    let scratch = scratch.with_context(|| format!("cannot use `{}`", parent.display()))?;
+    let scratch = tempfile::Builder::new()
+        .prefix(SCRATCH_PREFIX)
+        .tempdir_in(&parent)
+        .with_context(|| format!("cannot use `{}`", parent.display()))?;
     let lock = fs::File::create(scratch.path().join(SCRATCH_LOCK))?;
     lock.lock()?;
+
     let request = RestoreRequest {
         folder: &scratch.path().join("data"),
         generation: None,

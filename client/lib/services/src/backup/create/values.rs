@@ -8,12 +8,12 @@ use candor_ledger::entry::Entry;
 use super::{FILE_BYTES, Run};
 use crate::backup::audit;
 use crate::backup::encoding::{
-    Reference, Value, ValueName, encode_marks, encode_references, encode_values, mark, marks,
-    references, values,
+    Reference, Value, ValueName, decode_prefixes, digest_prefix, encode_prefixes,
+    encode_references, encode_values, references, values,
 };
 use crate::backup::location::{EntryReader, overlap};
 use crate::backup::manifest::{AbsentFile, ValueFile};
-use crate::backup::published::{DIGESTS, VALUES, run_of};
+use crate::backup::published::{DIGESTS, VALUES, run_number};
 
 impl Run<'_> {
     /// Copies the values that these entries refer to, and lists those that no node has. They are
@@ -26,6 +26,7 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         let mut seen = BTreeSet::new();
         wanted.retain(|reference| seen.insert(reference.name.clone()));
+
         let mut wanted = wanted.into_iter().peekable();
         let mut absent = Vec::new();
         while wanted.peek().is_some() {
@@ -48,9 +49,9 @@ impl Run<'_> {
 
     /// Whether the backup has to find out which values it has lost.
     pub(super) fn lacks_values(&self) -> bool {
-        let values = self.manifest.values.iter().map(|it| &it.file);
-        let mut files = values.chain(self.manifest.absent.iter().map(|it| &it.file));
-        files.any(|file| self.is_damaged(file))
+        let values = self.manifest.values.iter().map(|stored| &stored.file);
+        let lists = self.manifest.absent.iter().map(|list| &list.file);
+        values.chain(lists).any(|file| self.is_damaged(file))
     }
 
     /// Brings the stored values in line with the audited entries.
@@ -64,24 +65,37 @@ impl Run<'_> {
     }
 
     async fn repair_values(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
-        let stored = self.manifest.values.clone();
-        let absent = self.manifest.absent.clone();
-        let (lost, intact) = stored.into_iter().partition(|it| self.is_damaged(&it.file));
-        let (lost_lists, lists) = absent.into_iter().partition(|it| self.is_damaged(&it.file));
-        let (lost, lost_lists): (Vec<ValueFile>, Vec<AbsentFile>) = (lost, lost_lists);
         let absent_before = self.manifest.absent_count();
-        (self.manifest.values, self.manifest.absent) = (intact, lists);
-        let ranges = lost.iter().map(|it| &it.entries);
-        for entries in ranges.chain(lost_lists.iter().map(|it| &it.entries)) {
+        let (lost, intact): (Vec<_>, Vec<_>) = self
+            .manifest
+            .values
+            .iter()
+            .cloned()
+            .partition(|stored| self.is_damaged(&stored.file));
+        self.manifest.values = intact;
+
+        let (lost_lists, intact_lists): (Vec<_>, Vec<_>) = self
+            .manifest
+            .absent
+            .iter()
+            .cloned()
+            .partition(|list| self.is_damaged(&list.file));
+        self.manifest.absent = intact_lists;
+
+        let ranges = lost.iter().map(|stored| &stored.entries);
+        for entries in ranges.chain(lost_lists.iter().map(|list| &list.entries)) {
             self.copy_unlisted(entries, erased).await?;
         }
 
-        let names = lost.iter().map(|it| it.file.name.clone());
+        let names = lost.iter().map(|stored| stored.file.name.clone());
         self.replaced.extend(names);
+
         let count = self.manifest.absent_count().saturating_sub(absent_before);
         if count > 0 {
             let storage = &self.context.location.storage;
-            let files = lost.iter().map(|it| storage.describe(&it.file.name));
+            let files = lost
+                .iter()
+                .map(|stored| storage.describe(&stored.file.name));
             self.failures.push(format!(
                 "{count} outputs are lost with the damaged {}: no node has them either",
                 files.collect::<Vec<_>>().join(", ")
@@ -99,22 +113,31 @@ impl Run<'_> {
         let location = self.context.location;
         let manifest = &self.manifest;
         let mut known = BTreeSet::new();
-        for stored in (manifest.values.iter()).filter(|it| overlap(&it.entries, entries)) {
+        for stored in &manifest.values {
+            if !overlap(&stored.entries, entries) {
+                continue;
+            }
             let stored = values(&location.load(&stored.file).await?)?;
             known.extend(stored.into_iter().map(|value| value.name));
         }
 
-        for list in (manifest.absent.iter()).filter(|it| overlap(&it.entries, entries)) {
+        for list in &manifest.absent {
+            if !overlap(&list.entries, entries) {
+                continue;
+            }
             let absent = references(&location.load(&list.file).await?)?;
             known.extend(absent.into_iter().map(|reference| reference.name));
         }
+
         let mut reader = EntryReader::new(location, &manifest.entries, entries.clone());
         let mut wanted = Vec::new();
         while let Some(lines) = reader.next().await? {
             for line in lines {
-                let referred = audit::references(&Entry::parse(&line)?).into_iter();
-                let referred = referred.filter(|it| !erased.contains(&it.name));
-                wanted.extend(referred.filter(|it| known.insert(it.name.clone())));
+                for reference in audit::references(&Entry::parse(&line)?) {
+                    if !erased.contains(&reference.name) && known.insert(reference.name.clone()) {
+                        wanted.push(reference);
+                    }
+                }
             }
         }
         self.copy_values(entries, wanted, 0).await
@@ -123,16 +146,16 @@ impl Run<'_> {
     /// Rewrites the files that hold erased values, and adds the digests that a file lacks.
     async fn remove_erased(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
         let location = self.context.location;
-        let erased_marks: BTreeSet<_> = erased.iter().map(mark).collect();
+        let erased_prefixes: BTreeSet<_> = erased.iter().map(digest_prefix).collect();
         for mut stored in std::mem::take(&mut self.manifest.values) {
             stored.digests.take_if(|digests| self.is_damaged(digests));
             let is_unaffected = match &stored.digests {
                 Some(_) if erased.is_empty() => true,
-                Some(digests) => {
-                    !marks(&location.load(digests).await?).any(|it| erased_marks.contains(it))
-                }
+                Some(digests) => !decode_prefixes(&location.load(digests).await?)
+                    .any(|prefix| erased_prefixes.contains(prefix)),
                 None => false,
             };
+
             if !is_unaffected {
                 let mut values = values(&location.load(&stored.file).await?)?;
                 if values.iter().any(|value| erased.contains(&value.name)) {
@@ -142,7 +165,7 @@ impl Run<'_> {
                     continue;
                 }
                 if stored.digests.is_none() {
-                    stored.digests = Some(self.store(DIGESTS, encode_marks(&values)).await?);
+                    stored.digests = Some(self.store(DIGESTS, encode_prefixes(&values)).await?);
                 }
             }
             self.manifest.values.push(stored);
@@ -155,7 +178,7 @@ impl Run<'_> {
     async fn update_absent(&mut self, erased: &BTreeSet<ValueName>) -> anyhow::Result<()> {
         let run = self.manifest.number;
         for list in std::mem::take(&mut self.manifest.absent) {
-            let is_due = list.file.checked == run && run_of(&list.file.name) != Some(run);
+            let is_due = list.file.checked == run && run_number(&list.file.name) != Some(run);
             if is_due || !erased.is_empty() {
                 let mut absent = references(&self.context.location.load(&list.file).await?)?;
                 absent.retain(|reference| !erased.contains(&reference.name));
@@ -179,7 +202,7 @@ impl Run<'_> {
             let stored = ValueFile {
                 entries: entries.clone(),
                 file: self.store(VALUES, encode_values(values)).await?,
-                digests: Some(self.store(DIGESTS, encode_marks(values)).await?),
+                digests: Some(self.store(DIGESTS, encode_prefixes(values)).await?),
             };
             self.manifest.values.push(stored);
         }
@@ -207,8 +230,15 @@ impl Run<'_> {
     /// Moves the absent values that a manifest of format 1 lists into a file. It has no lengths, so
     /// each is taken to be large.
     pub(super) async fn convert_absent(&mut self) -> anyhow::Result<()> {
-        let names = std::mem::take(&mut self.manifest.format1_absent).into_iter();
-        let absent: Vec<_> = names.map(|name| Reference { name, len: 1 << 18 }).collect();
+        const ASSUMED_LEN: u64 = 256 << 10;
+
+        let absent: Vec<_> = std::mem::take(&mut self.manifest.format1_absent)
+            .into_iter()
+            .map(|name| Reference {
+                name,
+                len: ASSUMED_LEN,
+            })
+            .collect();
         self.store_absent(&(0..self.manifest.size), &absent, 0)
             .await
     }

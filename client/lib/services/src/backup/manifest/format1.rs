@@ -50,15 +50,20 @@ pub(super) fn parse(json: &[u8]) -> Option<Manifest> {
         file,
         digests: None,
     });
+
     Some(Manifest {
         size: old.size,
         sealed: old.sealed,
-        generations: vec![Generation::of_format1(old.size)],
+        generations: vec![Generation::from_format1(old.size)],
         entries: entries.collect(),
         checkpoints: checkpoints.collect(),
         values: values.collect(),
         obsolete: old.former,
-        format1_absent: old.missing.into_iter().map(name).collect::<Option<_>>()?,
+        format1_absent: old
+            .missing
+            .into_iter()
+            .map(parse_value_name)
+            .collect::<Option<_>>()?,
         ..Manifest::default()
     })
 }
@@ -72,7 +77,7 @@ fn ranges(files: Vec<File>, end: u64) -> Option<impl Iterator<Item = (Range<u64>
     Some(ranges.zip(files))
 }
 
-fn name(missing: MissingValue) -> Option<ValueName> {
+fn parse_value_name(missing: MissingValue) -> Option<ValueName> {
     let mut digest = [0; 32];
     hex::decode_to_slice(&missing.sha3_256, &mut digest).ok()?;
     Some((missing.tenant, digest))

@@ -22,7 +22,7 @@ use candor_ledger::time::Micros;
 use candor_storage::Storage;
 use serde::{Deserialize, Serialize};
 
-use super::damage::Damaged;
+use super::damage::DamagedFile;
 use super::encoding::ValueName;
 use super::{Generation, Status};
 
@@ -138,11 +138,12 @@ impl Manifest {
             return Ok(None);
         };
 
-        let corrupt = || Damaged::corrupt(storage, name);
+        let corrupt = || DamagedFile::corrupt(storage, name);
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (head, body) = bytes.split_at(end.ok_or_else(corrupt)?);
         let head = std::str::from_utf8(head).unwrap_or_default();
         let (magic, digest) = head.split_once(' ').ok_or_else(corrupt)?;
+
         let version = magic.strip_prefix("candor-backup-");
         let manifest = match magic {
             _ if digest != hex::encode(sha3_256(body)) => None,
@@ -165,21 +166,21 @@ impl Manifest {
 
     /// Returns every file that the backup needs.
     pub(super) fn files(&mut self) -> impl Iterator<Item = &mut File> {
-        let entries = self.entries.iter_mut().map(|it| &mut it.file);
-        let checkpoints = self.checkpoints.iter_mut().map(|it| &mut it.file);
-        let values = self.values.iter_mut();
-        let values = values.flat_map(|it| [Some(&mut it.file), it.digests.as_mut()]);
-        let absent = self.absent.iter_mut().map(|it| &mut it.file);
-        entries
-            .chain(checkpoints)
-            .chain(values.flatten())
-            .chain(absent)
+        let entries = self.entries.iter_mut().map(|stored| &mut stored.file);
+        let checkpoints = self.checkpoints.iter_mut().map(|stored| &mut stored.file);
+        let values = self
+            .values
+            .iter_mut()
+            .flat_map(|stored| std::iter::once(&mut stored.file).chain(&mut stored.digests));
+        let absent = self.absent.iter_mut().map(|list| &mut list.file);
+        entries.chain(checkpoints).chain(values).chain(absent)
     }
 
     /// Returns the file with the checkpoint at which a run ended.
     pub(super) fn end_at(&self, size: u64) -> Option<&CheckpointFile> {
-        let mut files = self.checkpoints.iter();
-        files.find(|file| file.tier == Tier::End && file.last == size)
+        self.checkpoints
+            .iter()
+            .find(|file| file.tier == Tier::End && file.last == size)
     }
 
     /// Counts the values that no node had.

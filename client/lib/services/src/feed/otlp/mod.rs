@@ -10,7 +10,7 @@ use flate2::write::GzEncoder;
 use prost::Message as _;
 use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 
-use super::line::Line;
+use super::line::FeedLine;
 use super::outcome::Outcome;
 
 mod records;
@@ -18,8 +18,8 @@ mod response;
 mod settings;
 
 use records::Encoder;
-use response::Response;
-use settings::Settings;
+use response::OtlpResponse;
+use settings::ExporterSettings;
 
 /// The options of an OTLP/HTTP receiver. OpenTelemetry's environment variables supply the rest.
 #[derive(Clone, Debug, Default)]
@@ -49,22 +49,23 @@ pub enum Timestamp {
 }
 
 pub(super) struct Exporter {
-    settings: Settings,
+    settings: ExporterSettings,
     encoder: Encoder,
 }
 
 impl Exporter {
     pub(super) fn new(options: &OtlpOptions, origin: &str) -> anyhow::Result<Self> {
         Ok(Self {
-            settings: Settings::read(options)?,
+            settings: ExporterSettings::read(options)?,
             encoder: Encoder::new(origin, settings::resource()?, options.timestamp),
         })
     }
 
-    pub(super) async fn export(&self, lines: &[Line]) -> anyhow::Result<Outcome> {
+    pub(super) async fn export(&self, lines: &[FeedLine]) -> anyhow::Result<Outcome> {
         let settings = &self.settings;
         let mut headers = settings.headers()?;
         let secrets = settings.secrets(&headers);
+
         let mut body = self.encoder.request(lines).encode_to_vec();
         let protobuf = HeaderValue::from_static("application/x-protobuf");
         headers.insert(CONTENT_TYPE, protobuf);
@@ -74,7 +75,7 @@ impl Exporter {
         }
 
         let request = settings.http.post(settings.url.clone()).headers(headers);
-        let exchange = async { Response::read(request.body(body).send().await?).await };
+        let exchange = async { OtlpResponse::read(request.body(body).send().await?).await };
         match exchange.await {
             Ok(response) => response.outcome(&settings.name, &secrets),
             Err(error) => {

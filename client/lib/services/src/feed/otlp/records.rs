@@ -13,7 +13,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 
 use super::Timestamp;
 use crate::clock::now;
-use crate::feed::line::{Kind, Line};
+use crate::feed::line::{FeedLine, Kind};
 
 pub(super) struct Encoder {
     origin: String,
@@ -25,23 +25,27 @@ impl Encoder {
     pub(super) fn new(origin: &str, custom: Vec<(String, String)>, timestamp: Timestamp) -> Self {
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         // Loki makes a stream of each instance, and limits how far one may go back in time.
-        let mut all = BTreeMap::from([
+        let mut attributes = BTreeMap::from([
             pair("service.name", "candor"),
             pair("service.instance.id", origin),
         ]);
-        all.extend(custom);
-        all.extend([pair("candor.origin", origin)]);
+        attributes.extend(custom);
+        attributes.insert("candor.origin".to_owned(), origin.to_owned());
+
         Self {
             origin: origin.to_owned(),
             resource: Resource {
-                attributes: all.iter().map(|(key, value)| text(key, value)).collect(),
+                attributes: attributes
+                    .iter()
+                    .map(|(key, value)| text(key, value))
+                    .collect(),
                 ..Resource::default()
             },
             timestamp,
         }
     }
 
-    pub(super) fn request(&self, lines: &[Line]) -> ExportLogsServiceRequest {
+    pub(super) fn request(&self, lines: &[FeedLine]) -> ExportLogsServiceRequest {
         let now = now();
         let logs = ScopeLogs {
             scope: Some(InstrumentationScope {
@@ -61,7 +65,7 @@ impl Encoder {
         }
     }
 
-    fn record(&self, line: &Line, now: Micros) -> LogRecord {
+    fn record(&self, line: &FeedLine, now: Micros) -> LogRecord {
         let time = match self.timestamp {
             Timestamp::Entry => line.time,
             Timestamp::Sent => now,
@@ -79,13 +83,14 @@ impl Encoder {
         }
     }
 
-    fn attributes(&self, line: &Line) -> Vec<KeyValue> {
+    fn attributes(&self, line: &FeedLine) -> Vec<KeyValue> {
         let (name, key, number) = match line.kind {
             Kind::Entry { seq, .. } => ("entry", "candor.seq", seq.0),
             Kind::Hidden { seq, .. } => ("hidden", "candor.seq", seq.0),
             Kind::Checkpoint(size) => ("checkpoint", "candor.size", size.0),
             Kind::Gap(size) => ("gap", "candor.size", size.0),
         };
+
         let mut attributes = vec![
             text(
                 "log.record.uid",
@@ -102,26 +107,34 @@ impl Encoder {
 }
 
 fn entry_attributes(entry: &serde_json::Value) -> Vec<KeyValue> {
-    let at = |pointer| entry.pointer(pointer)?.as_str().filter(|it| !it.is_empty());
-    let subject = at("/subject").and_then(|subject| Subject::parse(subject).ok());
+    let field = |pointer| {
+        entry
+            .pointer(pointer)?
+            .as_str()
+            .filter(|value| !value.is_empty())
+    };
+    let subject = field("/subject").and_then(|subject| Subject::parse(subject).ok());
     let (decision, model) = match &subject {
         Some(subject) if tenant::is_subject(subject) => (None, None),
         Some(Subject::Decision(id)) => (Some(id.as_str()), None),
         Some(Subject::Model(model)) => (None, Some(model.name.as_str())),
         _ => (None, None),
     };
-    let model = model.or(at("/body/record/model"));
-    let found = [
-        ("candor.op", at("/op")),
-        ("candor.tenant", at("/tenant")),
-        ("candor.actor", at("/actor")),
-        ("candor.subject", at("/subject")),
-        ("candor.kind", at("/body/kind")),
-        ("candor.decision", decision.or(at("/body/decision"))),
-        ("candor.model", model.or(at("/body/model_name"))),
+    let model = model.or(field("/body/record/model"));
+
+    let attributes = [
+        ("candor.op", field("/op")),
+        ("candor.tenant", field("/tenant")),
+        ("candor.actor", field("/actor")),
+        ("candor.subject", field("/subject")),
+        ("candor.kind", field("/body/kind")),
+        ("candor.decision", decision.or(field("/body/decision"))),
+        ("candor.model", model.or(field("/body/model_name"))),
     ];
-    let present = |(key, value): (_, Option<_>)| Some(text(key, value?));
-    found.into_iter().filter_map(present).collect()
+    attributes
+        .into_iter()
+        .filter_map(|(key, value)| Some(text(key, value?)))
+        .collect()
 }
 
 fn text(key: &str, value: &str) -> KeyValue {

@@ -18,7 +18,7 @@ const EXCERPT_LEN: usize = 400;
 /// A wrong clock or header must not silence the feed for longer.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
-pub(super) struct Response {
+pub(super) struct OtlpResponse {
     status: u16,
     content_type: String,
     retry_after: String,
@@ -28,7 +28,7 @@ pub(super) struct Response {
 
 /// The part of `google.rpc.Status` that OTLP uses.
 #[derive(prost::Message)]
-struct Status {
+struct RpcStatus {
     #[prost(string, tag = "2")]
     message: String,
 }
@@ -51,7 +51,7 @@ struct JsonPartialSuccess {
     error_message: String,
 }
 
-impl Response {
+impl OtlpResponse {
     pub(super) async fn read(mut response: reqwest::Response) -> reqwest::Result<Self> {
         let mut body = Vec::new();
         while body.len() <= BODY_LEN_MAX
@@ -80,6 +80,7 @@ impl Response {
             let message = excerpt(&self.error_message(), secrets);
             format!("`{name}` responded with HTTP {status}{message}")
         };
+
         Ok(match status {
             // Loki acknowledges with 204. It responds with 260 when it discards what it is sent.
             200 | 202 | 204 => {
@@ -119,12 +120,15 @@ impl Response {
         if self.content_type.contains("html") && self.status != 204 {
             return None;
         }
+
         if self.body.is_empty() || !self.content_type.contains("json") {
             let response = ExportLogsServiceResponse::decode(&*self.body).ok()?;
             // Short texts can parse as a message of unknown fields.
             let is_protobuf = self.body.is_empty() || self.content_type.contains("protobuf");
-            let otherwise = is_protobuf.then(ExportLogsPartialSuccess::default);
-            return response.partial_success.or(otherwise);
+            return match response.partial_success {
+                None if is_protobuf => Some(ExportLogsPartialSuccess::default()),
+                partial => partial,
+            };
         }
 
         let response: JsonResponse = serde_json::from_slice(&self.body).ok()?;
@@ -138,7 +142,7 @@ impl Response {
 
     /// Ignores the content type, which Loki does not set for a `Status`.
     fn error_message(&self) -> String {
-        match Status::decode(&*self.body) {
+        match RpcStatus::decode(&*self.body) {
             Ok(status) if !status.message.is_empty() => status.message,
             _ => String::from_utf8_lossy(&self.body).into_owned(),
         }
@@ -171,8 +175,8 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
-    fn response(status: u16, content_type: &str, body: &str) -> Response {
-        Response {
+    fn response(status: u16, content_type: &str, body: &str) -> OtlpResponse {
+        OtlpResponse {
             status,
             content_type: content_type.to_owned(),
             retry_after: String::new(),

@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Shorter header values, such as a tenant number, would match all over a message.
 const SECRET_LEN_MIN: usize = 6;
 
-pub(super) struct Settings {
+pub(super) struct ExporterSettings {
     pub(super) url: Url,
     /// The URL without its query, for messages.
     pub(super) name: String,
@@ -32,7 +32,7 @@ pub(super) struct Settings {
     headers_file: Option<PathBuf>,
 }
 
-impl Settings {
+impl ExporterSettings {
     pub(super) fn read(options: &OtlpOptions) -> anyhow::Result<Self> {
         let usage = |error| Usage(format!("{error:#}"));
         let url = endpoint(&options.url, options.insecure).map_err(usage)?;
@@ -41,6 +41,7 @@ impl Settings {
             Some((name, value)) if value != "none" => bail!("`${name}` must be `gzip` or `none`"),
             _ => false,
         };
+
         let mut headers = HeaderMap::new();
         if let Some((name, list)) = setting("HEADERS") {
             for (key, value) in pairs(&name, &list)? {
@@ -83,9 +84,10 @@ impl Settings {
 
     /// Returns the texts to remove from a response, because some servers quote a wrong credential.
     pub(super) fn secrets(&self, headers: &HeaderMap) -> Vec<String> {
-        let values = headers.values();
-        let values = values.map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let values = values.chain(self.url.query_pairs().map(|(_, value)| value));
+        let values = headers
+            .values()
+            .map(|value| String::from_utf8_lossy(value.as_bytes()))
+            .chain(self.url.query_pairs().map(|(_, value)| value));
         let mut secrets: Vec<_> = self.url.query().into_iter().map(str::to_owned).collect();
         for value in values {
             // In `Bearer TOKEN`, the last word is the secret.
@@ -100,8 +102,9 @@ impl Settings {
 pub(super) fn resource() -> anyhow::Result<Vec<(String, String)>> {
     const LIST: &str = "OTEL_RESOURCE_ATTRIBUTES";
     let mut attributes = pairs(LIST, &variable(LIST).unwrap_or_default())?;
-    let service = variable("OTEL_SERVICE_NAME");
-    attributes.extend(service.map(|name| ("service.name".to_owned(), name)));
+    if let Some(name) = variable("OTEL_SERVICE_NAME") {
+        attributes.push(("service.name".to_owned(), name));
+    }
     Ok(attributes)
 }
 
@@ -116,8 +119,9 @@ fn endpoint(flag: &str, allows_http: bool) -> anyhow::Result<Url> {
     } else {
         ("--otlp".to_owned(), flag.to_owned())
     };
-    let url = Url::parse(&text).ok();
-    let mut url = url
+
+    let mut url = Url::parse(&text)
+        .ok()
         .filter(|url| matches!(url.scheme(), "http" | "https"))
         .with_context(|| format!("{source} must be an http:// or https:// URL"))?;
     ensure!(
@@ -147,6 +151,7 @@ fn http_client(url: &Url, options: &OtlpOptions) -> anyhow::Result<reqwest::Clie
     let ca = options.ca_file.clone().or_else(|| path("CERTIFICATE"));
     let mut builder = builder_for(url, ca.as_deref())?
         .user_agent(concat!("candor-feed/", env!("CARGO_PKG_VERSION")));
+
     let timeout = match setting("TIMEOUT") {
         Some((name, value)) => Duration::from_millis(
             value
@@ -193,9 +198,11 @@ fn pairs(name: &str, list: &str) -> anyhow::Result<Vec<(String, String)>> {
         let (key, value) = item.split_once('=')?;
         decode(key).zip(decode(value))
     };
-    let items = list.split(',').filter(|item| !item.trim().is_empty());
-    let pairs: Option<_> = items.map(pair).collect();
-    pairs.with_context(|| format!("`${name}` must have the form `key=value,key=value`"))
+    list.split(',')
+        .filter(|item| !item.trim().is_empty())
+        .map(pair)
+        .collect::<Option<_>>()
+        .with_context(|| format!("`${name}` must have the form `key=value,key=value`"))
 }
 
 /// Returns the name and value of the variable for logs, or else of the general one.
