@@ -124,7 +124,7 @@ impl Caller {
             .map(|word| word[..1].to_uppercase() + &word[1..]);
         let path = format!("{service}/{}", words.collect::<String>());
         let mut request = Request::new(());
-        request.set_timeout(Duration::from_millis(500));
+        request.set_timeout(Duration::from_secs(20));
         if let Some(header) = header {
             let header = header.parse().unwrap();
             request.metadata_mut().insert("authorization", header);

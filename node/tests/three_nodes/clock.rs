@@ -23,7 +23,8 @@ async fn wait_for_readyz(nodes: &[TestNode], words: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_step_of_all_clocks_reaches_the_ledger_only_when_an_operator_accepts_it() {
-    let (dir, offset) = (tempfile::tempdir().unwrap(), ClockOffset::default());
+    let dir = tempfile::tempdir().unwrap();
+    let offset = ClockOffset::default();
     let mut nodes = start_cluster(dir.path(), &offset).await;
     wait_for_readyz(&nodes, "200 OK").await;
     offset.step(YEAR);

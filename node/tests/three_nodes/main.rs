@@ -35,9 +35,9 @@ use candor_proto::cluster_v1::{GetStatusResponse, TransferLeadershipRequest};
 use faults::ClockOffset;
 use nodes::{
     assert_same_ledger_files, authorized, expected_checkpoints, files, fill, get, get_retried,
-    leader_of, ledger_entries, put, seals_of, set, set_error, set_item, set_request, settle,
-    start_cluster, start_cluster_with, stored, stored_checkpoints, until, wait_for_alarm,
-    wait_until_up, write_secret,
+    largest_ledger_size, leader_of, ledger_entries, put, seals_of, set, set_error, set_item,
+    set_request, settle, start_cluster, start_cluster_with, stored, stored_checkpoints, until,
+    wait_for_alarm, wait_until_up, write_secret,
 };
 use tonic_types::StatusExt as _;
 
@@ -388,11 +388,10 @@ async fn a_nearly_full_disk_rejects_writes_until_space_is_freed() {
         wait_for_alarm(node, AlarmCode::DiskFull, "nearly full").await;
     }
 
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    let size = nodes[full].status().await.ledger_size;
+    let size = largest_ledger_size(&nodes).await;
     let refused = set_error(&nodes[full], 3).await;
     assert_eq!(refused, ("STORAGE_FULL".to_owned(), true));
-    assert_eq!(nodes[full].status().await.ledger_size, size);
+    assert_eq!(largest_ledger_size(&nodes).await, size);
 
     for node in &nodes {
         node.free.set(u64::MAX);

@@ -75,7 +75,9 @@ impl TestNode {
         let keys = folder.join("keys");
         std::fs::create_dir_all(&keys).unwrap();
         write_secret(&keys.join("log.key"), log_key);
-        let [client, peer, http] = [0; 3].map(|_| free_port());
+        let client = free_port();
+        let peer = free_port();
+        let http = free_port();
         let text = format!(
             "[node]\nid = {id}\nfolder = \"x\"\n[listen]\nclient = \"127.0.0.1:{client}\"\n\
              peer = \"127.0.0.1:{peer}\"\nhttp = \"127.0.0.1:{http}\"\n[keys]\ntokens = \"x\"\n\
@@ -231,7 +233,7 @@ pub(crate) fn set_request(number: usize) -> SetRequest {
 
 /// Returns the error code of a rejected set, and whether the error has a retry delay.
 pub(crate) async fn set_error(node: &TestNode, number: usize) -> (String, bool) {
-    loop {
+    for _ in 0..600 {
         let request = SetRequest {
             item: Some(set_item(number, b"output")),
             ..SetRequest::default()
@@ -240,12 +242,22 @@ pub(crate) async fn set_error(node: &TestNode, number: usize) -> (String, bool) 
         let details = status.get_error_details();
         let reason = details.error_info().cloned().unwrap().reason;
 
-        // Leadership rotates through the nodes once.
-        if reason != "NO_LEADER" && reason != "NOT_LEADER" {
+        // Leadership rotates through the nodes once, which can also interrupt a forwarded call.
+        if !["NO_LEADER", "NOT_LEADER", "OUTCOME_UNKNOWN"].contains(&reason.as_str()) {
             return (reason, details.retry_info().is_some());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+    panic!("no leader rejected the set");
+}
+
+/// Returns the number of entries on the node that has the most.
+pub(crate) async fn largest_ledger_size(nodes: &[TestNode]) -> u64 {
+    let mut size = 0;
+    for node in nodes {
+        size = size.max(node.status().await.ledger_size);
+    }
+    size
 }
 
 pub(crate) fn assert_same_ledger_files(nodes: &[TestNode]) {

@@ -138,7 +138,7 @@ async fn the_right_append_registers_only_the_first_key_of_a_new_ledger() {
         assert!(proofs.iter().all(|proof| proof.size > proof.index));
         let entries: Vec<_> = proofs
             .iter()
-            .map(|it| Entry::parse(&it.entry).unwrap())
+            .map(|proof| Entry::parse(&proof.entry).unwrap())
             .collect();
         let register = tenant::Register::of(&entries);
         assert_eq!(register.changes(), 4);
@@ -282,8 +282,14 @@ async fn add(
     let client = RecordServiceClient::new(node.channel());
     let response = retried(async || {
         let response = client.clone().batch_add(authorize(request.clone())).await?;
-        let mut errors = response.get_ref().results.iter().flat_map(|it| &it.error);
-        match errors.find(|it| !["INVALID_FIELD", "PERMISSION_DENIED"].contains(&&*it.code)) {
+        let mut errors = response
+            .get_ref()
+            .results
+            .iter()
+            .flat_map(|result| &result.error);
+        match errors
+            .find(|error| !["INVALID_FIELD", "PERMISSION_DENIED"].contains(&error.code.as_str()))
+        {
             Some(transient) => Err(Status::unavailable(&transient.message)),
             None => Ok(response),
         }

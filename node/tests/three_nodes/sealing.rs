@@ -30,6 +30,7 @@ async fn a_write_is_sealed_early_only_if_its_writer_or_a_hit_waits() {
         ..set_request(1)
     };
     assert!(!is_sealed(set(leader, &committed).await));
+    // Gives an unwanted seal time to appear. A slow machine cannot make this fail.
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(leader.status().await.sealed_size, sealed);
 
