@@ -174,17 +174,18 @@ impl Config {
         let config = if overrides.is_empty() {
             toml::from_str(text).map_err(|error| parse_error(text, &error))?
         } else {
-            let names = overrides.iter().map(|it| it.name.clone()).collect();
+            let names = overrides
+                .iter()
+                .map(|variable| variable.name.clone())
+                .collect();
             let mut table: toml::Table = text.parse().map_err(|error| parse_error(text, &error))?;
             overrides::apply(overrides, &mut table);
-            table.try_into().map_err(|error| {
-                let message = single_line_message(&error);
-                ConfigError::Given {
-                    names,
-                    problem: message,
-                }
+            table.try_into().map_err(|error| ConfigError::Given {
+                names,
+                problem: single_line_message(&error),
             })?
         };
+
         Self::check(&config)?;
         Ok(config)
     }
@@ -193,8 +194,12 @@ impl Config {
 fn parse_error(text: &str, error: &toml::de::Error) -> ConfigError {
     let before = error.span().and_then(|span| text.get(..span.start));
     let line = before.map_or(0, |before| before.matches('\n').count());
-    let key = text.lines().nth(line).and_then(|line| line.split_once('='));
-    let key = key.map_or(String::new(), |(key, _)| format!("`{}`: ", key.trim()));
+    let key = text
+        .lines()
+        .nth(line)
+        .and_then(|line| line.split_once('='))
+        .map(|(key, _)| format!("`{}`: ", key.trim()))
+        .unwrap_or_default();
     ConfigError::Parse {
         line: line + 1,
         problem: key + &single_line_message(error),

@@ -72,10 +72,10 @@ impl From<ApiError> for Status {
         )]
         let metadata: std::collections::HashMap<_, _> = error.metadata.into_iter().collect();
         details.set_error_info(error.code.as_str(), error_domain::CANDOR, metadata);
+
         if let Some(field) = error.field {
             details.add_bad_request_violation(field, error.message.clone());
         }
-
         if let Some(after) = retry_after(error.code) {
             details.set_retry_info(Some(after));
         }
@@ -129,7 +129,7 @@ pub enum SubmitError {
 pub fn describe_unreachable(nodes: &[u64]) -> String {
     match nodes {
         [] => "too few members are reachable".to_owned(),
-        [one] => format!("node {one} is unreachable"),
+        [node] => format!("node {node} is unreachable"),
         [others @ .., last] => {
             let others: Vec<String> = others.iter().map(u64::to_string).collect();
             format!("nodes {} and {last} are unreachable", others.join(", "))

@@ -100,9 +100,8 @@ impl<E: Env> Survivor<E> {
     /// [`ForceNewClusterError`] if the directory cannot be recovered from.
     pub fn open(env: E, config: &Config) -> Result<Self, ForceNewClusterError> {
         let lock = env.disk().lock("lock")?;
-        if let Some(half_made @ UnfinishedRestore::HalfMade) = UnfinishedRestore::find(env.disk())?
-        {
-            return Err(ForceNewClusterError::HalfMade(half_made));
+        if UnfinishedRestore::find(env.disk())? == Some(UnfinishedRestore::HalfMade) {
+            return Err(ForceNewClusterError::HalfMade(UnfinishedRestore::HalfMade));
         }
 
         let opened = Ledger::open(env.disk().clone())?;
@@ -112,6 +111,7 @@ impl<E: Env> Survivor<E> {
         let (state, _) = state::open(engine.as_ref(), limits, &reader, &opened.marker)?;
         let log = rules::log(&*SharedState::new(state, engine).read())?
             .ok_or(ForceNewClusterError::Empty)?;
+
         let (wal, recovered) = Wal::open(&env, "raft", wal::Limits::default())?;
         let (peer, client) = config.advertised();
         Ok(Self {
@@ -161,14 +161,10 @@ impl<E: Env> Survivor<E> {
     /// # Errors
     /// [`ForceNewClusterError`]. The call can be retried.
     pub async fn force_new_cluster(mut self) -> Result<(), ForceNewClusterError> {
-        let is_member = self
-            .log
-            .members
-            .iter()
-            .any(|member| member.node == self.node);
+        let node = self.node;
         let node_max = self.log.node_max;
-        if !is_member && self.node <= node_max {
-            let node = self.node;
+        let member = self.log.members.iter().find(|member| member.node == node);
+        if member.is_none() && node <= node_max {
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
 
@@ -181,11 +177,8 @@ impl<E: Env> Survivor<E> {
             return Err(ForceNewClusterError::NoLogKeys);
         }
 
-        let own = keys.cosigner.as_ref().map(|key| key.public().key);
-        let mut members = self.log.members.iter();
-        let member_entry = members.find(|member| member.node == self.node);
-        if member_entry.is_some_and(|member_entry| Some(member_entry.cosigner) != own) {
-            let node = self.node;
+        let own_key = keys.cosigner.as_ref().map(|key| key.public().key);
+        if member.is_some_and(|member| Some(member.cosigner) != own_key) {
             return Err(ForceNewClusterError::UsedNumber { node, node_max });
         }
 

@@ -132,7 +132,7 @@ impl Metrics {
 
     /// Copies totals that are counted elsewhere.
     pub fn set_totals(&self, syncs: u64, sources_refused: u64) {
-        for (counter, gauge, now) in [
+        for (counter, gauge, total) in [
             (&self.syncs, &self.syncs_gauge, syncs),
             (
                 &self.sources_refused,
@@ -140,8 +140,8 @@ impl Metrics {
                 sources_refused,
             ),
         ] {
-            counter.inner().store(now, Ordering::Relaxed);
-            gauge.set(now);
+            counter.inner().store(total, Ordering::Relaxed);
+            gauge.set(total);
         }
     }
 
@@ -177,7 +177,7 @@ mod tests {
             "candor_errors_total{code=\"INTERNAL\"} 0",
         ] {
             assert!(
-                text.lines().any(|it| it == line),
+                text.lines().any(|actual| actual == line),
                 "{line} is not in\n{text}"
             );
         }

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::api::directory::LocalDirectory;
 use crate::api::grpc::{Api, NewSubjects, TokenFiles};
-use crate::api::rates::Rates;
+use crate::api::rates::RateLimiter;
 use crate::api::serve::{Listeners, observe, serve, wait_for_stop};
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
@@ -37,20 +37,20 @@ use crate::cluster::snapshot::fetch::{Fetcher, roster_provider};
 use crate::cluster::snapshot::purge::Purger;
 use crate::cluster::snapshot::values::ValueFetcher;
 use crate::cluster::verifier::Verifier;
-use crate::commit::applied::{Applying, Replica};
+use crate::commit::applied::{ApplyStatus, Replica};
 use crate::commit::apply::{ApplyError, LedgerMachine};
 use crate::commit::clock::ClockView;
 use crate::commit::clock_step::{Reading, StepGuard};
 use crate::commit::consensus::{Consensus, Health, Inspector, Settings, StartError};
 use crate::commit::marker_queue::MarkerQueue;
-use crate::commit::markers::{MarkerRequest, Markers};
+use crate::commit::markers::{MarkerRequest, MarkerTask};
 use crate::commit::proposer::{self, Inputs, Proposer, Readiness};
 use crate::commit::sealer::{Sealer, Signer};
 use crate::commit::snapshots::SnapshotRegistry;
 use crate::config::Config;
 use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
-use crate::data::storage::Storage;
+use crate::data::storage::StorageHealth;
 use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env, Task};
@@ -65,6 +65,8 @@ const DRAIN_GRACE: Duration = Duration::from_millis(300);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time to wait for a task to finish.
 const TASK_JOIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of requests that may wait for the marker lane.
+const MARKER_REQUESTS_MAX: usize = 16;
 
 /// The reason why a node failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
@@ -148,13 +150,14 @@ pub async fn run_with_inspector<E: Env>(
     inspect: impl Fn(Inspector) + Send + Sync,
 ) -> Result<(), NodeError> {
     let secrets = ConfiguredSecrets::default();
-    run_with_secrets(env, (config, &secrets), tokens, stop, inspect).await
+    run_with_secrets(env, config, &secrets, tokens, stop, inspect).await
 }
 
 /// Like [`run_with_inspector`], with the secrets that the process read from the configured files.
 pub(crate) async fn run_with_secrets<E: Env>(
     env: E,
-    (config, secrets): (Config, &ConfiguredSecrets),
+    config: Config,
+    secrets: &ConfiguredSecrets,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
     inspect: impl Fn(Inspector) + Send + Sync,
@@ -164,13 +167,19 @@ pub(crate) async fn run_with_secrets<E: Env>(
     // Fail on a port that is in use before anything is changed. The ports are released during
     // recovery, so that clients are refused immediately and try another node.
     drop(listen(&env, &config).await?);
+
     let mut stop = std::pin::pin!(stop);
     loop {
-        let env = env.clone();
-        let config = (config.clone(), secrets);
-        let tokens = tokens.clone();
+        let run = run_once(
+            env.clone(),
+            config.clone(),
+            secrets,
+            tokens.clone(),
+            stop.as_mut(),
+            &inspect,
+        );
         // Boxed, because the caller would otherwise hold this large future inline.
-        match Box::pin(run_once(env, config, tokens, stop.as_mut(), &inspect)).await? {
+        match Box::pin(run).await? {
             ExitReason::Stopped => return Ok(()),
             ExitReason::SnapshotReceived => {
                 tracing::info!("restarting to install the received snapshot");
@@ -194,7 +203,8 @@ enum ExitReason {
 /// order that the crash tests cover.
 async fn run_once<E: Env>(
     env: E,
-    (config, secrets): (Config, &ConfiguredSecrets),
+    config: Config,
+    secrets: &ConfiguredSecrets,
     tokens: Tokens,
     stop: impl Future<Output = ()> + Send,
     inspect: &(impl Fn(Inspector) + Send + Sync),
@@ -205,16 +215,18 @@ async fn run_once<E: Env>(
     };
     let data = recover(&env, &config, secrets).await?;
     let redo = data.redo.clone();
+
     let (clock, clock_rx) = watch::channel(ClockView::unsure());
-    let (storage, storage_rx) = watch::channel(Storage::default());
+    let (storage, storage_rx) = watch::channel(StorageHealth::default());
     let (stopping, stopping_rx) = watch::channel(false);
     let readiness = Readiness {
         clock: clock_rx,
         storage: storage_rx,
         stopping: stopping_rx,
     };
-    let mut running = join(env, (config, route), data, readiness, inspect).await?;
-    running.watch(clock, storage, redo);
+
+    let mut running = start_consensus(env, config, route, data, readiness, inspect).await?;
+    running.start_background_tasks(clock, storage, redo);
 
     let api = running.serve(tokens).await?;
     let exit_reason = running.wait_for_exit(stop).await;
@@ -234,12 +246,12 @@ async fn run_once<E: Env>(
 /// # Errors
 /// [`TlsError`] names the file.
 pub(crate) fn load_tls(config: &Config) -> Result<Option<Arc<Tls>>, TlsError> {
-    let tls = config.tls.as_ref();
-    let tls = tls.map(|tls| {
-        let client_ca = tls.client_ca.as_ref().map(Into::into);
-        Tls::member_with_client_ca(tls.files(), client_ca, config.hosts())
-    });
-    Ok(tls.transpose()?.map(Arc::new))
+    let Some(section) = &config.tls else {
+        return Ok(None);
+    };
+    let client_ca = section.client_ca.as_ref().map(Into::into);
+    let tls = Tls::member_with_client_ca(section.files(), client_ca, config.hosts())?;
+    Ok(Some(Arc::new(tls)))
 }
 
 /// Everything that a start loads from the data directory.
@@ -282,15 +294,16 @@ async fn recover<E: Env>(
     if let Some(why) = opened.slot_lost {
         tracing::error!(%why, "a marker slot is damaged; using the other one");
     }
-
     for problem in opened.restored {
         tracing::error!(%problem, "a derived file was damaged and has been rebuilt");
     }
+
     let ledger = opened.ledger;
     let marker = opened.marker;
     ledger.limit_pending_values(config.values.index_pending_max);
     archiver::attach(env, &config.archive, &ledger.reader()).map_err(NodeError::Archive)?;
     let genesis = StoredGenesis::load(env, recorded(&ledger.reader()).as_ref())?;
+
     let (engine, limits) = state::engine_in(env.disk(), &config.state);
     let (state, origin) = state::open(engine.as_ref(), limits, &ledger.reader(), &marker)?;
     let claim = state.claim();
@@ -302,12 +315,13 @@ async fn recover<E: Env>(
         tracing::info!(?torn, "truncated the unacknowledged tail of the Raft log");
     }
     if let Some(manifest) = received {
-        let settled = snapshot::install::finish(env, &wal, &mut recovered, &manifest);
-        settled.await.map_err(NodeError::Folder)?;
+        snapshot::install::finish(env, &wal, &mut recovered, &manifest)
+            .await
+            .map_err(NodeError::Folder)?;
     }
 
-    let shelf = SnapshotRegistry::load(env.disk(), marker.last_applied, marker.size);
-    let shelf = shelf.map_err(NodeError::Folder)?;
+    let shelf = SnapshotRegistry::load(env.disk(), marker.last_applied, marker.size)
+        .map_err(NodeError::Folder)?;
     let invitation = Invitation::load(env.disk()).map_err(NodeError::Folder)?;
     let redo = Redo::load(env.disk()).map_err(NodeError::Folder)?;
 
@@ -329,7 +343,7 @@ async fn recover<E: Env>(
 }
 
 /// A running node.
-struct Running<E: Env> {
+struct RunningNode<E: Env> {
     config: Config,
     cluster: Arc<Cluster<E>>,
     readiness: Readiness,
@@ -343,20 +357,22 @@ struct Running<E: Env> {
 
 /// Starts Raft with the ledger as its state machine. Afterwards the node is a follower or the
 /// leader, and commands are proposed, applied, sealed and made durable.
-async fn join<E: Env>(
+async fn start_consensus<E: Env>(
     env: E,
-    (config, route): (Config, Route),
+    config: Config,
+    route: Route,
     data: RecoveredData<E>,
     readiness: Readiness,
     inspect: &(impl Fn(Inspector) + Send + Sync),
-) -> Result<Running<E>, NodeError> {
+) -> Result<RunningNode<E>, NodeError> {
     let (wal, recovered) = data.log;
     let tls = route.tls.clone();
     let peers = Peers::with_route(env.clone(), Arc::clone(&data.introductions), route);
     let (genesis, _) = watch::channel(data.genesis.map(|stored| stored.body));
     let reader = data.ledger.reader();
     let repairer = data.ledger.repairer();
-    let (applied, applying) = watch::channel(Applying::default());
+
+    let (applied, applying) = watch::channel(ApplyStatus::default());
     let offers = MarkerQueue::default();
     let machine = LedgerMachine::new(
         data.ledger,
@@ -377,7 +393,7 @@ async fn join<E: Env>(
         Arc::new(data.shelf.clone()),
     )
     .await?;
-    inspect(consensus.glass(wal.clone()));
+    inspect(consensus.inspector(wal.clone()));
 
     let inputs = Inputs {
         readiness: readiness.clone(),
@@ -387,7 +403,8 @@ async fn join<E: Env>(
         genesis: genesis.subscribe(),
     };
     let (proposer, proposing) = start_proposer(&env, &consensus, inputs, &config);
-    let (markers, requests) = mpsc::channel(16);
+
+    let (markers, requests) = mpsc::channel(MARKER_REQUESTS_MAX);
     let cluster = Arc::new(Cluster {
         own: OwnNode {
             node: NodeId(config.node.id),
@@ -420,10 +437,11 @@ async fn join<E: Env>(
     // Let the node contact its peers right away: they may report that it was removed while it was
     // down.
     cluster.refresh_peer_addresses();
+
     let (diverged, diverged_rx) = watch::channel(false);
     let sealer = start_sealer(&cluster, &readiness, diverged);
     let marker_lane = start_markers(&cluster, &readiness, offers, requests, data.marker_writer);
-    Ok(Running {
+    Ok(RunningNode {
         config,
         cluster,
         readiness,
@@ -442,12 +460,12 @@ fn load_handshake_state<E: Env>(
     wal: &Wal<E::Disk>,
 ) -> Result<Arc<HandshakeState<E>>, IdentityError> {
     let digest = genesis.map(|stored| stored.digest);
-    let mut introductions = HandshakeState::new(env.clone(), identity, digest, wal.clone())?;
-    introductions.key_store = Arc::new(key_store);
+    let mut state = HandshakeState::new(env.clone(), identity, digest, wal.clone())?;
+    state.key_store = Arc::new(key_store);
     if let Some(StoredGenesis { body, digest }) = genesis {
-        introductions.bind(&body.cluster_id.to_string(), &body.origin, *digest)?;
+        state.bind(&body.cluster_id.to_string(), &body.origin, *digest)?;
     }
-    Ok(Arc::new(introductions))
+    Ok(Arc::new(state))
 }
 
 fn start_proposer<E: Env>(
@@ -508,7 +526,7 @@ fn start_markers<E: Env>(
 ) -> Task {
     let own = Arc::clone(&cluster.own.introductions);
     let consensus = cluster.consensus.clone();
-    let markers = Markers {
+    let markers = MarkerTask {
         env: cluster.env.clone(),
         wal: cluster.log.wal.clone(),
         offers,
@@ -522,19 +540,20 @@ fn start_markers<E: Env>(
     cluster.env.lane("marker", move || markers.run())
 }
 
-impl<E: Env> Running<E> {
+impl<E: Env> RunningNode<E> {
     /// Starts the background tasks that purge the log, fetch missing or damaged data from peers,
     /// and keep an unhealthy node from leading.
-    fn watch(
+    fn start_background_tasks(
         &mut self,
         clock: watch::Sender<ClockView>,
-        storage: watch::Sender<Storage>,
+        storage: watch::Sender<StorageHealth>,
         redo: Option<Redo>,
     ) {
         let env = self.cluster.env.clone();
         let config = self.config.clone();
         let cluster = || Arc::clone(&self.cluster);
         let stopping = || self.readiness.stopping.clone();
+
         let purger = Purger {
             cluster: cluster(),
             limits: config.raft,
@@ -568,6 +587,7 @@ impl<E: Env> Running<E> {
         };
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
         let retired_keys = delete_retired_keys(cluster());
+
         self.tasks.extend([
             env.lane("purge", move || purger.run()),
             env.spawn("fetcher", run_until_stopped(stopping(), fetcher.run())),
@@ -599,7 +619,7 @@ impl<E: Env> Running<E> {
             directory: LocalDirectory::load(env.disk(), &self.cluster.ledger.reader),
             usage: Usage::load(env.disk(), &self.cluster.ledger.reader),
             administration: tokio::sync::Mutex::default(),
-            rates: Rates::default(),
+            rates: RateLimiter::default(),
             new_subjects: NewSubjects::default(),
             trail: Trail::default(),
             token_files: TokenFiles::default(),
@@ -612,10 +632,12 @@ impl<E: Env> Running<E> {
 
         let observer = observe(Arc::clone(&self.cluster), self.readiness.stopping.clone());
         self.tasks.push(env.spawn("observer", observer));
+
         let trail_api = Arc::clone(&api);
         let is_enabled = self.config.access.trail;
         let trail = async move { trail_api.run_trail(is_enabled).await };
         self.tasks.push(env.spawn("trail", trail));
+
         let tenants = Arc::clone(&api).follow_tenants();
         self.tasks.push(env.spawn("tenants", tenants));
 
@@ -634,7 +656,10 @@ impl<E: Env> Running<E> {
             () = stop => Ok(ExitReason::Stopped),
             () = self.cluster.log.shelf.ready() => Ok(ExitReason::SnapshotReceived),
             failed = health.wait_for(|health| !matches!(health, Health::Running)) => {
-                Err(NodeError::Failed(failed.map_or_else(|e| e.to_string(), |h| format!("{:?}", *h))))
+                Err(NodeError::Failed(match failed {
+                    Ok(health) => format!("{:?}", *health),
+                    Err(error) => error.to_string(),
+                }))
             }
             Ok(_) = self.diverged.wait_for(|diverged| *diverged) => Err(NodeError::Diverged),
         }
@@ -646,6 +671,7 @@ impl<E: Env> Running<E> {
         transfer_leadership(&self.cluster).await;
         stopping.send_replace(true);
         tokio::time::sleep(DRAIN_GRACE).await;
+
         for task in self.tasks {
             let name = task.name();
             if tokio::time::timeout(TASK_JOIN_TIMEOUT, task.join())

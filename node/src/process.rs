@@ -154,9 +154,7 @@ impl Settings {
             tokens_file,
         })
     }
-}
 
-impl Settings {
     /// Checks that other nodes and clients will accept the certificate files.
     ///
     /// # Errors
@@ -185,6 +183,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         tokens_file,
     } = Settings::read(config_file)?;
     let set_filter = start_log(filter, config.log.format);
+
     let active_tokens = tokens.clone();
     let watch_tokens = on_file_change(&tokens_file, move |text| {
         let newer = text
@@ -201,6 +200,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
             ),
         }
     });
+
     let active_tokens = tokens.clone();
     let reload = on_hangup(move || match Settings::reload(config_file) {
         Ok(newer) => {
@@ -213,6 +213,7 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
             tracing::error!(problem = %error, why, "reload failed; the previous tokens stay in use");
         }
     });
+
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -223,8 +224,9 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
             source,
         })?;
         copy_log_keys(&env, &config, &secrets)?;
+
         let stop = stopped(exit_with_stdin);
-        let running = crate::node::run_with_secrets(env, (config, &secrets), tokens, stop, |_| {});
+        let running = crate::node::run_with_secrets(env, config, &secrets, tokens, stop, |_| {});
         tokio::select! {
             ended = running => Ok(ended?),
             never = reload => match never {},
@@ -256,11 +258,16 @@ pub async fn check_ready(config_file: &Path) -> Result<Option<String>, ProcessEr
     let config = read_config(config_file)?;
     // Do not load the node's certificate files: while they are invalid, the node keeps serving with
     // the previous ones.
-    let tls = config.tls.as_ref().map(|tls| {
-        let ca = (&tls.ca).into();
-        Tls::client(TlsFiles { ca, own: None })
-    });
-    let tls = tls.transpose().map_err(NodeError::from)?;
+    let tls = config
+        .tls
+        .as_ref()
+        .map(|tls| {
+            let ca = (&tls.ca).into();
+            Tls::client(TlsFiles { ca, own: None })
+        })
+        .transpose()
+        .map_err(NodeError::from)?;
+
     let hosts = config.hosts();
     let address = local_address(config.listen.http);
     let response = get(
@@ -301,20 +308,26 @@ fn read_log_keys(
     let text = if let Some(command) = &keys.unwrap_command {
         let timeout = Duration::from_millis(keys.unwrap_timeout_ms);
         let command = KeyCommand::new(command.clone(), base_dir, timeout);
-        let text = command.unwrap_key(&read_bytes(&path).map_err(unreadable(&path))?);
-        let text =
-            text.map_err(|error| io::Error::other(format!("`keys.unwrap_command`: {error}")));
-        text.map_err(unreadable(&path))?
+        let wrapped = read_bytes(&path).map_err(unreadable(&path))?;
+        command
+            .unwrap_key(&wrapped)
+            .map_err(|error| io::Error::other(format!("`keys.unwrap_command`: {error}")))
+            .map_err(unreadable(&path))?
     } else {
-        let passphrase_file = keys.passphrase_file.as_ref().map(|it| base_dir.join(it));
+        let passphrase_file = keys
+            .passphrase_file
+            .as_ref()
+            .map(|file| base_dir.join(file));
         read_key_file(&path, passphrase_file.as_deref(), &mut secrets)?
     };
-    let parsed = SigningKeys::parse_secret_text(&text);
-    let parsed = parsed.map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
-    let parsed = secrets.keys.insert(Arc::new(parsed));
+
+    let parsed = SigningKeys::parse_secret_text(&text)
+        .map(Arc::new)
+        .map_err(|error| NodeError::from(KeysError::Given { problem: error }))?;
     if !keys.copy || keys.passphrase_file.is_some() || keys.unwrap_command.is_some() {
-        keys.in_memory = Some(KeysInMemory(Arc::clone(parsed)));
+        keys.in_memory = Some(KeysInMemory(Arc::clone(&parsed)));
     }
+    secrets.keys = Some(parsed);
     Ok(secrets)
 }
 

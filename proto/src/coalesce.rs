@@ -50,10 +50,8 @@ impl<S> CoalescingStream<S> {
 
 impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     fn send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while let Some(remaining) = self
-            .buffer
-            .get(self.sent..)
-            .filter(|remaining| !remaining.is_empty())
+        while let Some(remaining) = self.buffer.get(self.sent..)
+            && !remaining.is_empty()
         {
             match ready!(Pin::new(&mut self.stream).poll_write(context, remaining))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
@@ -113,9 +111,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.buffer.is_empty() && self.flushes < self.flushes_max {
             self.flushes += 1;
+            // The wake-up makes the connection flush again, even if nothing more is written.
             context.waker().wake_by_ref();
             return Poll::Ready(Ok(()));
         }
+
         ready!(self.send(context))?;
         Pin::new(&mut self.stream).poll_flush(context)
     }

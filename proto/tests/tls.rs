@@ -48,7 +48,8 @@ impl Authority {
         .into();
 
         let certificate = params.signed_by(&key, &self.issuer).unwrap().pem();
-        let [crt, secret] = ["crt", "key"].map(|kind| self.folder.join(format!("{name}.{kind}")));
+        let crt = self.folder.join(format!("{name}.crt"));
+        let secret = self.folder.join(format!("{name}.key"));
         fs::write(&crt, certificate).unwrap();
         fs::write(&secret, key.serialize_pem()).unwrap();
         TlsFiles::new(self.folder.join("ca.crt"), Some(crt), Some(secret)).unwrap()

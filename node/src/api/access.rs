@@ -150,6 +150,7 @@ pub fn table() -> String {
         "| call | `{names}` |\n|{}\n",
         " --- |".repeat(Right::ALL.len() + 1)
     );
+
     let rows = CALLS.iter().map(|(call, rights)| {
         // A call without rights is open to anyone who can reach the port.
         let is_allowed = |right| rights.is_empty() || rights.contains(&right);
@@ -165,6 +166,7 @@ fn display_name(call: &str) -> String {
     let [_, _, _, _, service, method] = parts[..] else {
         return format!("`{call}`");
     };
+
     let words = method.split('_').map(|word| {
         let (first, rest) = word.split_at_checked(1).unwrap_or(("", word));
         first.to_uppercase() + rest

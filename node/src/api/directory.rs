@@ -5,13 +5,14 @@
 //! changes that it lacks.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::rules;
 use candor_ledger::time::Micros;
+use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 
 use super::principal::Principal;
@@ -31,7 +32,7 @@ const EXPIRED_FOR_MS: u64 = 30 * 24 * 3_600_000;
 /// A change, with the fields of its record.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
-pub(super) enum Change {
+pub(super) enum DirectoryChange {
     TenantCreated {
         tenant: String,
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,9 +65,9 @@ pub(super) enum Change {
 pub(super) struct Directory {
     /// The ledger's size after the newest change.
     pub(super) size: u64,
-    pub(super) tenants: BTreeMap<String, Tenant>,
+    pub(super) tenants: BTreeMap<String, TenantSettings>,
     /// By token ID.
-    pub(super) issued: BTreeMap<String, Issued>,
+    pub(super) issued: BTreeMap<String, IssuedToken>,
     /// The expiries that were set later, by token ID. They also apply to the token file.
     expiries: BTreeMap<String, u64>,
     /// The parsed lines of `issued`.
@@ -75,14 +76,14 @@ pub(super) struct Directory {
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(super) struct Tenant {
+pub(super) struct TenantSettings {
     pub(super) quota_bytes: Option<u64>,
     /// The entry of its latest removal.
     pub(super) removed: Option<u64>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(super) struct Issued {
+pub(super) struct IssuedToken {
     pub(super) line: String,
     pub(super) seq: u64,
     pub(super) created_by: String,
@@ -90,13 +91,13 @@ pub(super) struct Issued {
 
 /// A node's copy of the directory.
 pub(crate) struct LocalDirectory {
-    known: RwLock<Arc<Directory>>,
+    cached: RwLock<Arc<Directory>>,
     /// The changes that an unfinished update has read, newest first. Keeping them lets an update
     /// that needs many downloads from the archive make progress.
     unapplied: Mutex<Vec<Entry>>,
 }
 
-impl Change {
+impl DirectoryChange {
     /// Returns the event that records the change.
     pub(super) fn to_event(&self, node: NodeId) -> Result<Event, ApiError> {
         let json = serde_json::to_vec(self).expect("invariant: strings and numbers serialize");
@@ -110,7 +111,7 @@ impl Change {
     }
 
     /// Returns `None` for any other entry, such as a change that a later release has added.
-    fn of(entry: &Entry) -> Option<Self> {
+    fn from_entry(entry: &Entry) -> Option<Self> {
         let Body::RecordAdd(add) = &entry.body else {
             return None;
         };
@@ -129,61 +130,62 @@ impl Directory {
 
     /// Returns whether the removal of its tenant has revoked a credential. Only a token that was
     /// created afterwards escapes that, for example to finish the removal.
-    pub(super) fn is_cut_off(&self, principal: &Principal) -> bool {
-        let removed = self
-            .tenants
-            .get(&principal.tenant)
-            .and_then(|it| it.removed);
-        removed.is_some_and(|removed| {
-            let issued = principal.token_id().and_then(|id| self.issued.get(id));
-            issued.is_none_or(|issued| issued.seq < removed)
-        })
+    pub(super) fn is_revoked_with_tenant(&self, principal: &Principal) -> bool {
+        let tenant = self.tenants.get(&principal.tenant);
+        let Some(removed_at) = tenant.and_then(|tenant| tenant.removed) else {
+            return false;
+        };
+        let issued = principal.token_id().and_then(|id| self.issued.get(id));
+        issued.is_none_or(|issued| issued.seq < removed_at)
     }
 
     fn apply(&mut self, entry: &Entry) {
         let seq = entry.seq.0;
         self.size = seq + 1;
-        match Change::of(entry) {
+
+        match DirectoryChange::from_entry(entry) {
             Some(
-                Change::TenantCreated {
+                DirectoryChange::TenantCreated {
                     tenant,
                     quota_bytes,
                 }
-                | Change::TenantQuota {
+                | DirectoryChange::TenantQuota {
                     tenant,
                     quota_bytes,
                 },
             ) => self.tenants.entry(tenant).or_default().quota_bytes = quota_bytes,
-            Some(Change::TenantRemoved { tenant, .. }) => {
+            Some(DirectoryChange::TenantRemoved { tenant, .. }) => {
                 self.tenants.entry(tenant).or_default().removed = Some(seq);
             }
-            Some(Change::TokenCreated {
+            Some(DirectoryChange::TokenCreated {
                 token_id,
                 tenant,
                 line,
                 ..
             }) => {
+                // Reserved tenants are not part of the directory.
                 if !tenant.starts_with('_') {
                     self.tenants.entry(tenant).or_default();
                 }
                 let created_by = entry.actor.clone();
-                self.issued.entry(token_id).or_insert(Issued {
+                self.issued.entry(token_id).or_insert(IssuedToken {
                     line,
                     seq,
                     created_by,
                 });
             }
-            Some(Change::TokenExpires { token_id, until }) => {
+            Some(DirectoryChange::TokenExpires { token_id, until }) => {
+                // An expiry only ever moves earlier, and an unreadable time ends the token at once.
                 let until = Micros::parse(&until).unwrap_or_default().0;
-                let known = self.expiries.entry(token_id).or_insert(until);
-                *known = until.min(*known);
+                let expiry = self.expiries.entry(token_id).or_insert(until);
+                *expiry = until.min(*expiry);
             }
             None => {}
         }
     }
 
     fn parse_tokens(&mut self) {
-        self.tokens = Tokens::of_lines(self.issued.values().map(|it| it.line.clone()));
+        self.tokens = Tokens::from_lines(self.issued.values().map(|token| token.line.clone()));
     }
 
     /// Keeps the directory's size independent of the number of short-lived tokens in history.
@@ -192,7 +194,7 @@ impl Directory {
             let principal = self.with_expiry(principal);
             let is_old = principal
                 .until
-                .is_some_and(|it| it.plus_millis(EXPIRED_FOR_MS) < now);
+                .is_some_and(|until| until.plus_millis(EXPIRED_FOR_MS) < now);
             if is_old && let Some(id) = principal.token_id() {
                 self.issued.remove(id);
                 self.expiries.remove(id);
@@ -206,20 +208,20 @@ impl LocalDirectory {
         let mut directory: Directory = saved::load(disk, FILE, ledger).unwrap_or_default();
         directory.parse_tokens();
         Self {
-            known: RwLock::new(Arc::new(directory)),
+            cached: RwLock::new(Arc::new(directory)),
             unapplied: Mutex::default(),
         }
     }
 
     /// Saves the directory, so that authentication after a restart does not need the archive.
     pub(super) fn save<D: Disk>(&self, disk: &D, ledger: &LedgerReader<D>) {
-        let known = self.known();
-        saved::save(disk, FILE, ledger, (TreeSize(known.size), &*known));
+        let cached = self.cached();
+        saved::save(disk, FILE, ledger, TreeSize(cached.size), &*cached);
     }
 
     /// Returns the directory as of its last update.
-    pub(super) fn known(&self) -> Arc<Directory> {
-        Arc::clone(&self.known.read().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn cached(&self) -> Arc<Directory> {
+        Arc::clone(&self.cached.read())
     }
 
     /// Returns the directory with every change that this node has applied. Fails if one of those
@@ -244,9 +246,9 @@ impl LocalDirectory {
         newest: Option<Seq>,
     ) -> Result<Arc<Directory>, StoreError> {
         loop {
-            let known = self.known();
-            if newest.is_none_or(|seq| seq.0 < known.size) {
-                return Ok(known);
+            let cached = self.cached();
+            if newest.is_none_or(|seq| seq.0 < cached.size) {
+                return Ok(cached);
             }
             self.advance(ledger, newest)?;
         }
@@ -258,13 +260,13 @@ impl LocalDirectory {
         ledger: &LedgerReader<D>,
         newest: Option<Seq>,
     ) -> Result<(), StoreError> {
-        let mut unapplied = self
-            .unapplied
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let known = self.known();
+        let mut unapplied = self.unapplied.lock();
+        let cached = self.cached();
+
         let mut next = unapplied.last().map_or(newest, |entry| entry.subject_prev);
-        while let Some(seq) = next.filter(|seq| seq.0 >= known.size) {
+        while let Some(seq) = next
+            && seq.0 >= cached.size
+        {
             let entry = Entry::parse(&ledger.entry(seq)?).map_err(|error| {
                 StoreError::damaged("ledger", seq.0, "an entry", error.to_string())
             })?;
@@ -272,7 +274,7 @@ impl LocalDirectory {
             unapplied.push(entry);
         }
 
-        let mut directory = Directory::clone(&known);
+        let mut directory = Directory::clone(&cached);
         if let Some(newest) = unapplied.first() {
             directory.forget_expired(newest.time);
         }
@@ -281,12 +283,12 @@ impl LocalDirectory {
         }
 
         directory.parse_tokens();
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(directory);
+        *self.cached.write() = Arc::new(directory);
         Ok(())
     }
 }
 
 fn newest_change<D: Disk>(ledger: &Replica<D>) -> Result<Option<Seq>, ApiError> {
     let lifecycle = rules::lifecycle(&*ledger.state.read(), events::TENANT, &events::directory())?;
-    Ok(lifecycle.map(|it| it.last))
+    Ok(lifecycle.map(|lifecycle| lifecycle.last))
 }

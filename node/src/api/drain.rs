@@ -104,6 +104,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Closable<S> {
         self.check_open(context)?;
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
+
         if let Some((missing, deadline)) = &mut self.preface {
             *missing = missing.saturating_sub(buffer.filled().len() - before);
             if *missing == 0 {

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_proto::tls::{Door, Stream as Secure, Tls};
+use candor_proto::tls::{Listener as Port, Stream as MaybeTlsStream, Tls};
 use futures::stream::{BoxStream, StreamExt as _};
 
 use crate::api::drain::{Closable, ConnectionCloser};
@@ -24,18 +24,18 @@ pub(super) const PING_INTERVAL: Duration = Duration::from_secs(20);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// A listener's connections.
-pub(crate) type Incoming<S> = BoxStream<'static, io::Result<Closable<Secure<S>>>>;
+pub(crate) type Incoming<S> = BoxStream<'static, io::Result<Closable<MaybeTlsStream<S>>>>;
 
 /// Returns the connections of a listener that pass the TLS checks for its port.
 pub(super) fn incoming<L: Listener>(
     listener: L,
-    door: Door,
+    port: Port,
     tls: Option<Arc<Tls>>,
     closer: &ConnectionCloser,
 ) -> Incoming<L::Stream> {
     let closer = closer.clone();
     accepted(listener)
-        .map(move |(stream, from)| secure(stream, from, door, tls.clone()))
+        .map(move |(stream, from)| secure(stream, from, port, tls.clone()))
         // Run handshakes concurrently, so that a stalled one does not block the others.
         .buffer_unordered(HANDSHAKES_MAX)
         .filter_map(|secured| async { secured })
@@ -62,17 +62,17 @@ fn accepted<L: Listener>(
 async fn secure<S>(
     stream: S,
     from: std::net::SocketAddr,
-    door: Door,
+    port: Port,
     tls: Option<Arc<Tls>>,
-) -> Option<Secure<S>>
+) -> Option<MaybeTlsStream<S>>
 where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin,
 {
     let Some(tls) = tls else {
-        return Some(Secure::Plain(stream));
+        return Some(MaybeTlsStream::Plain(stream));
     };
 
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(door, stream)).await;
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(port, stream)).await;
     let problem = match handshake {
         Ok(Ok(stream)) => return Some(stream),
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
@@ -83,9 +83,10 @@ where
         Ok(Err(error)) => error.to_string(),
         Err(_) => "the TLS handshake timed out".to_owned(),
     };
-    match door {
-        Door::Peers => tracing::warn!(%from, problem, "rejected a peer connection"),
-        Door::Clients | Door::Http => {
+
+    match port {
+        Port::Peers => tracing::warn!(%from, problem, "rejected a peer connection"),
+        Port::Clients | Port::Http => {
             tracing::info!(%from, problem, "rejected a connection");
         }
     }

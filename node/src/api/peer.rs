@@ -13,7 +13,7 @@ use crate::api::grpc::Api;
 use crate::cluster::peers::{ClaimedMember, PeerHandler, Settled};
 use crate::commit::consensus::RaftCall;
 use crate::commit::sealer::{CosignOutcome, handle_cosign};
-use crate::data::storage::Room;
+use crate::data::storage::DiskSpace;
 use crate::env::Env;
 use crate::error::ApiError;
 
@@ -28,9 +28,12 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     async fn raft(&self, kind: RaftCall, from: u64, body: Bytes) -> Result<Bytes, Status> {
         // Reject appends, so that the leader does not count them as stored. Storing them until the
         // disk is full would crash the process, and the next start too.
-        if kind == RaftCall::Append && self.0.readiness.storage.borrow().room == Room::Exhausted {
+        if kind == RaftCall::Append
+            && self.0.readiness.storage.borrow().room == DiskSpace::Exhausted
+        {
             return Err(Status::resource_exhausted("the disk is nearly full"));
         }
+
         let handled = self.0.cluster.consensus.handle(kind, from, body).await;
         handled.map_err(|error| Status::aborted(error.to_string()))
     }
@@ -46,15 +49,16 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
         let own = cluster.own.node.0;
         let mut invited = cluster.own.invitation.members();
         let is_joining_uninvited = invited.is_empty() && !status.peers.contains_key(&own);
+
         let mut addresses = Vec::new();
         addresses.extend(cluster.peers.address_override(node).map(ToOwned::to_owned));
         addresses.extend(cluster.address(node).map(|(peer, _)| peer));
-        addresses.extend(
-            invited
-                .remove(&node)
-                .filter(|_| !status.voters.contains(&own)),
-        );
+        // The invitation counts only until this node is a voter.
+        if !status.voters.contains(&own) {
+            addresses.extend(invited.remove(&node));
+        }
         addresses.extend(cluster.peers.reports().addresses_of(node));
+
         ClaimedMember {
             addresses,
             is_joining_uninvited,
@@ -62,12 +66,15 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
     }
 
     fn members(&self) -> Vec<MemberAddress> {
-        let addresses = self.0.cluster.addresses().into_iter();
-        let members = addresses.map(|(node_id, (peer_address, _))| MemberAddress {
-            node_id,
-            peer_address,
-        });
-        members.collect()
+        self.0
+            .cluster
+            .addresses()
+            .into_iter()
+            .map(|(node_id, (peer_address, _))| MemberAddress {
+                node_id,
+                peer_address,
+            })
+            .collect()
     }
 
     fn tokens_digest(&self) -> [u8; 32] {
@@ -76,9 +83,12 @@ impl<E: Env> PeerHandler for PeerRequestHandler<E> {
 
     fn cosign(&self, size: TreeSize, root: NodeHash) -> Result<CosignOutcome, Status> {
         let cluster = &self.0.cluster;
-        let key = cluster.own.keys.cosigner.as_ref();
-        let key =
-            key.ok_or_else(|| Status::failed_precondition("this node has no cosigner key"))?;
+        let key = cluster
+            .own
+            .keys
+            .cosigner
+            .as_ref()
+            .ok_or_else(|| Status::failed_precondition("this node has no cosigner key"))?;
         handle_cosign(&cluster.env, &cluster.ledger.reader, key, size, &root)
             .map_err(|error| Status::data_loss(error.to_string()))
     }

@@ -150,10 +150,13 @@ impl Principal {
     /// Returns its rights as text, each with the period if there is one. A release without periods
     /// then finds no right that it knows, and so denies a forwarded call.
     pub(super) fn scopes(&self) -> Vec<String> {
-        let period = self.period.as_ref();
-        let period = period.map_or_else(String::new, |it| format!("@{}/{}", it.start(), it.end()));
-        let rights = Right::ALL.into_iter().filter(|right| self.may(*right));
-        rights
+        let period = match &self.period {
+            Some(period) => format!("@{}/{}", period.start(), period.end()),
+            None => String::new(),
+        };
+        Right::ALL
+            .into_iter()
+            .filter(|right| self.may(*right))
             .map(|right| format!("{}{period}", right.as_str()))
             .collect()
     }
@@ -169,6 +172,7 @@ impl Principal {
             let period = Micros::parse(from).ok()?..=Micros::parse(to).ok()?;
             Some((Right::parse(right)?, Some(period)))
         };
+
         for (right, period) in scopes.iter().filter_map(parse) {
             principal.rights.push(right);
             principal.period = principal.period.or(period);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::principal::Principal;
@@ -14,12 +14,12 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// A rate limiter that uses the generic cell rate algorithm (GCRA).
 #[derive(Default)]
-pub(crate) struct Rates {
+pub(crate) struct RateLimiter {
     /// The theoretical arrival time of each tenant and actor. The token file bounds its size.
     arrival_times: Mutex<BTreeMap<(String, String), Instant>>,
 }
 
-impl Rates {
+impl RateLimiter {
     /// Counts a call.
     ///
     /// # Errors
@@ -32,17 +32,15 @@ impl Rates {
     ) -> Result<(), Duration> {
         let interval = BURST / rate.get();
         let name = (principal.tenant.clone(), principal.actor.clone());
-        let mut arrival_times = self
-            .arrival_times
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let until = arrival_times.entry(name).or_insert(now);
-        let next = (*until).max(now) + interval;
+        let mut arrival_times = self.arrival_times.lock();
+        let arrival_time = arrival_times.entry(name).or_insert(now);
+
+        let next = (*arrival_time).max(now) + interval;
         let ahead = next.saturating_duration_since(now);
         if ahead > BURST {
             return Err(ahead.saturating_sub(BURST));
         }
-        *until = next;
+        *arrival_time = next;
         Ok(())
     }
 }
@@ -55,21 +53,21 @@ mod tests {
     fn a_burst_of_one_second_is_allowed_and_further_calls_must_wait() {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
-        let rates = Rates::default();
-        let one = named("one");
+        let rates = RateLimiter::default();
+        let limited = named("one");
         let other = named("other");
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let four = NonZeroU32::MIN.saturating_add(3);
         let call = |principal, ms| rates.call(principal, four, at(ms));
         for _ in 0..4 {
-            assert_eq!(call(&one, 0), Ok(()));
+            assert_eq!(call(&limited, 0), Ok(()));
         }
 
-        assert_eq!(call(&one, 0), Err(Duration::from_millis(250)));
+        assert_eq!(call(&limited, 0), Err(Duration::from_millis(250)));
         assert_eq!(call(&other, 0), Ok(()));
-        assert_eq!(call(&one, 250), Ok(()));
-        assert_eq!(call(&one, 300), Err(Duration::from_millis(200)));
-        assert_eq!(call(&one, 9_000), Ok(()));
+        assert_eq!(call(&limited, 250), Ok(()));
+        assert_eq!(call(&limited, 300), Err(Duration::from_millis(200)));
+        assert_eq!(call(&limited, 9_000), Ok(()));
     }
 }

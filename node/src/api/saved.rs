@@ -41,7 +41,8 @@ pub(super) fn save<D: Disk>(
     disk: &D,
     file: &str,
     ledger: &LedgerReader<D>,
-    (size, value): (TreeSize, &impl Serialize),
+    size: TreeSize,
+    value: &impl Serialize,
 ) {
     let write = || {
         let root = ledger.root_at(size).map_err(io::Error::other)?;
@@ -55,6 +56,7 @@ pub(super) fn save<D: Disk>(
             MODE_SECRET,
         )
     };
+
     if let Err(error) = write() {
         tracing::warn!(problem = %error, "cannot write `{file}`");
     }

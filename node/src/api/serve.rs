@@ -14,7 +14,7 @@ use candor_proto::raft_v1::peer_service_server::PeerServiceServer;
 use candor_proto::record_v1::record_service_server::RecordServiceServer;
 use candor_proto::record_v1::search_service_server::SearchServiceServer;
 use candor_proto::record_v1::tenant_service_server::TenantServiceServer;
-use candor_proto::tls::{Door, News};
+use candor_proto::tls::{Listener, Reload};
 use futures::StreamExt as _;
 use tokio::sync::watch;
 use tonic::transport::Server;
@@ -36,6 +36,8 @@ pub use self::wait_for_stop as raised;
 
 /// How often gauges, health status and peer addresses are refreshed.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of concurrent calls on one client connection.
+const CLIENT_STREAMS_MAX: u32 = 4_096;
 
 /// The three sockets of a node.
 pub struct Listeners<L> {
@@ -56,9 +58,10 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .register_encoded_file_descriptor_set(candor_proto::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1();
+
     let limit = CLIENT_MESSAGE_LEN_MAX;
     let mut clients = Server::builder()
-        .max_concurrent_streams(4_096)
+        .max_concurrent_streams(CLIENT_STREAMS_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .add_service(health)
         .add_service(
@@ -100,17 +103,21 @@ pub fn serve<E: Env>(api: &Arc<Api<E>>, listeners: Listeners<E::Listener>) -> Ve
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(2 * WINDOW)
         .add_service(peer_service);
+
     let client_stop = wait_for_stop(stopping.clone());
     let peer_stop = wait_for_stop(stopping.clone());
     let http_stop = wait_for_stop(stopping.clone());
-    let [client_closer, peer_closer, http_closer] =
-        [(); 3].map(|()| ConnectionCloser::new(stopping.clone()));
+    let client_closer = ConnectionCloser::new(stopping.clone());
+    let peer_closer = ConnectionCloser::new(stopping.clone());
+    let http_closer = ConnectionCloser::new(stopping.clone());
+
     let http_api = Arc::clone(api);
     let tls = || api.cluster.own.tls.clone();
-    let from_clients = incoming(listeners.client, Door::Clients, tls(), &client_closer)
+    let from_clients = incoming(listeners.client, Listener::Clients, tls(), &client_closer)
         .map(|stream| stream.map(CoalescingStream::server));
-    let from_peers = incoming(listeners.peer, Door::Peers, tls(), &peer_closer);
-    let from_http = incoming(listeners.http, Door::Http, tls(), &http_closer);
+    let from_peers = incoming(listeners.peer, Listener::Peers, tls(), &peer_closer);
+    let from_http = incoming(listeners.http, Listener::Http, tls(), &http_closer);
+
     vec![
         env.spawn("grpc", async move {
             let served = clients.serve_with_incoming_shutdown(from_clients, client_stop);
@@ -150,30 +157,33 @@ pub async fn observe<E: Env>(cluster: Arc<Cluster<E>>, stopping: watch::Receiver
 }
 
 fn update_gauges<E: Env>(cluster: &Cluster<E>, is_leader: bool) {
-    let (metrics, applying) = (&cluster.metrics, *cluster.ledger.applying.borrow());
+    let metrics = &cluster.metrics;
+    let applying = *cluster.ledger.applying.borrow();
     metrics.entries.set(applying.size.0);
     metrics.sealed.set(applying.sealed.0);
     metrics.applied.set(applying.index);
     metrics.leading.set(u64::from(is_leader));
+
     let queued = u64::try_from(cluster.proposer.waiting());
     metrics.queued.set(queued.unwrap_or(u64::MAX));
-    let log_bytes = cluster.log.wal.kept_bytes();
+    let log_bytes = cluster.log.wal.size_bytes();
     metrics.log_bytes.set(log_bytes.unwrap_or_default());
 
     let progress = cluster.log.shelf.progress();
     metrics.catch_up_done.set(progress.done);
     metrics.catch_up_needed.set(progress.total);
     metrics.catch_up_total.set(progress.total);
+
     let archive = cluster.ledger.reader.archive_status();
     metrics.archive_entries.set(archive.entries);
     metrics.archive_bytes.set(archive.bytes);
     let is_unavailable = archive.unavailable.is_some();
     metrics.archive_unavailable.set(is_unavailable.into());
-
     let damaged = u64::try_from(archive.damaged.len());
     metrics.archive_damaged.set(damaged.unwrap_or(u64::MAX));
     let fetched = &metrics.archive_fetched;
     fetched.inc_by(archive.fetched_bytes.saturating_sub(fetched.get()));
+
     let syncs = cluster.env.disk().syncs();
     metrics.set_totals(syncs.files.saturating_add(syncs.dirs), progress.refused);
 }
@@ -186,9 +196,9 @@ fn reload_certificates<E: Env>(cluster: &Cluster<E>) {
     };
 
     match tls.refresh() {
-        News::None => {}
-        News::Renewed => tracing::info!("loaded new certificates"),
-        News::Refused(error) => {
+        Reload::None => {}
+        Reload::Renewed => tracing::info!("loaded new certificates"),
+        Reload::Refused(error) => {
             tracing::error!(problem = %error, "the new certificates are invalid; the previous ones stay in use");
         }
     }
@@ -204,13 +214,14 @@ fn reload_certificates<E: Env>(cluster: &Cluster<E>) {
 
 async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server::HealthReporter) {
     use tonic_health::ServingStatus::{NotServing, Serving};
-    let mut last = None;
+    let mut was_ready = None;
     while !*api.readiness.stopping.borrow() {
         api.update_alarms();
         let ready = api.readiness_alarms().is_empty();
-        if last != Some(ready) {
+        if was_ready != Some(ready) {
             let status = if ready { Serving } else { NotServing };
             for service in [
+                // In the health protocol, the empty name stands for the whole server.
                 "",
                 "candor.access.v1.AccessService",
                 "candor.cache.v1.CacheService",
@@ -224,7 +235,7 @@ async fn report_health<E: Env>(api: Arc<Api<E>>, reporter: tonic_health::server:
             ] {
                 reporter.set_service_status(service, status).await;
             }
-            last = Some(ready);
+            was_ready = Some(ready);
         }
         tokio::time::sleep(REFRESH_INTERVAL).await;
     }

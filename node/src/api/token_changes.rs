@@ -39,8 +39,10 @@ pub(super) fn save(disk: &impl Disk, grants: &Grants) {
 
 /// Returns one event for each token that was added, changed or removed.
 pub(super) fn changes(node: NodeId, before: &Grants, now: &Grants) -> Vec<Event> {
-    let removed = before.iter().filter(|(id, _)| !now.contains_key(*id));
-    let removed = removed.map(|(id, granted)| event("token_removed", node, id, Some(granted)));
+    let removed = before
+        .iter()
+        .filter(|(id, _)| !now.contains_key(*id))
+        .map(|(id, granted)| event("token_removed", node, id, Some(granted)));
     let others = now.iter().filter_map(|(id, granted)| match before.get(id) {
         None => Some(event("token_added", node, id, Some(granted))),
         Some(old) if old != granted => Some(event("token_changed", node, id, Some(granted))),
@@ -53,8 +55,8 @@ pub(super) fn changes(node: NodeId, before: &Grants, now: &Grants) -> Vec<Event>
 pub(super) fn event(name: &str, node: NodeId, id: &str, granted: Option<&GrantSummary>) -> Event {
     Event::new(name, node)
         .with("token_id", Some(id))
-        .with("tenant", granted.map(|it| it.tenant.as_str()))
-        .with("actor", granted.map(|it| it.actor.as_str()))
-        .with("rights", granted.map(|it| it.rights.as_str()))
-        .with("until", granted.and_then(|it| it.until.as_deref()))
+        .with("tenant", granted.map(|grant| grant.tenant.as_str()))
+        .with("actor", granted.map(|grant| grant.actor.as_str()))
+        .with("rights", granted.map(|grant| grant.rights.as_str()))
+        .with("until", granted.and_then(|grant| grant.until.as_deref()))
 }

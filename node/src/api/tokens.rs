@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use candor_ledger::digest::sha3_256_parts;
 use candor_ledger::entry::reserved;
 use candor_ledger::time::{Micros, TimeError};
 use candor_proto::tls::Certificate;
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use super::principal::{NAME_LEN_MAX, Principal, Quota, Right};
@@ -25,6 +26,8 @@ pub use self::Credentials as Shown;
 
 /// Maximum number of credentials in one file.
 pub const TOKENS_MAX: usize = 10_000;
+/// The number of hex digits in a token's ID.
+pub(super) const TOKEN_ID_LEN: usize = 16;
 const LABEL: &[u8] = b"candor.token.v1\n";
 const TOKEN_PREFIX: &str = "candor_";
 /// The prefix of a certificate name.
@@ -36,6 +39,10 @@ pub struct Tokens {
     /// Read by every call, and written when the file is reloaded.
     file: Arc<RwLock<TokenFile>>,
 }
+
+// The lock is not poisoned by a panic, but its value is only ever replaced as a whole.
+impl std::panic::UnwindSafe for Tokens {}
+impl std::panic::RefUnwindSafe for Tokens {}
 
 #[derive(Clone, Debug, Default)]
 struct TokenFile {
@@ -88,14 +95,14 @@ impl Tokens {
     /// The first invalid line. A file is accepted completely or not at all.
     pub fn parse(text: &str) -> Result<Self, TokensError> {
         let mut grants = BTreeMap::new();
-        for (at, line) in text.lines().enumerate() {
+        for (index, line) in text.lines().enumerate() {
             let line_text = line.trim();
             if line_text.is_empty() || line_text.starts_with('#') {
                 continue;
             }
 
             let reject = |message: String| TokensError {
-                line: at + 1,
+                line: index + 1,
                 problem: message,
             };
             let (credential, grant) = parse_line(line_text).map_err(reject)?;
@@ -115,7 +122,7 @@ impl Tokens {
 
     /// Parses tokens from the ledger. A line that this release cannot read grants nothing, and
     /// does not affect the others.
-    pub(super) fn of_lines(lines: impl Iterator<Item = String>) -> Self {
+    pub(super) fn from_lines(lines: impl Iterator<Item = String>) -> Self {
         let grants = lines.filter_map(|line| parse_line(&line).ok()).collect();
         let digest = [0; 32];
         let file = Arc::new(RwLock::new(TokenFile { grants, digest }));
@@ -124,23 +131,23 @@ impl Tokens {
 
     /// Returns the principals of all credentials, even expired ones.
     pub(super) fn principals(&self) -> Vec<Principal> {
-        self.read().grants.values().cloned().collect()
+        self.file.read().grants.values().cloned().collect()
     }
 
     /// Returns the grants by token ID.
     pub fn granted(&self) -> BTreeMap<String, GrantSummary> {
-        granted(&self.read().grants)
+        granted(&self.file.read().grants)
     }
 
     /// Returns a digest of [`Tokens::granted`]. Comments, order and quotas do not affect it.
     pub fn digest(&self) -> [u8; 32] {
-        self.read().digest
+        self.file.read().digest
     }
 
     /// Replaces all tokens, in every clone.
     pub fn replace(&self, newer: &Self) {
-        let newer = newer.read().clone();
-        *self.file.write().unwrap_or_else(PoisonError::into_inner) = newer;
+        let newer = newer.file.read().clone();
+        *self.file.write() = newer;
     }
 
     /// Authenticates a caller. A token takes precedence over a certificate, and a valid certificate
@@ -160,19 +167,18 @@ impl Tokens {
                     "missing credentials: send `authorization: Bearer <token>`".to_owned(),
                 );
             }
-            (Some(header), _) if token_of(header).is_none() => {
+            (Some(header), _) if bearer_token(header).is_none() => {
                 return reject("expected `authorization: Bearer <token>`".to_owned());
             }
             _ => {}
         }
 
-        let file = self.read();
+        let file = self.file.read();
         match (file.find(credentials), credentials.certificate) {
-            (Some(Principal { until, .. }), _) if until.is_some_and(|until| until <= now) => {
-                let until = until.unwrap_or_default();
-                reject(format!("the credential expired at {until}"))
-            }
-            (Some(principal), _) => Ok(principal.clone()),
+            (Some(principal), _) => match principal.until {
+                Some(until) if until <= now => reject(format!("the credential expired at {until}")),
+                _ => Ok(principal.clone()),
+            },
             (None, Some(certificate)) if credentials.authorization.is_none() => {
                 let names = certificate.names().join("`, `");
                 reject(format!(
@@ -189,18 +195,14 @@ impl Tokens {
     /// Returns the principal of a token, even an expired one. The map is keyed by the token's hash,
     /// so the timing of a lookup does not help to guess a token.
     pub fn principal(&self, token: &str) -> Option<Principal> {
-        let file = self.read();
+        let file = self.file.read();
         let grant = file.grants.get(&CredentialKey::Token(token_hash(token)));
         grant.cloned()
     }
 
     /// Returns the principal of the presented credential, even an expired one.
     pub fn holder(&self, credentials: Credentials<'_>) -> Option<Principal> {
-        self.read().find(credentials).cloned()
-    }
-
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, TokenFile> {
-        self.file.read().unwrap_or_else(PoisonError::into_inner)
+        self.file.read().find(credentials).cloned()
     }
 }
 
@@ -209,7 +211,7 @@ impl TokenFile {
         if let Some(header) = credentials.authorization {
             return self
                 .grants
-                .get(&CredentialKey::Token(token_hash(token_of(header)?)));
+                .get(&CredentialKey::Token(token_hash(bearer_token(header)?)));
         }
         let mut names = credentials.certificate?.names().iter();
         names.find_map(|name| self.grants.get(&CredentialKey::Name(name.clone())))
@@ -223,7 +225,7 @@ impl CredentialKey {
             Self::Token(hash) => *hash,
             Self::Name(name) => sha3_256_parts(&[NAME_PREFIX.as_bytes(), name.as_bytes()]),
         };
-        hex::encode(hash).chars().take(16).collect()
+        hex::encode(hash).chars().take(TOKEN_ID_LEN).collect()
     }
 }
 
@@ -233,9 +235,10 @@ pub fn token_id(token: &str) -> String {
 }
 
 fn granted(grants: &BTreeMap<CredentialKey, Principal>) -> BTreeMap<String, GrantSummary> {
-    let describe =
-        |(credential, principal): (&CredentialKey, _)| (credential.id(), summary(principal));
-    grants.iter().map(describe).collect()
+    grants
+        .iter()
+        .map(|(credential, principal)| (credential.id(), summary(principal)))
+        .collect()
 }
 
 fn summary(principal: &Principal) -> GrantSummary {
@@ -270,7 +273,7 @@ pub fn new_token(random: [u8; 32]) -> String {
 
 /// Checks whether an `authorization` header has a token in the form of [`new_token`].
 pub(super) fn is_generated(header: &str) -> bool {
-    token_of(header).is_some_and(|token| token.starts_with(TOKEN_PREFIX))
+    bearer_token(header).is_some_and(|token| token.starts_with(TOKEN_PREFIX))
 }
 
 /// Checks whether a line of a token file belongs to this token.
@@ -281,7 +284,7 @@ pub fn is_line_of(line: &str, token: &str) -> bool {
 
 /// Extracts the token from an `authorization` header. The scheme is case-insensitive (RFC 9110,
 /// section 11.1).
-fn token_of(header: &str) -> Option<&str> {
+fn bearer_token(header: &str) -> Option<&str> {
     let (scheme, token) = header.split_once(' ')?;
     let is_bearer = scheme.eq_ignore_ascii_case("bearer");
     is_bearer.then(|| token.trim_start_matches(' '))
@@ -301,16 +304,16 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
 
     let credential = parse_credential(credential)?;
     for (field, name) in [("tenant", tenant), ("actor", actor)] {
-        if name.len() > NAME_LEN_MAX || !name.bytes().all(|b| b.is_ascii_graphic()) {
+        if name.len() > NAME_LEN_MAX || !name.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!(
                 "{field} must be 1 to {NAME_LEN_MAX} printable ASCII characters"
             ));
         }
     }
-
     if actor == "log" {
         return Err("the actor name `log` is reserved for the ledger itself".to_owned());
     }
+
     let rights = rights
         .split(',')
         .map(|word| Right::parse(word).ok_or_else(|| format!("unknown right `{word}`")))
@@ -320,8 +323,8 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
             "tenant `{tenant}` holds the access trail: its tokens can only have the right `read`"
         ));
     }
-
     check_anchor_rights(tenant, &rights)?;
+
     let mut until = None;
     let mut quota = Quota::default();
     let mut from = None;
@@ -355,13 +358,14 @@ fn parse_line(line: &str) -> Result<(CredentialKey, Principal), String> {
 
     let period = period(from, to, &rights)?;
     let mut principal = Principal::new(tenant.to_owned(), actor.to_owned(), rights, quota);
-    (principal.until, principal.period) = (until, period);
+    principal.until = until;
+    principal.period = period;
     let principal = principal.with_token_id(&credential.id());
     Ok((credential, principal))
 }
 
 /// Checks a line of a token file, and returns its principal.
-pub(super) fn principal_of(line: &str) -> Result<Principal, String> {
+pub(super) fn parse_principal(line: &str) -> Result<Principal, String> {
     parse_line(line).map(|(_, principal)| principal)
 }
 
@@ -371,7 +375,7 @@ fn period(
     to: Option<Micros>,
     rights: &[Right],
 ) -> Result<Option<RangeInclusive<Micros>>, String> {
-    if from.or(to).is_none() {
+    if from.is_none() && to.is_none() {
         return Ok(None);
     }
 
@@ -411,10 +415,12 @@ fn check_anchor_rights(tenant: &str, rights: &[Right]) -> Result<(), String> {
 
 fn parse_credential(word: &str) -> Result<CredentialKey, String> {
     if let Some(name) = word.strip_prefix(NAME_PREFIX) {
-        let is_name = !name.is_empty();
-        let name = is_name.then(|| CredentialKey::Name(name.to_owned()));
-        return name.ok_or_else(|| "expected a certificate name after `name:`".to_owned());
+        if name.is_empty() {
+            return Err("expected a certificate name after `name:`".to_owned());
+        }
+        return Ok(CredentialKey::Name(name.to_owned()));
     }
+
     let mut bytes = [0; 32];
     hex::decode_to_slice(word, &mut bytes)
         .map_err(|_| "expected a token hash of 64 hex digits, or `name:<name>`".to_owned())?;
@@ -424,6 +430,8 @@ fn parse_credential(word: &str) -> Result<CredentialKey, String> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use std::num::NonZeroU32;
+
     use super::*;
 
     fn with_header(header: &str) -> Credentials<'_> {
@@ -457,8 +465,8 @@ mod tests {
         let old = line("old").replace('\n', " until=2026-05-14 rate=5 bytes=100\n");
         let tokens = Tokens::parse(&old).unwrap();
         let clone = tokens.clone();
-        let [day, later] =
-            ["2026-05-13", "2026-05-14"].map(|text| Micros::parse_typed(text).unwrap());
+        let day = Micros::parse_typed("2026-05-13").unwrap();
+        let later = Micros::parse_typed("2026-05-14").unwrap();
         for header in ["Bearer old", "bearer old", "BEARER  old"] {
             let principal = clone.authenticate(with_header(header), day).unwrap();
             assert_eq!(
@@ -517,6 +525,4 @@ mod tests {
             assert_eq!(Tokens::parse(&text).unwrap_err().line, line, "{text}");
         }
     }
-
-    use std::num::NonZeroU32;
 }

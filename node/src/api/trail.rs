@@ -4,12 +4,12 @@
 //! therefore aggregated into at most one entry per minute for each event type and principal.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::ids::NodeId;
 use candor_ledger::time::Micros;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::access::ENTRY_TILES;
@@ -17,6 +17,8 @@ use super::principal::{Principal, Right};
 use crate::cluster::events::Event;
 
 const SUMMARY_INTERVAL: Duration = Duration::from_mins(1);
+/// The length at which a summary's list of calls is cut.
+const CALLS_LEN_MAX: usize = 200;
 
 /// The event for a denied request.
 pub(super) const DENIED: &str = "denied";
@@ -44,13 +46,20 @@ fn short_name(call: &str) -> &str {
 
 /// Requests that are not recorded yet.
 #[derive(Debug, Default)]
-pub(crate) struct Trail(Mutex<BTreeMap<Key, Tally>>);
+pub(crate) struct Trail(Mutex<BTreeMap<TallyKey, Tally>>);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Key {
+struct TallyKey {
     event: &'static str,
-    /// Tenant, actor and token ID. All unauthenticated callers share `None`.
-    caller: Option<(String, String, Option<String>)>,
+    /// All unauthenticated callers share `None`.
+    caller: Option<CallerId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct CallerId {
+    tenant: String,
+    actor: String,
+    token_id: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -71,17 +80,19 @@ impl Trail {
         call: &str,
         now: Micros,
     ) -> bool {
-        let caller = principal.map(|it| {
-            let token_id = it.token_id().map(ToOwned::to_owned);
-            (it.tenant.clone(), it.actor.clone(), token_id)
+        let caller = principal.map(|principal| CallerId {
+            tenant: principal.tenant.clone(),
+            actor: principal.actor.clone(),
+            token_id: principal.token_id().map(ToOwned::to_owned),
         });
-        let mut tallies = self.lock();
-        let tally = tallies.entry(Key { event, caller }).or_default();
+
+        let mut tallies = self.0.lock();
+        let tally = tallies.entry(TallyKey { event, caller }).or_default();
         if tally.count == 0 {
             tally.first = now;
         }
-
-        (tally.count, tally.last) = (tally.count + 1, now);
+        tally.count += 1;
+        tally.last = now;
         tally.calls.insert(short_name(call).to_owned());
         tally.count == 1
     }
@@ -89,7 +100,7 @@ impl Trail {
     /// Removes and returns the summaries that are due, or all of them if `all` is set.
     pub(super) fn take_due(&self, node: NodeId, now: Instant, all: bool) -> Vec<Event> {
         let mut due = Vec::new();
-        self.lock().retain(|key, tally| {
+        self.0.lock().retain(|key, tally| {
             let is_due = all
                 || tally
                     .last_summary
@@ -98,6 +109,7 @@ impl Trail {
                 return true;
             }
 
+            // An emptied tally stays for one more interval, to hold back the next summary.
             let has_requests = tally.count > 0;
             if has_requests {
                 due.push(summary(key, &std::mem::take(tally), node));
@@ -107,20 +119,19 @@ impl Trail {
         });
         due
     }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Key, Tally>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
-fn summary(key: &Key, tally: &Tally, node: NodeId) -> Event {
+fn summary(key: &TallyKey, tally: &Tally, node: NodeId) -> Event {
     let caller = key.caller.as_ref();
     let calls: Vec<&str> = tally.calls.iter().map(String::as_str).collect();
-    let calls: String = calls.join(",").chars().take(200).collect();
+    let calls: String = calls.join(",").chars().take(CALLS_LEN_MAX).collect();
     Event::new(key.event, node)
-        .with("tenant", caller.map(|(tenant, ..)| tenant.as_str()))
-        .with("actor", caller.map(|(_, actor, _)| actor.as_str()))
-        .with("token_id", caller.and_then(|(.., id)| id.as_deref()))
+        .with("tenant", caller.map(|caller| caller.tenant.as_str()))
+        .with("actor", caller.map(|caller| caller.actor.as_str()))
+        .with(
+            "token_id",
+            caller.and_then(|caller| caller.token_id.as_deref()),
+        )
         .with("calls", Some(calls))
         .with("count", Some(Value::number(tally.count)))
         .with("first", Some(tally.first.to_string()))
@@ -144,6 +155,6 @@ mod tests {
             counts.extend(due.iter().map(|event| event.record.get("count")?.as_u64()));
         }
         assert_eq!(counts, [10, 600, 600, 290].map(Some));
-        assert!(trail.lock().is_empty());
+        assert!(trail.0.lock().is_empty());
     }
 }

@@ -5,10 +5,10 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::entry::Op;
 use candor_ledger::ids::{Seq, TreeSize};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::saved;
@@ -22,7 +22,7 @@ const PAGE_BYTES: u64 = 256 << 10;
 
 /// One tenant's figures.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
-pub(super) struct Used {
+pub(super) struct TenantUsage {
     pub(super) entries: u64,
     pub(super) entry_bytes: u64,
     pub(super) content_bytes: u64,
@@ -31,21 +31,21 @@ pub(super) struct Used {
 
 /// The figures of the first `size` entries.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(super) struct Counts {
+pub(super) struct UsageCounts {
     pub(super) size: u64,
-    pub(super) tenants: BTreeMap<String, Used>,
+    pub(super) tenants: BTreeMap<String, TenantUsage>,
 }
 
 /// A node's figures.
 pub(crate) struct Usage {
-    counts: Mutex<Counts>,
+    counts: Mutex<UsageCounts>,
     /// Counting begins with the whole ledger, archive included, so it waits until it is needed.
-    is_wanted: AtomicBool,
+    is_enabled: AtomicBool,
 }
 
 /// The parts of an entry that count. Reading only these is several times faster than a full parse.
 #[derive(Deserialize)]
-struct Line<'a> {
+struct PartialEntry<'a> {
     #[serde(borrow)]
     tenant: Cow<'a, str>,
     op: &'a str,
@@ -65,17 +65,17 @@ struct Content {
     len: u64,
 }
 
-impl Used {
+impl TenantUsage {
     /// Returns the figure that a quota limits.
     pub(super) fn bytes(self) -> u64 {
         self.entry_bytes + self.content_bytes + self.output_bytes
     }
 }
 
-impl Counts {
+impl UsageCounts {
     fn add(&mut self, line: &[u8]) {
         self.size += 1;
-        let Ok(Line { tenant, op, body }) = serde_json::from_slice(line) else {
+        let Ok(PartialEntry { tenant, op, body }) = serde_json::from_slice(line) else {
             return;
         };
         if tenant.is_empty() {
@@ -86,33 +86,37 @@ impl Counts {
         used.entries += 1;
         used.entry_bytes += u64::try_from(line.len()).unwrap_or_default();
         if op == Op::RecordAdd.as_str() {
-            used.content_bytes += body.content.values().map(|it| it.len).sum::<u64>();
+            used.content_bytes += body
+                .content
+                .values()
+                .map(|content| content.len)
+                .sum::<u64>();
         } else if op == Op::CacheWrite.as_str() {
             used.output_bytes += body.output_len;
         }
     }
 
     pub(super) fn save<D: Disk>(&self, disk: &D, ledger: &LedgerReader<D>) {
-        saved::save(disk, FILE, ledger, (TreeSize(self.size), self));
+        saved::save(disk, FILE, ledger, TreeSize(self.size), self);
     }
 }
 
 impl Usage {
     pub(crate) fn load<D: Disk>(disk: &D, ledger: &LedgerReader<D>) -> Self {
-        let counts: Option<Counts> = saved::load(disk, FILE, ledger);
+        let counts: Option<UsageCounts> = saved::load(disk, FILE, ledger);
         Self {
-            is_wanted: AtomicBool::new(counts.is_some()),
+            is_enabled: AtomicBool::new(counts.is_some()),
             counts: Mutex::new(counts.unwrap_or_default()),
         }
     }
 
     /// Makes this node count from now on.
-    pub(super) fn want(&self) {
-        self.is_wanted.store(true, Ordering::Relaxed);
+    pub(super) fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn counts(&self) -> MutexGuard<'_, UsageCounts> {
+        self.counts.lock()
     }
 
     /// Counts the next page of the entries before `size`. Returns whether there was one. Only one
@@ -123,7 +127,7 @@ impl Usage {
         size: TreeSize,
     ) -> Result<bool, StoreError> {
         let from = self.counts().size;
-        if from >= size.0 || !self.is_wanted.load(Ordering::Relaxed) {
+        if from >= size.0 || !self.is_enabled.load(Ordering::Relaxed) {
             return Ok(false);
         }
 

@@ -55,7 +55,11 @@ pub(crate) struct Archiver<E: Env> {
 
 /// Spaces out the attempts of an expensive operation while it fails.
 #[derive(Default)]
-struct Backoff(Option<(Instant, Duration)>);
+struct Backoff {
+    /// The time of the last attempt, if it failed.
+    failed_at: Option<Instant>,
+    delay: Duration,
+}
 
 impl<E: Env> Archiver<E> {
     pub(crate) fn new(cluster: Arc<Cluster<E>>, config: ArchiveSection, repairs: bool) -> Self {
@@ -84,6 +88,7 @@ impl<E: Env> Archiver<E> {
         let values_after_s = self.config.values_after_s.unwrap_or(u64::MAX);
         let after_s = self.config.after_s.min(values_after_s);
         let pause = Duration::from_secs(after_s / 10).clamp(PAUSE_MIN, PAUSE_MAX);
+
         let mut was_failing = false;
         loop {
             let round = self.round().await;
@@ -102,6 +107,7 @@ impl<E: Env> Archiver<E> {
         self.mover.probe().await?;
         self.recheck_damaged().await;
         self.values.mover.recheck_missing().await;
+
         if self.moves.is_over() {
             let mut moved = self.move_due_files().await;
             if let Some(after_s) = self.config.values_after_s {
@@ -114,6 +120,7 @@ impl<E: Env> Archiver<E> {
             self.moves.record(moved.is_ok());
         }
 
+        // During an outage, the remaining verifications stay due for the next round.
         while let Some(first) = self.due.first().copied() {
             if !self.verify(first).await && self.reader().archive_status().unavailable.is_some() {
                 break;
@@ -136,13 +143,14 @@ impl<E: Env> Archiver<E> {
     }
 
     async fn move_due_files(&self) -> Result<(), StoreError> {
-        let age = self.config.after_s.saturating_mul(1_000_000);
+        let age_us = self.config.after_s.saturating_mul(1_000_000);
         loop {
             let now = self.cluster.ledger.applying.borrow().time;
             let is_damaged = ledger_damage(&self.reader().damages().borrow()).is_some();
-            if is_damaged || !self.mover.is_due(Micros(now.0.saturating_sub(age)))? {
+            if is_damaged || !self.mover.is_due(Micros(now.0.saturating_sub(age_us)))? {
                 return Ok(());
             }
+
             let object = self.mover.move_next().await?;
             tracing::info!(object, "archived an entry file");
         }
@@ -164,6 +172,8 @@ impl<E: Env> Archiver<E> {
             for first in self.mover.files().filter(|first| files.contains(first)) {
                 self.verify(first).await;
             }
+            // Always back off. If the objects are intact again, the next round finds none and
+            // resets the delay.
             self.rechecks.record(false);
         }
     }
@@ -198,21 +208,31 @@ impl<E: Env> Archiver<E> {
             let offset = u64::from(crc32c::crc32c(&key)) % interval;
             (before + offset) / interval < (now + offset) / interval
         };
+
         let files = self.mover.files();
         self.due
-            .extend(files.filter(|it| is_due(&it.to_le_bytes())));
+            .extend(files.filter(|first| is_due(&first.to_le_bytes())));
         let packs = self.values.mover.archived_packs().into_iter();
-        self.due_packs.extend(packs.filter(|it| is_due(&it.id.0)));
+        self.due_packs
+            .extend(packs.filter(|pack| is_due(&pack.id.0)));
     }
 }
 
 impl Backoff {
     fn is_over(&self) -> bool {
-        self.0.is_none_or(|(at, delay)| at.elapsed() >= delay)
+        self.failed_at.is_none_or(|at| at.elapsed() >= self.delay)
     }
 
     fn record(&mut self, succeeded: bool) {
-        let delay = self.0.map_or(PAUSE_MIN, |(_, delay)| delay * 2);
-        self.0 = (!succeeded).then(|| (Instant::now(), delay.min(RETRY_DELAY_MAX)));
+        if succeeded {
+            self.failed_at = None;
+            return;
+        }
+
+        self.delay = match self.failed_at {
+            Some(_) => (self.delay * 2).min(RETRY_DELAY_MAX),
+            None => PAUSE_MIN,
+        };
+        self.failed_at = Some(Instant::now());
     }
 }

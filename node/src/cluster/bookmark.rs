@@ -54,6 +54,7 @@ impl Bookmark {
             return;
         }
         self.saved_at = now;
+
         let mut body = Writer::default();
         body.u64_le(self.setting).u64_le(position.0);
         let bytes = framed::encode(MAGIC, FORMAT, &body.finish());

@@ -71,7 +71,9 @@ impl StoredGenesis {
     ) -> Result<Option<Self>, GenesisRefused> {
         let stored = env.disk().read(PATH)?;
         let recorded = recorded.map(|body| Value::Object(body.to_object()).to_bytes());
-        if let Some(recorded) = recorded.filter(|recorded| stored.as_ref() != Some(recorded)) {
+        if let Some(recorded) = recorded
+            && stored.as_ref() != Some(&recorded)
+        {
             tracing::error!(
                 file = PATH,
                 "the file differs from the ledger's genesis entry; rewriting it"
@@ -79,8 +81,11 @@ impl StoredGenesis {
             env.disk().write_durable(PATH, &recorded, MODE_PUBLIC)?;
             return Self::parse(&recorded).map(Some);
         }
-        let parsed = stored.map(|bytes| Self::parse(&bytes)).transpose();
-        parsed.map_err(|error| GenesisRefused::Damaged(error.to_string()))
+
+        stored
+            .map(|bytes| Self::parse(&bytes))
+            .transpose()
+            .map_err(|error| GenesisRefused::Damaged(error.to_string()))
     }
 
     /// Validates a proposed body against this node and stores it durably. Repeating the call with
@@ -94,8 +99,7 @@ impl StoredGenesis {
         let proposed = Self::parse(bytes)?;
         if let Some(stored) = env.disk().read(PATH)? {
             let stored = Self::parse(&stored)?;
-            let same = stored.digest == proposed.digest;
-            return if same {
+            return if stored.digest == proposed.digest {
                 Ok(stored)
             } else {
                 Err(GenesisRefused::Exists)
@@ -105,8 +109,11 @@ impl StoredGenesis {
         let (Some(log), Some(cosigner)) = (&keys.log, &keys.cosigner) else {
             return Err(GenesisRefused::NoLogKeys);
         };
-        let named = proposed.body.keys.key_set(&proposed.body.origin);
-        let named = named.map_err(|error| GenesisRefused::Malformed(error.to_string()))?;
+        let genesis_keys = proposed
+            .body
+            .keys
+            .key_set(&proposed.body.origin)
+            .map_err(|error| GenesisRefused::Malformed(error.to_string()))?;
 
         // A node that joins later is not an initial member. Its own entry adds it.
         let own = proposed
@@ -117,8 +124,8 @@ impl StoredGenesis {
 
         // Such a node has the keys in force, which a rotation may have changed since the genesis.
         let is_same_log = match own {
-            Some(_) => *log.key_set() == named,
-            None => log.key_set().origin() == named.origin(),
+            Some(_) => *log.key_set() == genesis_keys,
+            None => log.key_set().origin() == genesis_keys.origin(),
         };
         if !is_same_log {
             return Err(GenesisRefused::OtherLogKeys);
@@ -126,18 +133,20 @@ impl StoredGenesis {
         if own.is_some_and(|own| own.cosigner != cosigner.public().key) {
             return Err(GenesisRefused::NotNamed(node));
         }
+
         env.disk().write_durable(PATH, bytes, MODE_PUBLIC)?;
         Ok(proposed)
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, GenesisRefused> {
         let malformed = |message: String| GenesisRefused::Malformed(message);
-        let value = canonical::parse_canonical(bytes).map_err(|e| malformed(e.to_string()))?;
+        let value =
+            canonical::parse_canonical(bytes).map_err(|error| malformed(error.to_string()))?;
         let Value::Object(object) = value else {
             return Err(malformed("not an object".to_owned()));
         };
 
-        let body = Genesis::from_object(object).map_err(|e| malformed(e.to_string()))?;
+        let body = Genesis::from_object(object).map_err(|error| malformed(error.to_string()))?;
         // Writing files of another length would contradict the genesis.
         if body.params.entries_per_file != ENTRIES_PER_FILE {
             return Err(GenesisRefused::Layout(body.params.entries_per_file));

@@ -72,9 +72,9 @@ impl<E: Env> Cluster<E> {
         let ledger = self.ledger.clone();
         let tenant = request.tenant.clone();
         let digest = erase.digest;
-        let allowed = Precondition::new(move || allow_erasure(&ledger, &tenant, &digest));
+        let precondition = Precondition::new(move || allow_erasure(&ledger, &tenant, &digest));
         self.proposer
-            .enqueue(Item::Client(request), None, Some(allowed), waits_for)
+            .enqueue(Item::Client(request), None, Some(precondition), waits_for)
     }
 }
 
@@ -91,9 +91,9 @@ fn allow_erasure<D: Disk>(
     match protection(ledger, tenant, digest)? {
         Protection::Held(hold) => {
             let message = format!("the value belongs to {hold}: lift the hold before erasing it");
-            let error = ApiError::new(ErrorCode::LegalHold, message);
-            let error = error.with(error_metadata::SUBJECT, hold.subject);
-            Err(error.with(error_metadata::SEQ, hold.seq))
+            Err(ApiError::new(ErrorCode::LegalHold, message)
+                .with(error_metadata::SUBJECT, hold.subject)
+                .with(error_metadata::SEQ, hold.seq))
         }
         Protection::Loading => {
             let message = "the leader is still loading the tenant's legal holds: retry";

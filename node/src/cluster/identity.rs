@@ -25,6 +25,8 @@ pub use self::KnownPeers as PeerMemory;
 pub const BOOT_IDS_MAX: usize = 64;
 /// The only identity format so far.
 pub const FORMAT: u32 = 1;
+/// The number of random bytes in an incarnation or boot ID.
+pub(super) const RANDOM_ID_LEN: usize = 16;
 const IDENTITY_PATH: &str = "identity.json";
 const PEERS_PATH: &str = "peers.json";
 const FILE_MODE: u32 = 0o600;
@@ -177,6 +179,7 @@ impl Identity {
         let Some(copy) = copy.and_then(|copy| parse_copy::<Self>(&copy)) else {
             return file;
         };
+
         match file {
             Ok(Some(file)) if file == copy || file.started_after(&copy) => Ok(Some(file)),
             _ => Ok(Some(use_copy(IDENTITY_PATH, copy))),
@@ -186,8 +189,8 @@ impl Identity {
     /// Checks whether a release that writes no copies has started in this directory after `copy`
     /// was written.
     fn started_after(&self, copy: &Self) -> bool {
-        let knows = self.boot_ids.iter().any(|id| id == copy.boot_id());
-        self.incarnation == copy.incarnation && knows && self.boot_id() != copy.boot_id()
+        let has_boot_of_copy = self.boot_ids.iter().any(|id| id == copy.boot_id());
+        self.incarnation == copy.incarnation && has_boot_of_copy && self.boot_id() != copy.boot_id()
     }
 
     /// Checks whether a boot ID belongs to this start or the previous one.
@@ -256,9 +259,9 @@ impl KnownPeers {
     /// has lost acknowledged entries.
     pub fn load<E: Env>(env: &E, identity: &Identity) -> Result<Self, IdentityError> {
         let file = read_json::<Self, _>(env.disk(), PEERS_PATH);
-        let copy = redundant_copy::read(env.disk(), PEERS_PATH);
-        let copy = copy.and_then(|copy| Some((parse_copy::<Self>(&copy)?, copy.boot_id)));
-        let mut memory = match (file, copy) {
+        let copy = redundant_copy::read(env.disk(), PEERS_PATH)
+            .and_then(|copy| Some((parse_copy::<Self>(&copy)?, copy.boot_id)));
+        let mut known = match (file, copy) {
             (Ok(None), None) => Self::default(),
             (file, None) => file?.unwrap_or_default(),
             // A release that writes no copies has updated the file since.
@@ -266,11 +269,12 @@ impl KnownPeers {
             (Ok(Some(file)), Some((copy, _))) if file == copy => file,
             (_, Some((copy, _))) => use_copy(PEERS_PATH, copy),
         };
-        identity.boot_id().clone_into(&mut memory.boot_id);
-        if !memory.peers.is_empty() {
-            memory.save(env)?;
+
+        identity.boot_id().clone_into(&mut known.boot_id);
+        if !known.peers.is_empty() {
+            known.save(env)?;
         }
-        Ok(memory)
+        Ok(known)
     }
 
     /// Checks a peer's identity and records its current boot ID. The caller must save the record.
@@ -332,12 +336,10 @@ fn check_equal<T: PartialEq + ToString>(
     if found == expected {
         return Ok(());
     }
-    let found = found.to_string();
-    let expected = expected.to_string();
     Err(IdentityError::Mismatch {
         what,
-        found,
-        expected,
+        found: found.to_string(),
+        expected: expected.to_string(),
     })
 }
 
@@ -348,9 +350,9 @@ fn read_json<T: for<'de> Deserialize<'de>, D: Disk>(
     let bytes = disk
         .read(path)
         .map_err(|source| IdentityError::Disk { path, source })?;
-    let damaged = |e: serde_json::Error| IdentityError::Damaged {
+    let damaged = |error: serde_json::Error| IdentityError::Damaged {
         path,
-        problem: e.to_string(),
+        problem: error.to_string(),
     };
     bytes
         .map(|bytes| serde_json::from_slice(&bytes).map_err(damaged))
@@ -376,9 +378,9 @@ fn write_json<T: Serialize, D: Disk>(
     boot_id: &str,
     value: &T,
 ) -> Result<(), IdentityError> {
-    let mut bytes = serde_json::to_vec_pretty(value).map_err(|e| IdentityError::Damaged {
+    let mut bytes = serde_json::to_vec_pretty(value).map_err(|error| IdentityError::Damaged {
         path,
-        problem: e.to_string(),
+        problem: error.to_string(),
     })?;
     bytes.push(b'\n');
     redundant_copy::write(disk, path, boot_id, &bytes, FILE_MODE)
@@ -386,7 +388,7 @@ fn write_json<T: Serialize, D: Disk>(
 }
 
 fn random_hex<E: Env>(env: &E) -> String {
-    let mut bytes = [0; 16];
+    let mut bytes = [0; RANDOM_ID_LEN];
     env.fill_random(&mut bytes);
     hex::encode(bytes)
 }

@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 use crate::env::{Disk, MODE_PUBLIC};
 
@@ -15,6 +16,9 @@ const PATH: &str = "invitation.json";
 /// Peer addresses by node ID.
 #[derive(Debug, Default)]
 pub struct Invitation(RwLock<BTreeMap<u64, String>>);
+
+// The lock is not poisoned by a panic, but its value is only ever replaced as a whole.
+impl std::panic::RefUnwindSafe for Invitation {}
 
 impl Invitation {
     /// Loads the file. A damaged file is treated as listing one impossible member, so that damage
@@ -39,13 +43,12 @@ impl Invitation {
     /// If the disk fails.
     pub fn replace(&self, disk: &impl Disk, members: BTreeMap<u64, String>) -> io::Result<()> {
         disk.write_durable(PATH, &serde_json::to_vec(&members)?, MODE_PUBLIC)?;
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = members;
+        *self.0.write() = members;
         Ok(())
     }
 
     /// Returns the members, which are empty if the operator listed none.
     pub fn members(&self) -> BTreeMap<u64, String> {
-        let members = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        members.clone()
+        self.0.read().clone()
     }
 }

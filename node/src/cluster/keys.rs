@@ -168,9 +168,13 @@ impl Keys {
         let Some(primary) = &keys.log else {
             return Ok((keys, KeyStore::default()));
         };
-        let store = KeyStore::open(env.disk(), primary, in_memory.is_none(), configured);
-        let path = "keys";
-        let store = store.map_err(|source| KeysError::Disk { path, source })?;
+
+        let store = KeyStore::open(env.disk(), primary, in_memory.is_none(), configured).map_err(
+            |source| KeysError::Disk {
+                path: "keys",
+                source,
+            },
+        )?;
         Ok((keys, store))
     }
 }
@@ -183,11 +187,12 @@ impl Keys {
 pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
     let given = SigningKeys::parse_secret_text(text)
         .map_err(|error| KeysError::Given { problem: error })?;
-    let held = match log_keys(env) {
+    let stored = match log_keys(env) {
         Err(KeysError::File { .. } | KeysError::NotText { .. }) => None,
-        held => held?,
+        stored => stored?,
     };
-    let Some(held) = held else {
+
+    let Some(stored) = stored else {
         let disk = env.disk();
         return disk
             .create_dir_all("keys")
@@ -199,11 +204,13 @@ pub fn install<E: Env>(env: &E, text: &str) -> Result<(), KeysError> {
             });
     };
 
-    if held.key_set() == given.key_set() {
+    if stored.key_set() == given.key_set() {
         return Ok(());
     }
-    let [given, held] = [given, held].map(|keys| keys.key_set().origin().to_owned());
-    Err(KeysError::OtherLog { given, held })
+    Err(KeysError::OtherLog {
+        given: given.key_set().origin().to_owned(),
+        held: stored.key_set().origin().to_owned(),
+    })
 }
 
 /// Like [`install`], but accepts other keys of the same log: a rotation has replaced either those
@@ -225,6 +232,7 @@ fn prepare_without_copy<E: Env>(env: &E) -> Result<(), KeysError> {
             "`{LOG_KEY_PATH}` in the data directory is unencrypted and unused: delete it"
         );
     }
+
     let disk = env.disk();
     let path = COSIGNER_KEY_PATH;
     let created = disk.create_dir_all("keys").and_then(|()| disk.sync_dir(""));
@@ -250,7 +258,7 @@ fn load_or_generate_cosigner_key<E: Env>(
     node: NodeId,
 ) -> Result<CosignerKey, KeysError> {
     let path = COSIGNER_KEY_PATH;
-    let disk = |source| KeysError::Disk { path, source };
+    let disk_error = |source| KeysError::Disk { path, source };
     let loaded = match secret_text(env, path) {
         Ok(None) => {
             let key = CosignerKey::generate(origin, node, &mut |bytes| env.fill_random(bytes))?;
@@ -263,6 +271,7 @@ fn load_or_generate_cosigner_key<E: Env>(
         }),
         Err(unreadable) => Err(unreadable),
     };
+
     let copy = redundant_copy::read(env.disk(), path).and_then(|copy| {
         let text = String::from_utf8(copy.bytes).ok()?;
         CosignerKey::parse_secret_text(&text).ok()
@@ -271,7 +280,7 @@ fn load_or_generate_cosigner_key<E: Env>(
         (Ok(loaded), Some(copy)) if loaded.public() == copy.public() => {
             // A previous process may have crashed before the file's name was durable. Sync it
             // before the ledger can refer to this key.
-            env.disk().sync_dir("keys").map_err(disk)?;
+            env.disk().sync_dir("keys").map_err(disk_error)?;
             Ok(loaded)
         }
         (_, Some(copy)) => {
@@ -291,8 +300,8 @@ fn store_cosigner_key<E: Env>(env: &E, key: CosignerKey) -> Result<CosignerKey, 
 }
 
 fn secret_text<E: Env>(env: &E, path: &'static str) -> Result<Option<String>, KeysError> {
-    let disk = |source| KeysError::Disk { path, source };
-    let Some(stat) = env.disk().stat(path).map_err(disk)? else {
+    let disk_error = |source| KeysError::Disk { path, source };
+    let Some(stat) = env.disk().stat(path).map_err(disk_error)? else {
         return Ok(None);
     };
     if stat.mode & 0o077 != 0 {
@@ -302,7 +311,11 @@ fn secret_text<E: Env>(env: &E, path: &'static str) -> Result<Option<String>, Ke
         });
     }
 
-    let bytes = env.disk().read(path).map_err(disk)?.unwrap_or_default();
+    let bytes = env
+        .disk()
+        .read(path)
+        .map_err(disk_error)?
+        .unwrap_or_default();
     // Accept files that an editor has re-encoded, because operators copy them by hand.
     let text = text::read(&bytes).map_err(|error| KeysError::NotText {
         path,

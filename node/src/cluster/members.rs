@@ -135,10 +135,16 @@ impl<E: Env> Cluster<E> {
         if !self.own.key_store().can_seal(&self.ledger.reader, &log) {
             return Some(LOG_KEY_PATH);
         }
-        let mut members = log.members.iter();
-        let own = members.find(|member| member.node == self.own.node)?;
-        let own_keys = self.own.keys.cosigner.as_ref();
-        (own_keys.map(|key| key.public().key) != Some(own.cosigner)).then_some(COSIGNER_KEY_PATH)
+
+        let member = log
+            .members
+            .iter()
+            .find(|member| member.node == self.own.node)?;
+        let own_key = self.own.keys.cosigner.as_ref().map(|key| key.public().key);
+        if own_key != Some(member.cosigner) {
+            return Some(COSIGNER_KEY_PATH);
+        }
+        None
     }
 
     /// Checks whether this node's keys match the ledger.
@@ -174,6 +180,7 @@ impl<E: Env> Cluster<E> {
         let bootstrap_error = |message: String| ApiError::new(ErrorCode::BootstrapRefused, message);
         let stored = StoredGenesis::prepare(&self.env, bytes, self.own.node, &self.own.keys)
             .map_err(|error| bootstrap_error(error.to_string()))?;
+
         self.own
             .introductions
             .bind(
@@ -215,13 +222,17 @@ impl<E: Env> Cluster<E> {
             ));
         }
 
-        let genesis = self.own.genesis.borrow().clone();
-        let genesis = genesis.ok_or_else(|| bootstrap_error("no genesis is stored".to_owned()))?;
-        let named: BTreeSet<NodeId> = genesis.members.iter().map(|member| member.node).collect();
+        let genesis = self
+            .own
+            .genesis
+            .borrow()
+            .clone()
+            .ok_or_else(|| bootstrap_error("no genesis is stored".to_owned()))?;
+        let listed: BTreeSet<NodeId> = genesis.members.iter().map(|member| member.node).collect();
         let requested: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-        if named != requested {
+        if listed != requested {
             return Err(bootstrap_error(format!(
-                "the genesis lists the members {named:?}, not {requested:?}"
+                "the genesis lists the members {listed:?}, not {requested:?}"
             )));
         }
 
@@ -242,11 +253,10 @@ impl<E: Env> Cluster<E> {
     /// `MEMBERSHIP_REFUSED`, or any submission error.
     pub async fn add(&self, actor: &str, member: NewMember) -> Result<Option<Seq>, ApiError> {
         let seq = self.join(actor, &member).await?;
-        let added = self
-            .consensus
+        self.consensus
             .add_learner(member.node.0, peer(&member))
-            .await;
-        added.map_err(|error| self.change_error(&error))?;
+            .await
+            .map_err(|error| self.change_error(&error))?;
         Ok(seq)
     }
 
@@ -272,7 +282,9 @@ impl<E: Env> Cluster<E> {
             );
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
-        self.record(actor, MemberChange::Join(joining)).await
+
+        self.record_member_change(actor, MemberChange::Join(joining))
+            .await
     }
 
     /// Changes a member's addresses. The handshake rejects any other node at the new address.
@@ -296,8 +308,10 @@ impl<E: Env> Cluster<E> {
             return Err(ApiError::new(ErrorCode::MembershipRefused, message));
         }
 
-        let moved = self.consensus.move_member(id, peer(&member)).await;
-        moved.map_err(|error| self.change_error(&error))?;
+        self.consensus
+            .move_member(id, peer(&member))
+            .await
+            .map_err(|error| self.change_error(&error))?;
         Ok(())
     }
 
@@ -322,14 +336,17 @@ impl<E: Env> Cluster<E> {
                 let reply = oneshot::channel().0;
                 drop(self.log.markers.try_send(MarkerRequest::Again { reply }));
             }
+
             let message = format!(
                 "node {node} is still {lag} log entries behind: retry when it has caught up"
             );
             return Err(ApiError::new(ErrorCode::MembershipRefused, message).with("lag", lag));
         }
 
-        let changed = self.consensus.promote(BTreeSet::from([node])).await;
-        changed.map_err(|error| self.change_error(&error))?;
+        self.consensus
+            .promote(BTreeSet::from([node]))
+            .await
+            .map_err(|error| self.change_error(&error))?;
         Ok(self.consensus.status().voters)
     }
 
@@ -352,6 +369,7 @@ impl<E: Env> Cluster<E> {
         if !is_member && !self.was_assigned(NodeId(node))? {
             return Err(unknown_node_error(node));
         }
+
         match self.consensus.remove(node).await {
             // A repeated removal continues with the ledger change.
             Ok(_) | Err(ChangeError::UnknownMember(_)) => {}
@@ -359,7 +377,7 @@ impl<E: Env> Cluster<E> {
         }
 
         let seq = self
-            .record(actor, MemberChange::Leave(NodeId(node)))
+            .record_member_change(actor, MemberChange::Leave(NodeId(node)))
             .await?;
         Ok((seq, self.consensus.status().voters))
     }
@@ -371,12 +389,13 @@ impl<E: Env> Cluster<E> {
     pub async fn upgrade_rules(&self, actor: &str) -> Result<(u32, Option<Seq>), ApiError> {
         self.require_leader()?;
         for node in self.consensus.status().peers.into_keys() {
-            let known = match node {
-                own if own == self.own.node.0 => Some(RULES_NEWEST),
-                other => self.peers.rules(other).await,
+            let supported = if node == self.own.node.0 {
+                Some(RULES_NEWEST)
+            } else {
+                self.peers.rules(node).await
             };
-            let message = match known {
-                Some(known) if known >= RULES_NEWEST => continue,
+            let message = match supported {
+                Some(rules) if rules >= RULES_NEWEST => continue,
                 Some(_) => format!("node {node} runs an older release: upgrade it first"),
                 None => {
                     format!("node {node} is unreachable, so its supported rules version is unknown")
@@ -447,10 +466,15 @@ impl<E: Env> Cluster<E> {
 
     /// Returns the most up-to-date voter that reports being able to lead.
     async fn successor(&self, status: &Status) -> Option<u64> {
-        let others = status.voters.iter().copied();
-        let mut others: Vec<u64> = others.filter(|voter| *voter != self.own.node.0).collect();
+        let mut others: Vec<u64> = status
+            .voters
+            .iter()
+            .copied()
+            .filter(|voter| *voter != self.own.node.0)
+            .collect();
         let matched = |voter: &u64| status.peers.get(voter).and_then(|peer| peer.matched);
         others.sort_by_key(|voter| std::cmp::Reverse(matched(voter)));
+
         for voter in others {
             if self.peers.can_lead(voter).await == Some(true) {
                 return Some(voter);
@@ -469,24 +493,23 @@ impl<E: Env> Cluster<E> {
     ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
         self.require_leader()?;
         let mut applying = self.ledger.applying.clone();
-        let idle = applying.wait_for(|now| now.waiting_seal().is_none() && !now.unsealed_entries());
+        let idle = applying
+            .wait_for(|applied| applied.waiting_seal().is_none() && !applied.unsealed_entries());
         if !matches!(tokio::time::timeout_at(deadline, idle).await, Ok(Ok(_))) {
             let message = "entries were still being written and sealed at the deadline";
             return Err(ApiError::new(ErrorCode::NotSealed, message));
         }
 
-        let index = self.boundary().await?;
+        let index = self.propose_barrier().await?;
         let members: BTreeSet<u64> = self.consensus.status().peers.into_keys().collect();
         let remaining = deadline.saturating_duration_since(self.env.monotonic());
         let requests = members.into_iter().map(|member| async move {
             let result = if member == self.own.node.0 {
                 self.settle(index).await.map_err(|error| error.to_string())
             } else {
-                let reply = self
-                    .peers
+                self.peers
                     .settle(member, index, remaining.min(SETTLE_TIMEOUT))
-                    .await;
-                reply
+                    .await
                     .map_err(|status| status.message().to_owned())
                     .map(|reply| Settled {
                         applied_index: reply.applied_index,
@@ -502,7 +525,7 @@ impl<E: Env> Cluster<E> {
 
     /// Proposes an empty command, which changes nothing but makes every node offer a marker at its
     /// index.
-    async fn boundary(&self) -> Result<u64, ApiError> {
+    async fn propose_barrier(&self) -> Result<u64, ApiError> {
         let Leadership::Leader { term, .. } = *self.consensus.leadership().borrow() else {
             return Err(ApiError::new(ErrorCode::NoLeader, "leadership is changing"));
         };
@@ -517,11 +540,12 @@ impl<E: Env> Cluster<E> {
             closes: false,
             items: Vec::new(),
         };
+
         let proposed = self
             .consensus
             .propose(Command::Batch(batch).encode(), term)
             .await;
-        proposed.map(|done| done.at.index).map_err(|error| {
+        proposed.map(|applied| applied.at.index).map_err(|error| {
             ApiError::new(
                 ErrorCode::NoLeader,
                 format!("cannot propose a command: {error}"),
@@ -537,10 +561,11 @@ impl<E: Env> Cluster<E> {
                 "the marker was not written in time",
             )
         };
+
         let work = async {
             let mut applying = self.ledger.applying.clone();
             applying
-                .wait_for(|now| now.index >= index)
+                .wait_for(|applied| applied.index >= index)
                 .await
                 .map_err(|_| timed_out())?;
             let (reply, written) = oneshot::channel();
@@ -551,6 +576,7 @@ impl<E: Env> Cluster<E> {
                 .map_err(|_| timed_out())?;
             written.await.map_err(|_| timed_out())
         };
+
         let applied_index = tokio::time::timeout(SETTLE_TIMEOUT, work)
             .await
             .map_err(|_| timed_out())??;
@@ -577,9 +603,12 @@ impl<E: Env> Cluster<E> {
 
     /// Passes the current membership's addresses to the peer client.
     pub fn refresh_peer_addresses(&self) {
-        let addresses = self.addresses().into_iter();
-        let listening = addresses.map(|(id, (peer, _))| (id, peer));
-        self.peers.set_addresses(listening.collect());
+        let peer_addresses = self
+            .addresses()
+            .into_iter()
+            .map(|(id, (peer, _))| (id, peer))
+            .collect();
+        self.peers.set_addresses(peer_addresses);
     }
 
     /// Returns a member's peer address and client address, or `None` if this node does not know the
@@ -593,13 +622,15 @@ impl<E: Env> Cluster<E> {
     pub async fn wait_for_other_leader(&self, previous: u64) -> Option<(u64, u64)> {
         let mut leadership = self.consensus.leadership();
         loop {
-            let now = match *leadership.borrow_and_update() {
+            let current = match *leadership.borrow_and_update() {
                 Leadership::None => None,
                 Leadership::Follower { term, leader, .. } => Some((leader, term)),
                 Leadership::Leader { term, .. } => Some((self.own.node.0, term)),
             };
-            if let Some(other) = now.filter(|(leader, _)| *leader != previous) {
-                return Some(other);
+            if let Some((leader, term)) = current
+                && leader != previous
+            {
+                return Some((leader, term));
             }
             leadership.changed().await.ok()?;
         }
@@ -612,11 +643,15 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Records a membership change in the ledger. Returns `None` if it was already in effect.
-    async fn record(&self, actor: &str, change: MemberChange) -> Result<Option<Seq>, ApiError> {
+    async fn record_member_change(
+        &self,
+        actor: &str,
+        change: MemberChange,
+    ) -> Result<Option<Seq>, ApiError> {
         self.change_log(actor, Change::Member(change)).await
     }
 
-    /// Like [`Cluster::record`], for any administrative change.
+    /// Like [`Cluster::record_member_change`], for any administrative change.
     async fn change_log(&self, actor: &str, change: Change) -> Result<Option<Seq>, ApiError> {
         let admin = Admin {
             actor: actor.to_owned(),
@@ -647,8 +682,8 @@ impl<E: Env> Cluster<E> {
         match status.leader {
             Some(leader) if leader == self.own.node.0 => Ok(()),
             Some(leader) => {
-                let error = ApiError::new(ErrorCode::NotLeader, "this node is not the leader");
-                let error = error.with(error_metadata::LEADER_ID, leader);
+                let error = ApiError::new(ErrorCode::NotLeader, "this node is not the leader")
+                    .with(error_metadata::LEADER_ID, leader);
                 Err(match status.peers.get(&leader) {
                     Some(peer) => {
                         error.with(error_metadata::LEADER_ADDRESS, addresses(&peer.address).1)
@@ -681,8 +716,8 @@ impl<E: Env> Cluster<E> {
         self.require_leader()?;
         // A newly elected leader first applies what its predecessor acknowledged.
         let mut leadership = self.consensus.leadership();
-        let applied =
-            leadership.wait_for(|now| !matches!(now, Leadership::Leader { since: None, .. }));
+        let applied = leadership
+            .wait_for(|leadership| !matches!(leadership, Leadership::Leader { since: None, .. }));
 
         // That never finishes if the majority is lost again.
         if tokio::time::timeout(LEADER_READY_TIMEOUT, applied)

@@ -40,7 +40,7 @@ impl Redo {
     /// Checks whether an entry must be repeated, because losing it would bring data back or lift a
     /// protection.
     pub fn repeats(entry: &Entry) -> bool {
-        operation_of(entry).is_some()
+        operation_to_repeat(entry).is_some()
     }
 
     pub(super) fn store(&self, disk: &impl Disk) -> io::Result<()> {
@@ -49,9 +49,9 @@ impl Redo {
 
     pub(crate) fn load(disk: &impl Disk) -> io::Result<Option<Self>> {
         let damaged = |error| io::Error::other(format!("`{PATH}` is damaged: {error}"));
-        let bytes = disk.read(PATH)?;
-        let redo = bytes.map(|bytes| serde_json::from_slice(&bytes).map_err(damaged));
-        redo.transpose()
+        disk.read(PATH)?
+            .map(|bytes| serde_json::from_slice(&bytes).map_err(damaged))
+            .transpose()
     }
 
     pub(super) fn remove(disk: &impl Disk) -> io::Result<()> {
@@ -63,11 +63,11 @@ impl Redo {
     pub(super) async fn apply<E: Env>(&self, cluster: &Cluster<E>) -> Result<(), ApiError> {
         let rules = || cluster.ledger.applying.borrow().rules;
         let mut refused = 0;
-        let mut held = Vec::new();
+        let mut blocked_by_hold = Vec::new();
         for line in &self.entries {
             let entry = Entry::parse(line.as_bytes())
                 .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
-            let Some(operation) = operation_of(&entry) else {
+            let Some(operation) = operation_to_repeat(&entry) else {
                 continue;
             };
 
@@ -75,6 +75,7 @@ impl Redo {
             if rules_for(&operation) > rules() {
                 cluster.upgrade_rules(ACTOR).await?;
             }
+
             match repeat(cluster, &entry.tenant, &operation).await {
                 Ok(true) => {}
                 Ok(false) => {
@@ -87,15 +88,18 @@ impl Redo {
                         "a later entry does not apply to the restored ledger"
                     );
                 }
-                Err(error) if error.code == ErrorCode::LegalHold => held.push((entry, operation)),
+                Err(error) if error.code == ErrorCode::LegalHold => {
+                    blocked_by_hold.push((entry, operation));
+                }
                 Err(error) => return Err(error),
             }
         }
 
         // A later entry may have lifted the hold. `candor backup restore` predicts this outcome.
-        for (entry, erasure) in held {
+        for (entry, erasure) in blocked_by_hold {
             match submit(cluster, &entry.tenant, erasure).await {
-                Ok(applies) => refused += u64::from(!applies),
+                Ok(true) => {}
+                Ok(false) => refused += 1,
                 Err(error) if error.code == ErrorCode::LegalHold => {
                     refused += 1;
                     let seq = entry.seq.0;
@@ -110,14 +114,15 @@ impl Redo {
             tracing::warn!("the restore is not recorded: version 1 of the rules has no records");
             return Ok(());
         }
+
         let total = u64::try_from(self.entries.len()).unwrap_or(u64::MAX);
         let event = Event::new("restore", cluster.own.node)
             .with("backup_size", Some(Value::number(self.backup_size)))
             .with("later_size", self.later_size.map(Value::number))
             .with("repeated", Some(Value::number(total - refused)))
             .with("not_applicable", Some(Value::number(refused)));
-        let recorded = submit(cluster, events::TENANT, event.into_operation());
-        recorded.await.map(drop)
+        submit(cluster, events::TENANT, event.into_operation()).await?;
+        Ok(())
     }
 }
 
@@ -162,16 +167,18 @@ async fn submit<E: Env>(
         .queue_request(request, None, WaitsFor::Seal)?
         .decided()
         .await?;
+
     if let Outcome::Malformed(_) = applied.outcome {
         return Ok(false);
     }
-
     if outcome::entry_of(&applied.outcome).is_none() {
         let message = format!("unexpected outcome `{}`", outcome::name(&applied.outcome));
         return Err(ApiError::new(ErrorCode::Internal, message));
     }
-    let is_refused = |answer: &Answer| matches!(answer, Answer::Refused { .. });
-    Ok(!matches!(&applied.outcome, Outcome::Answered(it) if is_refused(&it.answer)))
+    Ok(match &applied.outcome {
+        Outcome::Answered(result) => !matches!(result.answer, Answer::Refused { .. }),
+        _ => true,
+    })
 }
 
 /// Returns the oldest rules version under which an operation has its meaning.
@@ -183,7 +190,7 @@ fn rules_for(operation: &Operation) -> u32 {
 }
 
 /// Returns the operation that repeats an entry, if it must be repeated.
-fn operation_of(entry: &Entry) -> Option<Operation> {
+fn operation_to_repeat(entry: &Entry) -> Option<Operation> {
     let fingerprint = match entry.subject {
         Subject::Fingerprint(fingerprint) => Some(fingerprint),
         _ => None,
@@ -195,6 +202,7 @@ fn operation_of(entry: &Entry) -> Option<Operation> {
             reason: revocation.reason.clone(),
         })
     };
+
     Some(match &entry.body {
         Body::Erase(erase) => Operation::Erase(Box::new(EraseValue {
             subject: entry.subject.clone(),

@@ -39,25 +39,23 @@ pub(super) fn write<D: Disk>(
     let mut body = Writer::default();
     body.bytes_le(boot_id.as_bytes()).bytes_le(bytes);
     let copy = framed::encode(MAGIC, FORMAT, &body.finish());
-    disk.write_durable(&copy_of(path), &copy, mode)?;
+    disk.write_durable(&copy_path(path), &copy, mode)?;
     disk.write_durable(path, bytes, mode)
 }
 
 /// Reads a file's copy. Returns `None` if it is missing or damaged.
 pub(super) fn read<D: Disk>(disk: &D, path: &str) -> Option<RedundantCopy> {
-    let copy = copy_of(path);
-    let bytes = disk.read(&copy).transpose()?;
-    let decoded = bytes.map_err(|error| error.to_string());
-    let decoded = decoded.and_then(|bytes| decode(&bytes).map_err(|error| format!("{error:?}")));
-    decoded
-        .inspect_err(|error| {
-            tracing::error!(
-                file = copy,
-                problem = error,
-                "cannot read the redundant copy"
-            );
-        })
-        .ok()
+    let copy = copy_path(path);
+    let problem = match disk.read(&copy) {
+        Ok(None) => return None,
+        Ok(Some(bytes)) => match decode(&bytes) {
+            Ok(decoded) => return Some(decoded),
+            Err(error) => format!("{error:?}"),
+        },
+        Err(error) => error.to_string(),
+    };
+    tracing::error!(file = copy, problem, "cannot read the redundant copy");
+    None
 }
 
 fn decode(bytes: &[u8]) -> Result<RedundantCopy, FrameError> {
@@ -69,6 +67,6 @@ fn decode(bytes: &[u8]) -> Result<RedundantCopy, FrameError> {
     Ok(RedundantCopy { boot_id, bytes })
 }
 
-fn copy_of(path: &str) -> String {
+fn copy_path(path: &str) -> String {
     format!("{path}.copy")
 }

@@ -74,10 +74,10 @@ impl<E: Env> Restore<E> {
             return Err(std::io::Error::other(UnfinishedRestore::HalfMade).into());
         }
 
-        let names = disk.list("")?.into_iter().map(|entry| entry.name);
-        let mut unexpected = names.filter(|name| !ALLOWED_NAMES.contains(&name.as_str()));
-        if let Some(name) = unexpected.next() {
-            return Err(RestoreError::NotEmpty(name));
+        for entry in disk.list("")? {
+            if !ALLOWED_NAMES.contains(&entry.name.as_str()) {
+                return Err(RestoreError::NotEmpty(entry.name));
+            }
         }
 
         disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
@@ -102,8 +102,8 @@ impl<E: Env> Restore<E> {
         for note in notes {
             let text = std::str::from_utf8(note).map_err(|_| RestoreError::NoCheckpoint)?;
             let parsed = Note::parse(note).map_err(|_| RestoreError::NoCheckpoint)?;
-            let checkpoint = Checkpoint::parse(&parsed.text);
-            let checkpoint = checkpoint.map_err(|_| RestoreError::NoCheckpoint)?;
+            let checkpoint =
+                Checkpoint::parse(&parsed.text).map_err(|_| RestoreError::NoCheckpoint)?;
             self.ledger.put_checkpoint(&checkpoint, text)?;
             self.sealed = checkpoint.size;
         }
@@ -135,7 +135,7 @@ impl<E: Env> Restore<E> {
     pub fn finish(mut self) -> Result<(), RestoreError> {
         self.save()?;
         // Write the second marker slot too, because it still holds an earlier position.
-        self.markers.again()?;
+        self.markers.rewrite()?;
         StoredGenesis::load(&self.env, recorded(&self.ledger.reader()).as_ref())?;
         self.env.disk().rename(IN_PROGRESS_FILE, RESTORED_FILE)?;
         Ok(self.env.disk().sync_dir("")?)

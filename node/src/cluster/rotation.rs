@@ -31,10 +31,10 @@ use crate::error::{ApiError, ErrorCode};
 /// Maximum number of key sets on one node. Each encrypted one slows its start by a second.
 const HELD_MAX: usize = 8;
 
-/// The place of a key set that a node accepts.
-pub(crate) enum Standing {
+/// The reason why a node accepts a key set.
+pub(crate) enum KeyAdmission {
     /// The ledger names it in this entry, and has not retired it.
-    Named(Seq),
+    InLedger(Seq),
     /// The caller may put it in the place of this set.
     Successor(KeySetId),
 }
@@ -46,26 +46,27 @@ impl<E: Env> Cluster<E> {
         &self,
         next: &KeySet,
         authorization: &[u8],
-    ) -> Result<Standing, ApiError> {
-        let log = log_of(&self.ledger)?;
+    ) -> Result<KeyAdmission, ApiError> {
+        let log = log_state(&self.ledger)?;
         let history = self.ledger.reader.key_history(&log)?;
-        if let Some(named) = history.iter().find(|named| named.keys == *next) {
-            return match named.last_size {
-                None => Ok(Standing::Named(named.seq)),
+        if let Some(keyset) = history.iter().find(|keyset| keyset.keys == *next) {
+            return match keyset.last_size {
+                None => Ok(KeyAdmission::InLedger(keyset.seq)),
                 Some(size) => Err(refused(format!(
                     "key set {} was retired at size {size} and cannot return: generate new keys",
-                    name(&next.id())
+                    display_id(&next.id())
                 ))),
             };
         }
 
         check_successor(&log, &history, next)?;
         if is_authorized(&*self.held_keys(&log.keyset.id)?, next, authorization) {
-            return Ok(Standing::Successor(log.keyset.id));
+            return Ok(KeyAdmission::Successor(log.keyset.id));
         }
+
         let message = format!(
             "a rotation must be authorized with the log keys in force, key set {}",
-            name(&log.keyset.id)
+            display_id(&log.keyset.id)
         );
         Err(ApiError::new(ErrorCode::PermissionDenied, message))
     }
@@ -84,18 +85,18 @@ impl<E: Env> Cluster<E> {
             )));
         }
 
-        let standing = self.admit_keys(keys.key_set(), authorization)?;
+        let admission = self.admit_keys(keys.key_set(), authorization)?;
         let is_new = !held.contains(&keys.key_set().id());
-        if is_new && matches!(standing, Standing::Successor(_)) && held.len() >= HELD_MAX {
+        if is_new && matches!(admission, KeyAdmission::Successor(_)) && held.len() >= HELD_MAX {
             return Err(refused(format!(
                 "node {node} holds {HELD_MAX} key sets: delete those of abandoned rotations from \
                  its `keys` directory, then restart it"
             )));
         }
 
-        let stored = self.with_key_store(move |env, store| store.install(env.disk(), &keys));
-        let stored = stored.await?;
-        stored.map_err(|error| refused(format!("node {node} cannot store the keys: {error}")))
+        self.with_key_store(move |env, store| store.install(env.disk(), &keys))
+            .await?
+            .map_err(|error| refused(format!("node {node} cannot store the keys: {error}")))
     }
 
     /// Signs with each key of a set, and verifies the signatures.
@@ -112,11 +113,13 @@ impl<E: Env> Cluster<E> {
             keyset: *id,
             sealed: Micros(0),
         };
-        let signed = self.with_key_store(move |env, _| {
-            let mut fill = |bytes: &mut [u8]| env.fill_random(bytes);
-            keys.sign(checkpoint.text().as_bytes(), &mut fill).map(drop)
-        });
-        let signed = signed.await?;
+
+        let signed = self
+            .with_key_store(move |env, _| {
+                let mut fill = |bytes: &mut [u8]| env.fill_random(bytes);
+                keys.sign(checkpoint.text().as_bytes(), &mut fill).map(drop)
+            })
+            .await?;
         let node = self.own.node;
         signed.map_err(|error| refused(format!("node {node} cannot sign: {error}")))
     }
@@ -132,7 +135,7 @@ impl<E: Env> Cluster<E> {
     ) -> Result<Seq, ApiError> {
         let ledger = self.ledger.clone();
         let is_unchanged = Precondition::new(move || {
-            let log = log_of(&ledger)?;
+            let log = log_state(&ledger)?;
             let is_handing_over = ledger.reader.pending_handover(&log)?.is_some();
             if log.keyset.id == current && log.keyset_next.is_none() && !is_handing_over {
                 return Ok(());
@@ -140,6 +143,7 @@ impl<E: Env> Cluster<E> {
             let message = "another key rotation is in progress";
             Err(ApiError::new(ErrorCode::MembershipBusy, message))
         });
+
         let keys = LogKeys::of(next);
         let item = Item::Admin(Box::new(Admin {
             actor: actor.to_owned(),
@@ -166,12 +170,15 @@ impl<E: Env> Cluster<E> {
     ) -> Result<TreeSize, ApiError> {
         self.wait_for_checkpoint_above(TreeSize(seq.0), deadline)
             .await?;
-        let history = self.ledger.reader.key_history(&log_of(&self.ledger)?)?;
-        let previous = history.iter().rfind(|named| named.seq < seq);
-        let handover = previous.and_then(|named| named.last_size).ok_or_else(|| {
-            let message = format!("the rotation in entry {seq} has no handover checkpoint");
-            ApiError::new(ErrorCode::Internal, message)
-        })?;
+        let history = self.ledger.reader.key_history(&log_state(&self.ledger)?)?;
+        let previous = history.iter().rfind(|keyset| keyset.seq < seq);
+        let handover = previous
+            .and_then(|keyset| keyset.last_size)
+            .ok_or_else(|| {
+                let message = format!("the rotation in entry {seq} has no handover checkpoint");
+                ApiError::new(ErrorCode::Internal, message)
+            })?;
+
         if self.ledger.applying.borrow().sealed <= handover {
             self.proposer.request_seal().await?;
         }
@@ -183,7 +190,12 @@ impl<E: Env> Cluster<E> {
     pub(crate) fn held_keys(&self, id: &KeySetId) -> Result<Arc<SigningKeys>, ApiError> {
         let node = self.own.node;
         let keys = self.own.key_store().ring.get(id);
-        keys.ok_or_else(|| refused(format!("node {node} does not hold key set {}", name(id))))
+        keys.ok_or_else(|| {
+            refused(format!(
+                "node {node} does not hold key set {}",
+                display_id(id)
+            ))
+        })
     }
 
     /// Runs work that blocks, such as writing or using keys, on a lane of its own.
@@ -193,6 +205,7 @@ impl<E: Env> Cluster<E> {
     ) -> Result<T, ApiError> {
         let env = self.env.clone();
         let store = Arc::clone(self.own.key_store());
+
         let (reply, result) = oneshot::channel();
         let run = move || async move { drop(reply.send(work(&env, &store))) };
         let lane = self.env.lane("keys", run);
@@ -207,7 +220,7 @@ impl<E: Env> Cluster<E> {
         deadline: Instant,
     ) -> Result<(), ApiError> {
         let mut applying = self.ledger.applying.clone();
-        let sealed = applying.wait_for(|now| now.sealed > size);
+        let sealed = applying.wait_for(|applied| applied.sealed > size);
         if matches!(tokio::time::timeout_at(deadline, sealed).await, Ok(Ok(_))) {
             return Ok(());
         }
@@ -226,7 +239,7 @@ fn check_successor(log: &LogState, history: &[NamedKeySet], next: &KeySet) -> Re
         )));
     }
 
-    let mut used = history.iter().flat_map(|named| named.keys.keys());
+    let mut used = history.iter().flat_map(|keyset| keyset.keys.keys());
     if used.any(|key| next.keys().contains(key)) {
         let message = "the new set shares a key with an earlier one: generate new keys";
         return Err(refused(message));
@@ -239,12 +252,12 @@ fn check_successor(log: &LogState, history: &[NamedKeySet], next: &KeySet) -> Re
     Ok(())
 }
 
-fn log_of<D: Disk>(ledger: &Replica<D>) -> Result<LogState, ApiError> {
+fn log_state<D: Disk>(ledger: &Replica<D>) -> Result<LogState, ApiError> {
     let log = rules::log(&*ledger.state.read())?;
     log.ok_or_else(|| ApiError::new(ErrorCode::NotInitialized, "this node has no ledger yet"))
 }
 
-fn name(id: &KeySetId) -> TaggedDigest {
+fn display_id(id: &KeySetId) -> TaggedDigest {
     TaggedDigest::sha3(*id)
 }
 

@@ -49,9 +49,13 @@ impl<E: Env> ValueArchiver<E> {
         let now = self.cluster.ledger.applying.borrow().time;
         let packs = self.mover.local_packs();
         self.update_ages(&packs, now)?;
+
         let cutoff = Micros(now.0.saturating_sub(after_s.saturating_mul(1_000_000)));
         for pack in packs {
-            let is_old = self.ages.get(&key(&pack)).is_some_and(|it| *it < cutoff);
+            let is_old = self
+                .ages
+                .get(&key(&pack))
+                .is_some_and(|since| *since < cutoff);
             if pack.is_open {
                 if is_old {
                     self.mover.close(&pack)?;
@@ -86,6 +90,7 @@ impl<E: Env> ValueArchiver<E> {
 }
 
 fn key(pack: &LocalPack) -> (String, u64) {
+    // The lowest bit says whether the pack is open, so closing a pack restarts its age.
     let state = 2 * u64::from(pack.number) + u64::from(pack.is_open);
     (pack.tenant.clone(), state)
 }

@@ -37,7 +37,9 @@ impl Default for ArchiveSection {
 impl ArchiveSection {
     /// Resolves a relative directory against `base`.
     pub(crate) fn resolve(&mut self, base: &Path) {
-        if let Some(location) = self.location.as_mut().filter(|it| !it.contains("://")) {
+        if let Some(location) = &mut self.location
+            && !location.contains("://")
+        {
             *location = base.join(&*location).to_string_lossy().into_owned();
         }
     }
@@ -59,7 +61,9 @@ impl ArchiveSection {
             }
         }
 
-        if let (Some(after_s), None) = (self.values_after_s, &self.location) {
+        if let Some(after_s) = self.values_after_s
+            && self.location.is_none()
+        {
             let want = "expected `archive.location` as well";
             return refuse("archive.values_after_s", after_s.to_string(), want);
         }

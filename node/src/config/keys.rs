@@ -24,7 +24,7 @@ pub struct KeysSection {
     #[serde(default = "unwrap_timeout_ms")]
     pub unwrap_timeout_ms: u64,
     /// Whether `log` is copied into the data directory. An encrypted or wrapped file never is.
-    #[serde(default = "yes")]
+    #[serde(default = "default_copy")]
     pub copy: bool,
     /// The keys read from `log`, if they are not to be copied.
     #[serde(skip)]
@@ -48,7 +48,7 @@ fn unwrap_timeout_ms() -> u64 {
     30_000
 }
 
-fn yes() -> bool {
+fn default_copy() -> bool {
     true
 }
 

@@ -42,12 +42,12 @@ impl LogSection {
             // Span filters (`[span{field=value}]=level`) are not checked.
             let target = part.split(['=', '[']).next().unwrap_or_default();
             let is_level = !part.contains('=') && part.parse::<LevelFilter>().is_ok();
-            let known = |name: &&str| {
+            let matches_target = |name: &&str| {
                 // Filters match targets by prefix.
                 let rest = target.strip_prefix(*name);
                 name.starts_with(target) || rest.is_some_and(|rest| rest.starts_with(['_', ':']))
             };
-            if !target.is_empty() && !is_level && !LOG_TARGETS.iter().any(known) {
+            if !target.is_empty() && !is_level && !LOG_TARGETS.iter().any(matches_target) {
                 let part = part.to_owned();
                 return Err(ConfigError::Filter { part });
             }

@@ -62,9 +62,9 @@ impl ListenSection {
 
     fn check(&self) -> Result<(), ConfigError> {
         let addresses = self.addresses();
-        for (at, (key, address)) in addresses.into_iter().enumerate() {
+        for (index, (key, address)) in addresses.into_iter().enumerate() {
             // Port 0 picks a free port, so it never conflicts.
-            let mut earlier = addresses.into_iter().take(at);
+            let mut earlier = addresses.into_iter().take(index);
             let same = earlier.find(|(_, other)| *other == address && address.port() != 0);
             if let Some((other, _)) = same {
                 return Err(ConfigError::AddressTwice {
@@ -82,12 +82,12 @@ impl TlsSection {
     /// Resolves relative paths against `directory`.
     #[must_use]
     pub fn relative_to(self, directory: &Path) -> Self {
-        let from = |path: String| directory.join(path).to_string_lossy().into_owned();
+        let resolve = |path: String| directory.join(path).to_string_lossy().into_owned();
         Self {
-            certificate: from(self.certificate),
-            key: from(self.key),
-            ca: from(self.ca),
-            client_ca: self.client_ca.map(from),
+            certificate: resolve(self.certificate),
+            key: resolve(self.key),
+            ca: resolve(self.ca),
+            client_ca: self.client_ca.map(resolve),
         }
     }
 
@@ -106,22 +106,25 @@ impl TlsSection {
 impl Config {
     /// Returns the advertised peer address and client address, as `host:port`.
     pub fn advertised(&self) -> (String, String) {
-        let listen = &self.listen;
-        let advertise = &self.advertise;
-        let or = |advertised: &Option<String>, address: SocketAddr| {
-            advertised.clone().unwrap_or_else(|| address.to_string())
-        };
-        (
-            or(&advertise.peer, listen.peer),
-            or(&advertise.client, listen.client),
-        )
+        let peer = self
+            .advertise
+            .peer
+            .clone()
+            .unwrap_or_else(|| self.listen.peer.to_string());
+        let client = self
+            .advertise
+            .client
+            .clone()
+            .unwrap_or_else(|| self.listen.client.to_string());
+        (peer, client)
     }
 
     /// Returns the peer address overrides by node ID.
     pub fn moved_peers(&self) -> BTreeMap<u64, String> {
-        let known = self.peers.iter();
-        let numbered = known.filter_map(|(node, at)| Some((node.parse().ok()?, at.clone())));
-        numbered.collect()
+        self.peers
+            .iter()
+            .filter_map(|(node, address)| Some((node.parse().ok()?, address.clone())))
+            .collect()
     }
 
     /// Returns the advertised hosts, for which the node's certificate must be valid.
@@ -140,8 +143,8 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             return reject(key, address.to_string(), want);
         }
     }
-
     config.listen.check()?;
+
     let listen = &config.listen;
     let advertise = &config.advertise;
     for (key, advertised, address) in [
@@ -171,6 +174,9 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
 
 fn is_address(text: &str) -> bool {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
-    let is_host = !host.is_empty() && host.bytes().all(|b| b.is_ascii_graphic() && b != b'/');
+    let is_host = !host.is_empty()
+        && host
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b'/');
     is_host && matches!(port.parse::<u16>(), Ok(1..))
 }

@@ -50,12 +50,16 @@ pub(super) fn find(variable: impl Fn(&str) -> Option<String>) -> Vec<Override> {
         keys.into_iter()
             .map(move |(key, default)| (section.clone(), key, default))
     });
-    let like = |key: &str| match key.rsplit('_').next() {
+
+    // An optional key has no default that shows its type, so its suffix decides.
+    let placeholder = |key: &str| match key.rsplit('_').next() {
         Some("s") => Value::Integer(0),
         Some("command") => Value::Array(Vec::new()),
         _ => Value::String(String::new()),
     };
-    let optional = OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), like(key)));
+    let optional =
+        OPTIONAL.map(|(section, key)| (section.to_owned(), key.to_owned(), placeholder(key)));
+
     listed
         .chain(optional)
         .filter_map(|(section, key, default)| {
@@ -102,8 +106,10 @@ pub(super) fn variable_name(section: &str, key: &str) -> String {
 }
 
 fn old_name(section: &str, key: &str) -> Option<&'static str> {
-    let mut renamed = RENAMED.into_iter();
-    renamed.find_map(|(of, current, old)| ((of, current) == (section, key)).then_some(old))
+    RENAMED
+        .into_iter()
+        .find(|(renamed_in, current, _)| *renamed_in == section && *current == key)
+        .map(|(_, _, old)| old)
 }
 
 /// Parses text as the type of `default`. Invalid text stays a string, which deserialization rejects.

@@ -12,6 +12,7 @@ impl Config {
                 Err(ConfigError::Range { key, found, want })
             }
         };
+
         network::check(self)?;
         self.log.check()?;
         self.archive.check()?;
@@ -26,7 +27,8 @@ impl Config {
             self.node.id.to_string(),
             "expected 1 or more",
         )?;
-        for (key, value, from, to, want) in [
+
+        for (key, value, min, max, want) in [
             (
                 "sealing.interval_ms",
                 sealing.interval_ms,
@@ -133,7 +135,7 @@ impl Config {
                 "expected at least `raft.purge_bytes`",
             ),
         ] {
-            require((from..=to).contains(&value), key, value.to_string(), want)?;
+            require((min..=max).contains(&value), key, value.to_string(), want)?;
         }
 
         for (key, value) in [

@@ -48,7 +48,10 @@ fn the_configuration_reference_is_up_to_date() {
     let mut comment = Vec::new();
     for line in EXAMPLE.lines() {
         let text = line.trim_start_matches("# ");
-        if let Some(name) = text.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+        if let Some(name) = text
+            .strip_prefix('[')
+            .and_then(|rest| rest.strip_suffix(']'))
+        {
             section = name;
             writeln!(page, "\n## `{text}`\n").unwrap();
             if !comment.is_empty() {

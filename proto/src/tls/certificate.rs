@@ -1,5 +1,7 @@
 //! The names and validity period of an X.509 certificate.
 
+use std::net::IpAddr;
+
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -29,6 +31,7 @@ impl Certificate {
             .filter_map(general_name_text)
             .collect();
         let has_alternative_names = !names.is_empty();
+
         let usage = parsed.extended_key_usage().ok()?;
         let allows_server_auth = usage.is_none_or(|usage| usage.value.server_auth);
 
@@ -75,10 +78,10 @@ impl Certificate {
 
     /// Whether clients would accept this certificate's names for `host`.
     pub fn is_for(&self, host: &str) -> bool {
-        let (Ok(parsed), Ok(name)) = (
-            ParsedCertificate::try_from(&self.der),
-            ServerName::try_from(host),
-        ) else {
+        let Ok(parsed) = ParsedCertificate::try_from(&self.der) else {
+            return false;
+        };
+        let Ok(name) = ServerName::try_from(host) else {
             return false;
         };
         verify_server_name(&parsed, &name).is_ok()
@@ -91,10 +94,11 @@ fn general_name_text(name: &GeneralName<'_>) -> Option<String> {
             Some((*text).to_owned())
         }
         GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(|v4| std::net::IpAddr::from(v4).to_string());
-            let v6 =
-                || <[u8; 16]>::try_from(*bytes).map(|v6| std::net::IpAddr::from(v6).to_string());
-            v4.or_else(|_| v6()).ok()
+            let address = match <[u8; 4]>::try_from(*bytes) {
+                Ok(v4) => IpAddr::from(v4),
+                Err(_) => IpAddr::from(<[u8; 16]>::try_from(*bytes).ok()?),
+            };
+            Some(address.to_string())
         }
         _ => None,
     }

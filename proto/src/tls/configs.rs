@@ -21,8 +21,15 @@ use super::files::{Contents, Identity, TlsError, TlsFiles};
 pub(super) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) own: Option<Certificate>,
-    /// For the client, HTTP and peer listeners; `None` unless this is a cluster member.
-    servers: Option<[Arc<ServerConfig>; 3]>,
+    /// `None` for a client.
+    servers: Option<ServerConfigs>,
+}
+
+/// The configuration of each kind of [`Listener`].
+struct ServerConfigs {
+    clients: Arc<ServerConfig>,
+    http: Arc<ServerConfig>,
+    peers: Arc<ServerConfig>,
 }
 
 impl Configs {
@@ -54,15 +61,25 @@ impl Configs {
             });
         };
 
-        let client = client.with_client_auth_cert(chain.clone(), key.clone_key());
-        let client = with_alpn(client.map_err(invalid_key)?);
+        let client = client
+            .with_client_auth_cert(chain.clone(), key.clone_key())
+            .map(with_alpn)
+            .map_err(invalid_key)?;
+
         let own = Identity { chain, key };
         let certificate = leaf_certificate(files, &own)?;
         let servers = if hosts.is_empty() {
             None
         } else {
-            let check = (hosts, is_member);
-            check_own(files, &own, &certificate, &roots, &provider, check)?;
+            check_own(
+                files,
+                &own,
+                &certificate,
+                &roots,
+                &provider,
+                hosts,
+                is_member,
+            )?;
             let client_roots = contents.client_roots()?.map(Arc::new);
             let client_roots = client_roots.as_ref().unwrap_or(&roots);
             Some(servers(&own, &roots, client_roots, &provider).map_err(invalid_key)?)
@@ -75,16 +92,16 @@ impl Configs {
     }
 
     pub(super) fn server(&self, listener: Listener) -> io::Result<Arc<ServerConfig>> {
-        let [clients, http, peers] = self.servers.as_ref().ok_or_else(|| {
+        let servers = self.servers.as_ref().ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::Unsupported,
                 "no server certificate is configured",
             )
         })?;
         Ok(Arc::clone(match listener {
-            Listener::Clients => clients,
-            Listener::Http => http,
-            Listener::Peers => peers,
+            Listener::Clients => &servers.clients,
+            Listener::Http => &servers.http,
+            Listener::Peers => &servers.peers,
         }))
     }
 }
@@ -108,7 +125,8 @@ fn check_own(
     certificate: &Certificate,
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-    (hosts, is_member): (&[String], bool),
+    hosts: &[String],
+    is_member: bool,
 ) -> Result<(), TlsError> {
     let path = files.own.as_ref().map_or(&files.ca, |own| &own.certificate);
     let invalid = |message: String| TlsError::new(path, message);
@@ -127,10 +145,9 @@ fn check_own(
     }
 
     let as_server =
-        WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-    let as_server = as_server
-        .build()
-        .map_err(|error| invalid(error.to_string()))?;
+        WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider))
+            .build()
+            .map_err(|error| invalid(error.to_string()))?;
     for host in hosts {
         let name = ServerName::try_from(host.as_str()).map_err(|_| {
             invalid(format!(
@@ -164,31 +181,31 @@ fn servers(
     node_roots: &Arc<RootCertStore>,
     client_roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-) -> Result<[Arc<ServerConfig>; 3], rustls::Error> {
-    let server = |roots, is_required: bool, protocol: &[u8]| {
-        let builder = ServerConfig::builder_with_provider(Arc::clone(provider));
-        let mut config = builder
+) -> Result<ServerConfigs, rustls::Error> {
+    let server = |roots, requires_certificate: bool, protocol: &[u8]| {
+        let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
             .with_protocol_versions(&[&TLS13])?
-            .with_client_cert_verifier(client_verifier(roots, provider, is_required)?)
+            .with_client_cert_verifier(client_verifier(roots, provider, requires_certificate)?)
             .with_single_cert(own.chain.clone(), own.key.clone_key())?;
         config.alpn_protocols = vec![protocol.to_vec()];
         Ok::<_, rustls::Error>(Arc::new(config))
     };
-    Ok([
-        server(client_roots, false, b"h2")?,
-        server(client_roots, false, b"http/1.1")?,
-        server(node_roots, true, b"h2")?,
-    ])
+
+    Ok(ServerConfigs {
+        clients: server(client_roots, false, b"h2")?,
+        http: server(client_roots, false, b"http/1.1")?,
+        peers: server(node_roots, true, b"h2")?,
+    })
 }
 
 fn client_verifier(
     roots: &Arc<RootCertStore>,
     provider: &Arc<CryptoProvider>,
-    is_required: bool,
+    requires_certificate: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
     let builder =
         WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-    let builder = if is_required {
+    let builder = if requires_certificate {
         builder
     } else {
         builder.allow_unauthenticated()

@@ -65,9 +65,7 @@ impl TlsFiles {
         };
         Ok(Self { ca, own })
     }
-}
 
-impl TlsFiles {
     /// Like [`TlsFiles::new`], but returns `None` if none of the settings is given.
     ///
     /// # Errors
@@ -127,8 +125,10 @@ impl Contents {
     pub(super) fn read(files: &TlsFiles, client_ca: Option<&Path>) -> Result<Self, TlsError> {
         let read =
             |path: &Path| std::fs::read(path).map_err(|error| TlsError::unreadable(path, &error));
-        let own = files.own.as_ref();
-        let own = own.map(|own| Ok((read(&own.certificate)?, read(&own.key)?)));
+        let own = files
+            .own
+            .as_ref()
+            .map(|own| Ok((read(&own.certificate)?, read(&own.key)?)));
         let client_ca = client_ca.map(|path| Ok((path.to_owned(), read(path)?)));
         Ok(Self {
             ca: read(&files.ca)?,

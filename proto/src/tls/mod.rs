@@ -61,6 +61,7 @@ pub struct Tls {
     /// Whether the certificate must also be valid for calls to other members.
     is_member: bool,
     current: ArcSwap<Configs>,
+    /// Not a `parking_lot` lock: this runs in Python programs, where one can hang after a fork.
     state: Mutex<ReloadState>,
 }
 
@@ -123,7 +124,7 @@ impl Tls {
         is_member: bool,
     ) -> Result<Self, TlsError> {
         let contents = Contents::read(&files, client_ca.as_deref())?;
-        let hash = hash_of(&contents);
+        let hash = hash_contents(&contents);
         let configs = Configs::new(&files, &contents, &hosts, is_member)?;
         Ok(Self {
             files,
@@ -145,10 +146,11 @@ impl Tls {
             Ok(contents) => contents,
             Err(problem) => return state.refuse(problem),
         };
-        let hash = hash_of(&contents);
+
+        let hash = hash_contents(&contents);
         if hash == state.hash {
             // Clear the error if the files were briefly missing and are back unchanged.
-            state.problem = state.problem.take().filter(|problem| !problem.is_missing);
+            state.problem.take_if(|problem| problem.is_missing);
             return Reload::None;
         }
 
@@ -184,8 +186,10 @@ impl Tls {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let config = self.current.load().server(listener)?;
-        let secured = TlsAcceptor::from(config).accept(stream).await;
-        let secured = secured.map_err(explain::describe_io_error)?;
+        let secured = TlsAcceptor::from(config)
+            .accept(stream)
+            .await
+            .map_err(explain::describe_io_error)?;
         Ok(Stream::Secured(Box::new(TlsStream::Server(secured))))
     }
 
@@ -226,8 +230,10 @@ where
         let message = format!("invalid host name `{host}`");
         io::Error::new(io::ErrorKind::InvalidInput, message)
     })?;
-    let secured = TlsConnector::from(config).connect(name, stream).await;
-    let secured = secured.map_err(explain::describe_io_error)?;
+    let secured = TlsConnector::from(config)
+        .connect(name, stream)
+        .await
+        .map_err(explain::describe_io_error)?;
     Ok(Stream::Secured(Box::new(TlsStream::Client(secured))))
 }
 
@@ -259,7 +265,7 @@ pub fn host_of(address: &str) -> &str {
 }
 
 /// Computes a non-cryptographic hash, used only to detect changed files.
-fn hash_of(contents: &Contents) -> u64 {
+fn hash_contents(contents: &Contents) -> u64 {
     let mut hasher = DefaultHasher::new();
     contents.hash(&mut hasher);
     hasher.finish()

@@ -42,7 +42,8 @@ impl<E: Env> Api<E> {
         let env = &self.cluster.env;
         let node = self.cluster.own.node;
         let mut recorded = token_changes::recorded(env.disk(), &self.tokens.granted());
-        let mut digest = None;
+        let mut last_digest = None;
+
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let mut due = self.trail.take_due(node, env.monotonic(), false);
@@ -52,12 +53,15 @@ impl<E: Env> Api<E> {
                 continue;
             }
 
-            let now = Some(self.tokens.digest());
-            let is_changed = std::mem::replace(&mut digest, now) != now;
-            let granted = is_changed.then(|| self.tokens.granted());
-            let granted = granted.filter(|granted| *granted != recorded);
-            if let Some(granted) = &granted {
-                due.extend(token_changes::changes(node, &recorded, granted));
+            let digest = Some(self.tokens.digest());
+            let mut changed_grants = None;
+            if digest != last_digest {
+                last_digest = digest;
+                let granted = self.tokens.granted();
+                if granted != recorded {
+                    due.extend(token_changes::changes(node, &recorded, &granted));
+                    changed_grants = Some(granted);
+                }
             }
 
             while let Some(event) = due.first() {
@@ -68,7 +72,7 @@ impl<E: Env> Api<E> {
             }
 
             self.cluster.metrics.trail_pending.set(0);
-            if let Some(granted) = granted {
+            if let Some(granted) = changed_grants {
                 token_changes::save(env.disk(), &granted);
                 recorded = granted;
             }
@@ -144,18 +148,20 @@ impl<E: Env> Api<E> {
             wait_for: Acknowledgement::Sealed.into(),
             known_size: 0,
         };
+
         let failed = |reason: &str| ApiError::new(ErrorCode::OutcomeUnknown, reason);
         let response = match self.cluster.consensus.status().leader {
             Some(leader) if leader != self.cluster.own.node.0 => {
                 let message = Bytes::from(request.encode_to_vec());
-                let response = self
+                let (response, _) = self
                     .forward_to_leader(leader, &call, BATCH_ADD, message)
-                    .await;
-                let (response, _) = response.map_err(|status| failed(status.message()))?;
+                    .await
+                    .map_err(|status| failed(status.message()))?;
                 BatchAddResponse::decode(response).map_err(|cause| failed(&cause.to_string()))?
             }
             _ => self.batch_add(&call, request).await?,
         };
+
         match response.results.into_iter().find_map(|result| result.error) {
             Some(error) => Err(failed(&error.message)),
             None => Ok(()),
@@ -175,12 +181,17 @@ impl<E: Env> Api<E> {
         let node = self.cluster.own.node;
         let token_ids = self.token_ids(&request)?;
         self.revoke_all(call, &token_ids).await?;
+
         let confirmed = self.cluster.peers.reports().tokens_digests();
-        let members = self.cluster.addresses().into_keys();
-        let others = members.filter(|member| *member != node.0 && !confirmed.contains_key(member));
+        let unconfirmed_nodes = self
+            .cluster
+            .addresses()
+            .into_keys()
+            .filter(|member| *member != node.0 && !confirmed.contains_key(member))
+            .collect();
         Ok(RevokeTokenResponse {
             token_ids,
-            unconfirmed_nodes: others.collect(),
+            unconfirmed_nodes,
         })
     }
 
@@ -224,11 +235,16 @@ impl<E: Env> Api<E> {
         }
 
         let requested_id = token_id(&request.token);
-        let matching = self.granted()?.into_iter().filter(|(id, granted)| {
-            let is_tenant = request.tenant.is_empty() || granted.tenant == request.tenant;
-            *id == requested_id || (granted.actor == request.actor && is_tenant)
-        });
-        let ids: Vec<String> = matching.map(|(id, _)| id).collect();
+        let ids: Vec<String> = self
+            .granted()?
+            .into_iter()
+            .filter(|(id, granted)| {
+                let is_tenant = request.tenant.is_empty() || granted.tenant == request.tenant;
+                *id == requested_id || (granted.actor == request.actor && is_tenant)
+            })
+            .map(|(id, _)| id)
+            .collect();
+
         if ids.is_empty() {
             let field = if request.token.is_empty() {
                 "actor"

@@ -22,9 +22,9 @@ use tokio::sync::MutexGuard;
 
 use super::call::Call;
 use super::{Api, convert};
-use crate::api::directory::{Change, Directory};
+use crate::api::directory::{Directory, DirectoryChange};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
-use crate::api::tokens::{TOKENS_MAX, principal_of};
+use crate::api::tokens::{TOKEN_ID_LEN, TOKENS_MAX, parse_principal};
 use crate::cluster::events;
 use crate::env::Env;
 use crate::error::ApiError;
@@ -41,7 +41,7 @@ impl<E: Env> Api<E> {
     ) -> Result<GetCallerResponse, ApiError> {
         Ok(GetCallerResponse {
             token_id: call.principal.token_id().unwrap_or_default().to_owned(),
-            grant: Some(grant_of(&call.principal)),
+            grant: Some(to_grant(&call.principal)),
         })
     }
 
@@ -50,27 +50,27 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: CreateTokenRequest,
     ) -> Result<CreateTokenResponse, ApiError> {
-        let line = line_of(&request)?;
-        let principal = principal_of(&line).map_err(|problem| ApiError::field("grant", problem))?;
+        let line = to_token_line(&request)?;
+        let principal =
+            parse_principal(&line).map_err(|problem| ApiError::field("grant", problem))?;
         let token_id = principal.token_id().unwrap_or_default().to_owned();
-        let (_turn, mut directory) = self.begin_change().await?;
+
+        let (_guard, mut directory) = self.begin_change().await?;
         let is_repeated = directory
             .issued
             .get(&token_id)
-            .is_some_and(|it| it.line == line);
+            .is_some_and(|issued| issued.line == line);
         if !is_repeated {
             self.admit_token(&directory, &principal)?;
-            let token_id = token_id.clone();
-            let tenant = principal.tenant;
-            let actor = principal.actor;
-            let change = Change::TokenCreated {
-                token_id,
-                tenant,
-                actor,
+            let change = DirectoryChange::TokenCreated {
+                token_id: token_id.clone(),
+                tenant: principal.tenant,
+                actor: principal.actor,
                 line,
             };
             directory = self.record_change(call, &change).await?;
         }
+
         let token = Some(self.token(&directory, &token_id)?);
         Ok(CreateTokenResponse { token })
     }
@@ -116,19 +116,23 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: ExpireTokenRequest,
     ) -> Result<ExpireTokenResponse, ApiError> {
-        let until = time(request.expires, "expires")?.unwrap_or_else(|| self.cluster.env.wall());
-        let (_turn, mut directory) = self.begin_change().await?;
-        let present = self
+        let until =
+            parse_time(request.expires, "expires")?.unwrap_or_else(|| self.cluster.env.wall());
+        let (_guard, mut directory) = self.begin_change().await?;
+        let current_expiry = self
             .token(&directory, &request.id)?
             .grant
-            .and_then(|it| it.expires);
-        if time(present, "expires")?.is_none_or(|present| until < present) {
+            .and_then(|grant| grant.expires);
+        if parse_time(current_expiry, "expires")?
+            .is_none_or(|current_expiry| until < current_expiry)
+        {
             let token_id = request.id.clone();
             let until = until.to_string();
             directory = self
-                .record_change(call, &Change::TokenExpires { token_id, until })
+                .record_change(call, &DirectoryChange::TokenExpires { token_id, until })
                 .await?;
         }
+
         let token = Some(self.token(&directory, &request.id)?);
         Ok(ExpireTokenResponse { token })
     }
@@ -138,11 +142,12 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: RevokeTokensRequest,
     ) -> Result<RevokeTokensResponse, ApiError> {
-        let _turn = self.begin_change().await?;
+        let _guard = self.begin_change().await?;
         let granted = self.granted()?;
         if let Some(id) = request.ids.iter().find(|id| !granted.contains_key(*id)) {
             return Err(unknown_token(id));
         }
+
         self.revoke_all(call, &request.ids).await?;
         Ok(RevokeTokensResponse {})
     }
@@ -157,13 +162,14 @@ impl<E: Env> Api<E> {
             quota_bytes,
         } = request;
         check_tenant_name(&tenant)?;
-        let (_turn, directory) = self.begin_change().await?;
+        let (_guard, directory) = self.begin_change().await?;
         require_not_removed(&directory, &tenant)?;
+
         let created = !self.tenant_names(&directory).contains(&tenant);
         if created {
             self.record_change(
                 call,
-                &Change::TenantCreated {
+                &DirectoryChange::TenantCreated {
                     tenant,
                     quota_bytes,
                 },
@@ -179,7 +185,9 @@ impl<E: Env> Api<E> {
         _request: ListTenantsRequest,
     ) -> Result<ListTenantsResponse, ApiError> {
         self.cluster.require_up_to_date().await?;
-        self.usage.want();
+        self.usage.enable();
+
+        // Counting runs in the background, and may only have started now.
         let size = self.ledger.reader.size().0;
         let env = &self.cluster.env;
         let deadline = call.deadline.min(env.monotonic() + COUNT_TIMEOUT);
@@ -191,6 +199,7 @@ impl<E: Env> Api<E> {
         let counts = self.usage.counts().clone();
         let mut names = self.tenant_names(&directory);
         names.extend(counts.tenants.keys().cloned());
+
         let describe = |name: String| {
             let used = counts.tenants.get(&name).copied().unwrap_or_default();
             let tenant = directory.tenants.get(&name).cloned().unwrap_or_default();
@@ -219,13 +228,19 @@ impl<E: Env> Api<E> {
             name: tenant,
             quota_bytes,
         } = request;
-        let (_turn, directory) = self.begin_change().await?;
+        let (_guard, directory) = self.begin_change().await?;
         self.require_tenant(&directory, &tenant)?;
         require_not_removed(&directory, &tenant)?;
-        if directory.tenants.get(&tenant).and_then(|it| it.quota_bytes) != quota_bytes {
+
+        if directory
+            .tenants
+            .get(&tenant)
+            .and_then(|settings| settings.quota_bytes)
+            != quota_bytes
+        {
             self.record_change(
                 call,
-                &Change::TenantQuota {
+                &DirectoryChange::TenantQuota {
                     tenant,
                     quota_bytes,
                 },
@@ -245,17 +260,22 @@ impl<E: Env> Api<E> {
             approver,
         } = request;
         check_name("approver", &approver)?;
-        let (_turn, directory) = self.begin_change().await?;
+        let (_guard, directory) = self.begin_change().await?;
         self.require_tenant(&directory, &tenant)?;
 
         // Removal is final, and could otherwise lock out the operators or stop the backups.
-        let is_wide = |right: &String| Right::parse(right).is_some_and(Right::is_cluster_wide);
-        let blocks = |token: &Token| {
+        let is_cluster_wide =
+            |right: &String| Right::parse(right).is_some_and(Right::is_cluster_wide);
+        let prevents_removal = |token: &Token| {
             let grant = token.grant.as_ref().filter(|grant| grant.tenant == tenant);
             token.status() == TokenStatus::Active
-                && grant.is_some_and(|it| it.rights.iter().any(is_wide))
+                && grant.is_some_and(|grant| grant.rights.iter().any(is_cluster_wide))
         };
-        if let Some(Token { id, .. }) = self.all_tokens(&directory)?.into_iter().find(blocks) {
+        if let Some(Token { id, .. }) = self
+            .all_tokens(&directory)?
+            .into_iter()
+            .find(prevents_removal)
+        {
             let message = format!(
                 "token {id} of `{tenant}` has rights over the whole cluster: replace it with one \
                  of another tenant, and revoke it first"
@@ -263,27 +283,28 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("name", message));
         }
 
-        self.record_change(call, &Change::TenantRemoved { tenant, approver })
+        self.record_change(call, &DirectoryChange::TenantRemoved { tenant, approver })
             .await?;
         Ok(RemoveTenantResponse {})
     }
 
     /// Waits for the other changes. Rules 4 guarantee that every member will honour this one.
     async fn begin_change(&self) -> Result<(MutexGuard<'_, ()>, Arc<Directory>), ApiError> {
-        let turn = self.administration.lock().await;
+        let guard = self.administration.lock().await;
+        // Without a genesis, report that and not the lack of a leader.
         self.log()?;
         self.cluster.require_ready_leader().await?;
         if self.log()?.rules < RULES_V4 {
             let message = "requires version 4 of the ledger's rules: run `candor cluster upgrade`";
             return Err(ApiError::field("operation", message));
         }
-        Ok((turn, self.directory.current(&self.ledger)?))
+        Ok((guard, self.directory.current(&self.ledger)?))
     }
 
     async fn record_change(
         &self,
         call: &Call,
-        change: &Change,
+        change: &DirectoryChange,
     ) -> Result<Arc<Directory>, ApiError> {
         let event = change.to_event(self.cluster.own.node)?;
         let id = events::request_id(&self.cluster.env);
@@ -296,7 +317,11 @@ impl<E: Env> Api<E> {
 
     /// A tenant exists if it was created, or the token file names it.
     fn tenant_names(&self, directory: &Directory) -> BTreeSet<String> {
-        let in_file = self.tokens.principals().into_iter().map(|it| it.tenant);
+        let in_file = self
+            .tokens
+            .principals()
+            .into_iter()
+            .map(|principal| principal.tenant);
         in_file.chain(directory.tenants.keys().cloned()).collect()
     }
 
@@ -315,7 +340,7 @@ impl<E: Env> Api<E> {
         let principal = principals
             .into_iter()
             .flatten()
-            .find(|it| it.token_id() == Some(id));
+            .find(|principal| principal.token_id() == Some(id));
         self.describe_token(directory, principal.ok_or_else(|| unknown_token(id))?)
     }
 
@@ -336,7 +361,7 @@ impl<E: Env> Api<E> {
     ) -> Result<Token, ApiError> {
         let principal = directory.with_expiry(principal);
         let id = principal.token_id().unwrap_or_default();
-        let status = if directory.is_cut_off(&principal) || self.is_revoked(id)? {
+        let status = if directory.is_revoked_with_tenant(&principal) || self.is_revoked(id)? {
             TokenStatus::Revoked
         } else if principal
             .until
@@ -346,18 +371,21 @@ impl<E: Env> Api<E> {
         } else {
             TokenStatus::Active
         };
+
         let issued = directory.issued.get(id);
         Ok(Token {
             id: id.to_owned(),
-            grant: Some(grant_of(&principal)),
+            grant: Some(to_grant(&principal)),
             status: status.into(),
-            seq: issued.map(|it| it.seq),
-            created_by: issued.map(|it| it.created_by.clone()).unwrap_or_default(),
+            seq: issued.map(|issued| issued.seq),
+            created_by: issued
+                .map(|issued| issued.created_by.clone())
+                .unwrap_or_default(),
         })
     }
 }
 
-fn grant_of(principal: &Principal) -> Grant {
+fn to_grant(principal: &Principal) -> Grant {
     let rights = Right::ALL.into_iter().filter(|right| principal.may(*right));
     let period = principal.period.as_ref();
     Grant {
@@ -367,13 +395,13 @@ fn grant_of(principal: &Principal) -> Grant {
         expires: principal.until.map(convert::timestamp),
         rate: principal.quota().rate.map(NonZeroU32::get),
         max_bytes: principal.quota().bytes,
-        records_from: period.map(|it| convert::timestamp(*it.start())),
-        records_to: period.map(|it| convert::timestamp(*it.end())),
+        records_from: period.map(|period| convert::timestamp(*period.start())),
+        records_to: period.map(|period| convert::timestamp(*period.end())),
     }
 }
 
 /// Renders a request as a line of a token file. Each word is checked, so none can add another.
-fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
+fn to_token_line(request: &CreateTokenRequest) -> Result<String, ApiError> {
     if request.token_hash.len() != 32 {
         return Err(ApiError::field("token_hash", "expected 32 bytes"));
     }
@@ -381,6 +409,7 @@ fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
     let grant = request.grant.clone().unwrap_or_default();
     check_name("grant.tenant", &grant.tenant)?;
     check_name("grant.actor", &grant.actor)?;
+
     let parse = |name: &String| {
         let unknown = || ApiError::field("grant.rights", format!("unknown right `{name}`"));
         Right::parse(name).map(Right::as_str).ok_or_else(unknown)
@@ -394,22 +423,38 @@ fn line_of(request: &CreateTokenRequest) -> Result<String, ApiError> {
         return Err(ApiError::field("grant.rights", "expected at least one"));
     }
 
-    let rights = Vec::from_iter(rights).join(",");
-    let words = [
-        Some(hex::encode(&request.token_hash)),
-        Some(format!("{} {} {rights}", grant.tenant, grant.actor)),
-        time(grant.expires, "grant.expires")?.map(|it| format!("until={it}")),
-        grant.rate.map(|it| format!("rate={it}")),
-        grant.max_bytes.map(|it| format!("bytes={it}")),
-        time(grant.records_from, "grant.records_from")?.map(|it| format!("records-from={it}")),
-        time(grant.records_to, "grant.records_to")?.map(|it| format!("records-to={it}")),
+    let mut words = vec![
+        hex::encode(&request.token_hash),
+        grant.tenant,
+        grant.actor,
+        Vec::from_iter(rights).join(","),
     ];
-    Ok(words.into_iter().flatten().collect::<Vec<_>>().join(" "))
+    if let Some(until) = parse_time(grant.expires, "grant.expires")? {
+        words.push(format!("until={until}"));
+    }
+    if let Some(rate) = grant.rate {
+        words.push(format!("rate={rate}"));
+    }
+    if let Some(bytes) = grant.max_bytes {
+        words.push(format!("bytes={bytes}"));
+    }
+    if let Some(from) = parse_time(grant.records_from, "grant.records_from")? {
+        words.push(format!("records-from={from}"));
+    }
+    if let Some(to) = parse_time(grant.records_to, "grant.records_to")? {
+        words.push(format!("records-to={to}"));
+    }
+    Ok(words.join(" "))
 }
 
-fn time(time: Option<prost_types::Timestamp>, field: &str) -> Result<Option<Micros>, ApiError> {
-    let time = time.map(|time| convert::micros(&time, field)).transpose()?;
-    Ok(time.map(|time| time.min(Micros::MAX)))
+fn parse_time(
+    timestamp: Option<prost_types::Timestamp>,
+    field: &str,
+) -> Result<Option<Micros>, ApiError> {
+    let Some(timestamp) = timestamp else {
+        return Ok(None);
+    };
+    Ok(Some(convert::micros(&timestamp, field)?.min(Micros::MAX)))
 }
 
 fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
@@ -419,7 +464,10 @@ fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
             format!("has more than {NAME_LEN_MAX} bytes"),
         ));
     }
-    name_problem(name).map_or(Ok(()), |problem| Err(ApiError::field(field, problem)))
+    match name_problem(name) {
+        Some(problem) => Err(ApiError::field(field, problem)),
+        None => Ok(()),
+    }
 }
 
 fn check_tenant_name(name: &str) -> Result<(), ApiError> {
@@ -437,7 +485,7 @@ fn require_not_removed(directory: &Directory, name: &str) -> Result<(), ApiError
     if directory
         .tenants
         .get(name)
-        .is_some_and(|it| it.removed.is_some())
+        .is_some_and(|settings| settings.removed.is_some())
     {
         let message = format!("`{name}` was removed, and its name cannot be used again");
         return Err(ApiError::field("tenant", message));
@@ -447,7 +495,7 @@ fn require_not_removed(directory: &Directory, name: &str) -> Result<(), ApiError
 
 /// Does not repeat what may be a secret that was pasted in place of its ID.
 fn unknown_token(id: &str) -> ApiError {
-    let message = if id.len() == 16 {
+    let message = if id.len() == TOKEN_ID_LEN {
         format!("no token has the ID `{id}`: see `candor token list`")
     } else {
         "expected 16 hex digits, as `candor token list` shows them".to_owned()

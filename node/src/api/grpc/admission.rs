@@ -7,9 +7,9 @@
 //! request leaves no entry and gets no result.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::api::principal::Principal;
@@ -21,10 +21,10 @@ const HOUR: Duration = Duration::from_hours(1);
 #[derive(Default)]
 pub(crate) struct NewSubjects {
     /// Keyed by tenant and actor, so the number of tokens bounds its size.
-    windows: Mutex<BTreeMap<(String, String), Window>>,
+    windows: Mutex<BTreeMap<(String, String), HourlyCount>>,
 }
 
-struct Window {
+struct HourlyCount {
     start: Instant,
     created: u64,
 }
@@ -33,7 +33,7 @@ impl NewSubjects {
     /// Returns how long the principal must wait before creating another subject, or `None` if it
     /// need not wait.
     pub(crate) fn wait(&self, principal: &Principal, max: u64, now: Instant) -> Option<Duration> {
-        let windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
+        let windows = self.windows.lock();
         let window = windows.get(&key(principal))?;
         let remaining = HOUR.checked_sub(now.saturating_duration_since(window.start))?;
         (window.created >= max && !remaining.is_zero()).then_some(remaining)
@@ -41,14 +41,16 @@ impl NewSubjects {
 
     /// Counts one new subject.
     pub(crate) fn count(&self, principal: &Principal, now: Instant) {
-        let mut windows = self.windows.lock().unwrap_or_else(PoisonError::into_inner);
-        let empty = Window {
+        let mut windows = self.windows.lock();
+        let empty = HourlyCount {
             start: now,
             created: 0,
         };
         let window = windows.entry(key(principal)).or_insert(empty);
+
         if now.saturating_duration_since(window.start) >= HOUR {
-            (window.start, window.created) = (now, 0);
+            window.start = now;
+            window.created = 0;
         }
         window.created = window.created.saturating_add(1);
     }
@@ -67,26 +69,26 @@ mod tests {
         let named =
             |actor: &str| Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
         let subjects = NewSubjects::default();
-        let one = named("one");
+        let limited = named("one");
         let other = named("other");
         let start = Instant::now();
         let at = |minutes| start + Duration::from_mins(minutes);
         for minute in 0..3 {
-            assert_eq!(subjects.wait(&one, 3, at(minute)), None);
-            subjects.count(&one, at(minute));
+            assert_eq!(subjects.wait(&limited, 3, at(minute)), None);
+            subjects.count(&limited, at(minute));
         }
 
         assert_eq!(
-            subjects.wait(&one, 3, at(10)),
+            subjects.wait(&limited, 3, at(10)),
             Some(Duration::from_mins(50))
         );
-        assert_eq!(subjects.wait(&one, 4, at(10)), None);
+        assert_eq!(subjects.wait(&limited, 4, at(10)), None);
         assert_eq!(subjects.wait(&other, 3, at(10)), None);
-        assert_eq!(subjects.wait(&one, 3, at(60)), None);
-        subjects.count(&one, at(61));
-        assert_eq!(subjects.wait(&one, 3, at(62)), None);
+        assert_eq!(subjects.wait(&limited, 3, at(60)), None);
+        subjects.count(&limited, at(61));
+        assert_eq!(subjects.wait(&limited, 3, at(62)), None);
         assert_eq!(
-            subjects.wait(&one, 1, at(62)),
+            subjects.wait(&limited, 1, at(62)),
             Some(Duration::from_mins(59))
         );
     }

@@ -55,6 +55,7 @@ impl<E: Env> Api<E> {
             Err(StoreError::Archive(_)) => {}
             local => return Ok(local?),
         }
+
         let fetched = tokio::time::timeout_at(deadline, reader.fetching(read)).await;
         Ok(fetched.map_err(|_| self.archive_timeout())??)
     }

@@ -16,14 +16,14 @@ use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::cache_v1::get_as_of_request::AsOf;
 use candor_proto::cache_v1::get_as_of_response::Outcome;
 use candor_proto::cache_v1::{GetAsOfRequest, GetAsOfResponse, PastResult};
-use candor_proto::error_metadata;
 
 use super::cache::{ProofOptions, wire_miss};
 use super::call::Call;
-use super::proofs::Anchor;
+use super::convert::parse_entry;
+use super::proofs::{Anchor, not_sealed};
 use super::{Api, convert};
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
-use crate::data::records;
+use crate::data::queries;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -56,6 +56,7 @@ impl<E: Env> Api<E> {
             None => return Err(ApiError::field("as_of", "expected `size` or `time`")),
         };
         let past = self.past(call, fingerprint, &point).await?;
+
         let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
             moment: point.position,
@@ -63,23 +64,21 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let submitted = self
             .submit(call, &request.request_id, operation, options.stage)
             .await?;
         let decided = [Ok(submitted.clone())];
-        let covers = options.waits_for(&decided).max().unwrap_or(point.last);
+        let covers = options.last_to_seal(&decided).unwrap_or(point.last);
         self.wait_for_seal(Some(covers), None, call.deadline).await;
 
-        let anchor = self.anchor(options.known, &[covers], None)?;
-        let anchor = anchor.filter(|anchor| anchor.size.covers(point.last));
-        let anchor = anchor.ok_or_else(|| {
-            let message = format!("entry {} is committed and not sealed yet", point.last);
-            ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, point.last)
-        })?;
-        let (recorded, _) = self.recorded(submitted, Some(&anchor))?;
+        let anchor = self
+            .anchor(options.known, &[covers], None)?
+            .filter(|anchor| anchor.size.covers(point.last))
+            .ok_or_else(|| not_sealed(point.last))?;
+
+        let (recorded, _) = self.describe_entry(submitted, Some(&anchor))?;
         let outcome = self.past_outcome(call, past.state, &anchor).await?;
         let moment = point
             .line
@@ -97,11 +96,13 @@ impl<E: Env> Api<E> {
     /// Resolves the moment directly after the first `size` entries, with the time of the last one.
     async fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
         let present = self.ledger.applying.borrow().size;
-        let last = size.last().filter(|last| present.covers(*last));
-        let last =
-            last.ok_or_else(|| ApiError::field("size", format!("expected 1 to {present}")))?;
+        let last = size
+            .last()
+            .filter(|last| present.covers(*last))
+            .ok_or_else(|| ApiError::field("size", format!("expected 1 to {present}")))?;
+
         let line = self
-            .readable(call, last)
+            .read_visible_entry(call, last)
             .await
             .map_err(|error| match error.code {
                 ErrorCode::EntryNotFound => {
@@ -113,6 +114,7 @@ impl<E: Env> Api<E> {
                 }
                 _ => error,
             })?;
+
         let time = parse_entry(&line)?.time;
         Ok(Moment {
             position: ReadAsOf {
@@ -129,8 +131,8 @@ impl<E: Env> Api<E> {
     /// time and later times are rejected, because another entry could still get such a timestamp.
     async fn at_time(&self, call: &Call, time: Micros) -> Result<Moment, ApiError> {
         let (present, newest) = {
-            let now = self.ledger.applying.borrow();
-            (now.size, now.time)
+            let applied = self.ledger.applying.borrow();
+            (applied.size, applied.time)
         };
         if time >= newest {
             let message = format!("expected a time before {newest}, the time of the newest entry");
@@ -138,18 +140,18 @@ impl<E: Env> Api<E> {
         }
 
         // Binary search for the first later entry. Timestamps never decrease.
-        let mut from = 0;
-        let mut until = present.0;
-        while from < until {
-            let middle = from.midpoint(until);
+        let mut low = 0;
+        let mut high = present.0;
+        while low < high {
+            let middle = low.midpoint(high);
             if self.entry(call, Seq(middle)).await?.time <= time {
-                from = middle + 1;
+                low = middle + 1;
             } else {
-                until = middle;
+                high = middle;
             }
         }
 
-        let Some(last) = TreeSize(from).last() else {
+        let Some(last) = TreeSize(low).last() else {
             let first = self.entry(call, Seq(0)).await?.time;
             let message = format!("the ledger begins at {first}");
             return Err(ApiError::field("time", message));
@@ -157,7 +159,7 @@ impl<E: Env> Api<E> {
 
         Ok(Moment {
             position: ReadAsOf {
-                as_of: TreeSize(from),
+                as_of: TreeSize(low),
                 time: Some(time),
             },
             time,
@@ -179,47 +181,53 @@ impl<E: Env> Api<E> {
         let size = point.position.as_of;
         let subject = Subject::Fingerprint(fingerprint);
         let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?;
+
         let mut next = newest.map(|newest| newest.last);
         let mut before = Vec::new();
-        let mut read = 0;
+        let mut events_read = 0;
         while let Some(seq) = next {
             if size.covers(seq) {
                 before.push(seq);
             }
             next = self.entry(call, seq).await?.subject_prev;
-            self.yield_periodically(call, &mut read).await?;
+            self.yield_periodically(call, &mut events_read).await?;
         }
 
         let mut replay = PastBuilder::new(size, point.time);
         for seq in before.into_iter().rev() {
             let event = self.entry(call, seq).await?;
             replay.event(&event).map_err(replay_error)?;
-            self.yield_periodically(call, &mut read).await?;
+            self.yield_periodically(call, &mut events_read).await?;
         }
 
         let superseded_at = match replay.model() {
             None => None,
-            Some(model) => records::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
+            Some(model) => queries::model_superseded_by(&*self.ledger.state.read(), tenant, model)?,
         };
-        let superseded_at = superseded_at.filter(|seq| size.covers(*seq));
-        let superseded_at = match superseded_at {
-            Some(seq) => Some(self.entry(call, seq).await?),
-            None => None,
+        let supersession = match superseded_at {
+            Some(seq) if size.covers(seq) => Some(self.entry(call, seq).await?),
+            _ => None,
         };
-        replay.end(superseded_at.as_ref()).map_err(replay_error)
+        replay.end(supersession.as_ref()).map_err(replay_error)
     }
 
     /// Periodically yields to other tasks, and fails once the deadline has passed.
-    async fn yield_periodically(&self, call: &Call, read: &mut usize) -> Result<(), ApiError> {
-        *read += 1;
-        if !read.is_multiple_of(YIELD_EVERY) {
+    async fn yield_periodically(
+        &self,
+        call: &Call,
+        events_read: &mut usize,
+    ) -> Result<(), ApiError> {
+        *events_read += 1;
+        if !events_read.is_multiple_of(YIELD_EVERY) {
             return Ok(());
         }
         if self.cluster.env.monotonic() >= call.deadline {
-            let message =
-                format!("the deadline passed after reading {read} events: use a longer timeout");
+            let message = format!(
+                "the deadline passed after reading {events_read} events: use a longer timeout"
+            );
             return Err(ApiError::new(ErrorCode::DeadlinePassed, message));
         }
+
         tokio::task::yield_now().await;
         Ok(())
     }
@@ -241,6 +249,7 @@ impl<E: Env> Api<E> {
                 return Err(ApiError::new(ErrorCode::Internal, message));
             }
         };
+
         let write = self.read_entry(call, held.write_seq).await?;
         Ok(Outcome::Active(PastResult {
             value: self.stored_value(call, &held.output_hash).await,
@@ -289,10 +298,6 @@ impl<E: Env> Api<E> {
     async fn entry(&self, call: &Call, seq: Seq) -> Result<Entry, ApiError> {
         parse_entry(&self.read_entry(call, seq).await?)
     }
-}
-
-fn parse_entry(line: &[u8]) -> Result<Entry, ApiError> {
-    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
 }
 
 /// Applied entries can always be replayed, so a failure is a bug.

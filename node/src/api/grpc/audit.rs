@@ -2,7 +2,7 @@
 #![allow(clippy::unused_async, reason = "`methods!` awaits every handler")]
 
 use bytes::Bytes;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::Subject;
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::rules::{self, Answer};
 use candor_ledger::tree::leaf_hash;
@@ -15,16 +15,16 @@ use candor_proto::audit_v1::{
     ListLifecycleRequest, ListLifecycleResponse, ListRangeRequest, ListRangeResponse, RangeItem,
     ResolveFingerprintRequest, ResolveFingerprintResponse, get_receipt_request, range_item,
 };
-use candor_proto::error_metadata;
 
 use super::cache::{ProofOptions, refused};
 use super::call::Call;
+use super::convert::parse_entry;
 use super::pages::{page_size, page_token};
-use super::proofs::hashes;
+use super::proofs::{hashes, not_sealed};
 use super::reserved::{is_visible, tenant_and_subject};
 use super::{Api, convert, period};
 use crate::api::principal::Right;
-use crate::data::records;
+use crate::data::queries;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -47,15 +47,16 @@ impl<E: Env> Api<E> {
         let operation = convert::attest(&request)?;
         self.check_attested_root(request.size, &request.root)
             .await?;
+
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
+
         let refused = match answer {
             Answer::Attested => None,
             other => Some(refused(other)?),
@@ -93,7 +94,8 @@ impl<E: Env> Api<E> {
     ) -> Result<GetEntryResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = self.readable(call, seq).await?;
+        let line = self.read_visible_entry(call, seq).await?;
+
         let known = TreeSize(request.known_size);
         let anchor = self
             .anchor(known, &[seq], None)?
@@ -117,16 +119,15 @@ impl<E: Env> Api<E> {
             Some(get_receipt_request::Entry::Seq(seq)) => Seq(seq),
             Some(get_receipt_request::Entry::RequestId(text)) => {
                 self.cluster.require_up_to_date().await?;
-                self.seq_of(call, &text)?
+                self.find_request_entry(call, &text)?
             }
             None => return Err(ApiError::field("entry", "expected `seq` or `request_id`")),
         };
         self.require_entry(seq).await?;
 
-        let line = self.readable(call, seq).await?;
+        let line = self.read_visible_entry(call, seq).await?;
         if !self.wait_for_seal(Some(seq), None, call.deadline).await {
-            let message = format!("entry {seq} is committed and not sealed yet");
-            return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
+            return Err(not_sealed(seq));
         }
 
         let known = TreeSize(request.known_size);
@@ -141,13 +142,13 @@ impl<E: Env> Api<E> {
         })
     }
 
-    fn seq_of(&self, call: &Call, text: &str) -> Result<Seq, ApiError> {
+    fn find_request_entry(&self, call: &Call, text: &str) -> Result<Seq, ApiError> {
         let request_id = RequestId::parse(text)
             .map_err(|error| ApiError::field("request_id", error.to_string()))?;
         let tenant = call.principal.tenant.clone();
         let actor = call.principal.actor.clone();
         let view = self.ledger.state.read();
-        let found = records::request_entry(&*view, &tenant, request_id, &actor)?;
+        let found = queries::request_entry(&*view, &tenant, request_id, &actor)?;
         found.ok_or_else(|| {
             ApiError::new(
                 ErrorCode::UnknownRequest,
@@ -164,21 +165,23 @@ impl<E: Env> Api<E> {
         let (tenant, subject) = tenant_and_subject(&call.principal, &request.subject);
         let subject = convert::subject(subject, "subject")?;
         let tenant = match subject {
+            // The log's own entries have no tenant.
             Subject::Ledger => "",
             _ => tenant,
         };
-        let page = page_size(
+        let entries_max = page_size(
             request.page_size,
             LIFECYCLE_PAGE_DEFAULT,
             LIFECYCLE_PAGE_MAX,
         )?;
+
         let known = TreeSize(request.known_size);
         let (anchor, mut next) = match request.page_token.as_str() {
             "" => {
                 self.cluster.require_up_to_date().await?;
-                let newest =
-                    rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?.map(|l| l.last);
-                let newest = newest.ok_or_else(no_entries)?;
+                let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?
+                    .ok_or_else(no_entries)?
+                    .last;
                 (self.anchor(known, &[newest], None)?, Some(newest))
             }
             token => {
@@ -186,6 +189,7 @@ impl<E: Env> Api<E> {
                 (anchor, Some(seq))
             }
         };
+
         let is_own = tenant == call.principal.tenant;
         if is_own {
             self.require_lifecycle_in_period(call, &subject).await?;
@@ -199,8 +203,7 @@ impl<E: Env> Api<E> {
             }
 
             let line = self.read_entry(call, seq).await?;
-            let entry = Entry::parse(&line)
-                .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+            let entry = parse_entry(&line)?;
             if !is_own && entry.tenant == tenant && !is_visible(&call.principal, &entry) {
                 return Err(no_entries());
             }
@@ -214,7 +217,7 @@ impl<E: Env> Api<E> {
             bytes += line.len();
             entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
             next = entry.subject_prev;
-            if entries.len() >= page || bytes >= PAGE_BYTES_MAX {
+            if entries.len() >= entries_max || bytes >= PAGE_BYTES_MAX {
                 break;
             }
         }
@@ -241,10 +244,10 @@ impl<E: Env> Api<E> {
             .prefix
             .trim_start_matches("fingerprint:")
             .trim_start_matches("sha3-256:");
-        let hex = digits
+        let is_hex = digits
             .bytes()
-            .all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
-        if !hex || !(8..=64).contains(&digits.len()) {
+            .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+        if !is_hex || !(8..=64).contains(&digits.len()) {
             return Err(ApiError::field(
                 "prefix",
                 "expected 8 to 64 lower-case hex digits",
@@ -255,6 +258,7 @@ impl<E: Env> Api<E> {
         let view = self.ledger.state.read();
         let tenant = &call.principal.tenant;
         let mut matches = rules::resolve_prefix(&*view, tenant, digits, CANDIDATES_MAX + 1)?;
+
         let more = matches.len() > CANDIDATES_MAX;
         matches.truncate(CANDIDATES_MAX);
         let candidates = matches
@@ -288,6 +292,7 @@ impl<E: Env> Api<E> {
                 "no checkpoint of that size is stored",
             )
         })?;
+
         let mut checkpoint = self.checkpoint_proof(&anchor, known)?;
         checkpoint.note = anchor.into_note();
         Ok(GetCheckpointResponse {
@@ -330,8 +335,9 @@ impl<E: Env> Api<E> {
             .saturating_add(u64::try_from(count).unwrap_or(u64::MAX))
             .min(size.0);
         let range = Seq(request.start.min(end))..Seq(end);
-        let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
-        let entries = self.read_entries(call, range, page).await?;
+
+        let bytes_max = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
+        let entries = self.read_entries(call, range, bytes_max).await?;
         let entries = entries.into_iter().map(Bytes::from).collect();
         let sealed_size = self.ledger.applying.borrow().sealed.0;
         Ok(ListEntriesResponse {
@@ -362,40 +368,42 @@ impl<E: Env> Api<E> {
 
         let count = u64::try_from(count).unwrap_or(u64::MAX);
         let range = Seq(request.start)..Seq(request.end.min(request.start.saturating_add(count)));
-        let page = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
-        let lines = self.read_entries(call, range, page).await?;
+        let bytes_max = u64::try_from(PAGE_BYTES_MAX).unwrap_or(u64::MAX);
+        let lines = self.read_entries(call, range, bytes_max).await?;
+
         let read = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let end = TreeSize(request.start.saturating_add(read));
-        let items: Result<Vec<_>, _> = lines
+        let items = lines
             .into_iter()
             .map(|line| range_item_for(call, line))
-            .collect();
+            .collect::<Result<_, _>>()?;
+
+        let reader = &self.ledger.reader;
+        let frontier = reader.frontier(TreeSize(request.start))?;
+        let path = reader.consistency(end, TreeSize(request.size))?;
         Ok(ListRangeResponse {
-            items: items?,
-            frontier: hashes(
-                self.ledger
-                    .reader
-                    .frontier(TreeSize(request.start))?
-                    .nodes(),
-            ),
-            path: hashes(
-                &self
-                    .ledger
-                    .reader
-                    .consistency(end, TreeSize(request.size))?,
-            ),
+            items,
+            frontier: hashes(frontier.nodes()),
+            path: hashes(&path),
         })
     }
 
     /// Reads an entry if the caller may see it (see [`is_visible`]).
-    pub(super) async fn readable(&self, call: &Call, seq: Seq) -> Result<Bytes, ApiError> {
+    pub(super) async fn read_visible_entry(
+        &self,
+        call: &Call,
+        seq: Seq,
+    ) -> Result<Bytes, ApiError> {
         if !self.ledger.reader.size().covers(seq) {
             return Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"));
         }
+
         let line = self.read_entry(call, seq).await?;
-        if call.principal.may(Right::AuditAll) || is_visible(&call.principal, &parse(&line)?) {
+        if call.principal.may(Right::AuditAll) || is_visible(&call.principal, &parse_entry(&line)?)
+        {
             return Ok(line);
         }
+
         // Return the same error as for a missing entry, so that the positions of other tenants'
         // entries do not leak.
         Err(ApiError::new(ErrorCode::EntryNotFound, "entry not found"))
@@ -406,17 +414,13 @@ fn no_entries() -> ApiError {
     ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
 }
 
-fn parse(line: &[u8]) -> Result<Entry, ApiError> {
-    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
-}
-
 /// A range shows the caller's own tenant's entries and the log's own entries. With `audit-all` it
 /// shows all.
 fn is_shown_in_range(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
     if call.principal.may(Right::AuditAll) {
         return Ok(true);
     }
-    let entry = parse(line)?;
+    let entry = parse_entry(line)?;
     let is_own = entry.tenant == call.principal.tenant && period::allows(&call.principal, &entry);
     Ok(is_own || entry.tenant.is_empty())
 }

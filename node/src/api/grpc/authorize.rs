@@ -32,17 +32,20 @@ impl<E: Env> Api<E> {
         authorization: Option<&str>,
         caller: &Caller,
     ) -> Result<Principal, ApiError> {
-        let result = self.principal(authorization, caller);
-        let result = result.and_then(|principal| {
+        let result = self.principal(authorization, caller).and_then(|principal| {
             require_right(&principal, rights_for(call))?;
-            period::require_enforced(&principal, call).map(|()| principal)
+            period::require_enforced(&principal, call)?;
+            Ok(principal)
         });
+
         match &result {
             Ok(principal) => self.record_bulk_read(call, principal),
             Err(error) => {
                 let credentials = credentials(authorization, caller);
-                let holder = self.tokens.holder(credentials);
-                let holder = holder.or_else(|| self.directory.known().tokens.holder(credentials));
+                let holder = self
+                    .tokens
+                    .holder(credentials)
+                    .or_else(|| self.directory.cached().tokens.holder(credentials));
                 if holder.is_none() && self.may_lack_token(call, authorization) {
                     let message = "this node does not know the token, and may lack the entry that \
                                    created it: try another node";
@@ -58,6 +61,7 @@ impl<E: Env> Api<E> {
     /// would fail an application whose first endpoint is a new or partitioned node. Operators
     /// address single nodes, and get the plain verdict.
     fn may_lack_token(&self, call: &str, authorization: Option<&str>) -> bool {
+        // HTTP routes start with their method, and gRPC calls with a slash.
         let is_for_operators = !call.starts_with('/') || call.starts_with("/candor.cluster.");
         if is_for_operators || !authorization.is_some_and(is_generated) {
             return false;
@@ -84,10 +88,13 @@ impl<E: Env> Api<E> {
     ) -> Result<Principal, ApiError> {
         let now = self.cluster.env.wall();
         let credentials = credentials(authorization, caller);
+
+        // The token file comes first. Only a token that it does not list is looked up in the
+        // ledger.
         let (principal, directory) = match self.tokens.authenticate(credentials, now) {
             Ok(principal) => match self.directory.current(&self.ledger) {
                 // An operator must be able to look into the failure.
-                Err(_) if principal.may(Right::Operate) => (principal, self.directory.known()),
+                Err(_) if principal.may(Right::Operate) => (principal, self.directory.cached()),
                 directory => (principal, directory?),
             },
             Err(error) if authorization.is_none() || self.tokens.holder(credentials).is_some() => {
@@ -98,13 +105,15 @@ impl<E: Env> Api<E> {
                 (directory.tokens.authenticate(credentials, now)?, directory)
             }
         };
+
         let principal = directory.with_expiry(principal);
-        if let Some(until) = principal.until.filter(|until| *until <= now) {
+        if let Some(until) = principal.until
+            && until <= now
+        {
             let message = format!("the credential expired at {until}");
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
-
-        if directory.is_cut_off(&principal) {
+        if directory.is_revoked_with_tenant(&principal) {
             let message = format!("tenant `{}` was removed", principal.tenant);
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
@@ -119,7 +128,7 @@ impl<E: Env> Api<E> {
 
     pub(super) fn is_revoked(&self, token_id: &str) -> Result<bool, ApiError> {
         let state = self.ledger.state.read();
-        Ok(state.knows(events::TENANT, &events::revocation_of(token_id))?)
+        Ok(state.has_subject(events::TENANT, &events::revocation_of(token_id))?)
     }
 
     /// Logs and counts the error if it denies access.
@@ -138,12 +147,13 @@ impl<E: Env> Api<E> {
 
         tracing::warn!(
             call,
-            tenant = principal.map(|it| &it.tenant),
-            actor = principal.map(|it| &it.actor),
+            tenant = principal.map(|principal| &principal.tenant),
+            actor = principal.map(|principal| &principal.actor),
             token_id = principal.and_then(Principal::token_id),
             problem = error.message,
             "request denied"
         );
+
         let now = self.cluster.env.wall();
         self.trail.count(trail::DENIED, principal, call, now);
     }

@@ -54,16 +54,27 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("values", message));
         }
 
-        let hash = |(at, name): (usize, &StoredValue)| {
-            <[u8; 32]>::try_from(&name.output_hash[..]).map_err(|_| {
-                ApiError::field(format!("values[{at}].output_hash"), "expected 32 bytes")
-            })
-        };
-        let hashes: Result<Vec<_>, _> = request.values.iter().enumerate().map(hash).collect();
-        let tenants = request.values.iter().map(|name| name.tenant.clone());
-        let names = tenants.zip(hashes?).collect();
-        let stored = self.ledger.reader.fetch_values(names, VALUES_BYTES_MAX);
-        let values = stored.await?.into_iter().map(|value| FoundValue {
+        let mut names = Vec::with_capacity(request.values.len());
+        for (
+            index,
+            StoredValue {
+                tenant,
+                output_hash,
+            },
+        ) in request.values.into_iter().enumerate()
+        {
+            let hash = <[u8; 32]>::try_from(&output_hash[..]).map_err(|_| {
+                ApiError::field(format!("values[{index}].output_hash"), "expected 32 bytes")
+            })?;
+            names.push((tenant, hash));
+        }
+
+        let stored = self
+            .ledger
+            .reader
+            .fetch_values(names, VALUES_BYTES_MAX)
+            .await?;
+        let values = stored.into_iter().map(|value| FoundValue {
             value: value.map(Bytes::from),
         });
         Ok(GetValuesResponse {
@@ -89,6 +100,7 @@ impl<E: Env> Api<E> {
         let created = seconds(request.created, "created")?;
         let verified = seconds(request.verified, "verified")?;
         let rehearsed = seconds(request.rehearsed, "rehearsed")?;
+
         let metrics = &self.cluster.metrics;
         metrics.backup_created.set(created);
         metrics.backup_verified.set(verified);

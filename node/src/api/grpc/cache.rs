@@ -23,9 +23,9 @@ use candor_proto::cache_v1::{
 use super::Api;
 use super::call::Call;
 use super::convert;
-use super::convert::At;
+use super::convert::FieldPrefix;
 use super::proofs::Anchor;
-use super::submission::Submitted;
+use super::submission::AppliedOperation;
 use crate::commit::proposer::WaitsFor;
 use crate::data::store::none_if_damaged;
 use crate::env::Env;
@@ -48,13 +48,14 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            request.max_age_ms,
             Acknowledgement::Committed,
-        );
+        )
+        .with_max_age_ms(request.max_age_ms);
+
         let (mut results, checkpoint) = self
-            .get_items(call, &[item], &options, |_| At::Item)
+            .get_items(call, &[item], &options, |_| FieldPrefix::Item)
             .await?;
-        let result = results.pop().unwrap_or_else(|| Err(internal()))?;
+        let result = results.pop().unwrap_or_else(|| Err(missing_result()))?;
         Ok(GetResponse {
             result: Some(result),
             checkpoint,
@@ -66,16 +67,17 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: BatchGetRequest,
     ) -> Result<BatchGetResponse, ApiError> {
-        batch_size(request.items.len())?;
+        check_batch_size(request.items.len())?;
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            request.max_age_ms,
             Acknowledgement::Committed,
-        );
+        )
+        .with_max_age_ms(request.max_age_ms);
         let (results, checkpoint) = self
-            .get_items(call, &request.items, &options, At::Items)
+            .get_items(call, &request.items, &options, FieldPrefix::Items)
             .await?;
+
         let results = results.into_iter().map(|result| {
             result.unwrap_or_else(|error| GetResult {
                 recorded: None,
@@ -99,13 +101,13 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
+
         let (mut results, checkpoint) = self
-            .set_items(call, vec![item], &options, |_| At::Item)
+            .set_items(call, vec![item], &options, |_| FieldPrefix::Item)
             .await?;
-        let result = results.pop().unwrap_or_else(|| Err(internal()))?;
+        let result = results.pop().unwrap_or_else(|| Err(missing_result()))?;
         Ok(SetResponse {
             result: Some(result),
             checkpoint,
@@ -117,16 +119,16 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: BatchSetRequest,
     ) -> Result<BatchSetResponse, ApiError> {
-        batch_size(request.items.len())?;
+        check_batch_size(request.items.len())?;
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (results, checkpoint) = self
-            .set_items(call, request.items, &options, At::Items)
+            .set_items(call, request.items, &options, FieldPrefix::Items)
             .await?;
+
         let results = results.into_iter().map(|result| {
             result.unwrap_or_else(|error| SetResult {
                 recorded: None,
@@ -149,15 +151,16 @@ impl<E: Env> Api<E> {
             Operation::Supersede(supersede) => supersede.successor.to_string(),
             _ => String::new(),
         };
+
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
+
         let outcome = match answer {
             Answer::Superseded { version } => {
                 supersede_response::Outcome::Superseded(Superseded { version, successor })
@@ -181,12 +184,12 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
+
         let outcome = match answer {
             Answer::Revoked { version } => revoke_response::Outcome::Revoked(Revoked {
                 version,
@@ -211,12 +214,12 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
+
         let outcome = match answer {
             Answer::Reinstated { version, state } => {
                 reinstate_response::Outcome::Reinstated(Reinstated {
@@ -243,12 +246,12 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, answer, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
+
         let outcome = match answer {
             Answer::ModelSuperseded => supersede_model_response::Outcome::Superseded(
                 candor_proto::cache_v1::ModelSuperseded {
@@ -271,7 +274,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         items: &[GetItem],
         options: &ProofOptions,
-        at: fn(usize) -> At,
+        at: fn(usize) -> FieldPrefix,
     ) -> Result<(Vec<Result<GetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
         let log = self.log();
         let queued = items.iter().enumerate().map(|(number, item)| {
@@ -287,33 +290,46 @@ impl<E: Env> Api<E> {
             )
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
+
+        // A hit needs a recent checkpoint over its write, even if the caller does not wait for the
+        // seal of the read itself.
         let hits: Vec<Seq> = decided
             .iter()
             .flatten()
-            .filter_map(Submitted::write_seq)
+            .filter_map(AppliedOperation::write_seq)
             .collect();
-        let not_before = (!hits.is_empty()).then(|| options.not_before(self.cluster.env.wall()));
-        let covers = hits
+        let not_before = if hits.is_empty() {
+            None
+        } else {
+            Some(options.not_before(self.cluster.env.wall()))
+        };
+        let last_to_seal = hits
             .iter()
             .copied()
-            .chain(options.waits_for(&decided))
+            .chain(options.last_to_seal(&decided))
             .max();
-        let covered = match covers {
+        let is_sealed_in_time = match last_to_seal {
             None => true,
             seq => self.wait_for_seal(seq, not_before, call.deadline).await,
         };
-        let anchor = self.anchor(options.known, covers.as_slice(), not_before)?;
+        let anchor = self.anchor(options.known, last_to_seal.as_slice(), not_before)?;
 
         // A miss needs no proof, but gets one if its entry was sealed before the response is built.
-        let mut proved = covers.is_some();
+        let mut proved = last_to_seal.is_some();
         let mut results = Vec::with_capacity(decided.len());
         for submitted in decided {
             let result = async {
                 let mut submitted = submitted?;
                 let write_line = submitted.write_line.take();
-                let (recorded, outcome) = self.recorded(submitted, anchor.as_ref())?;
+                let (recorded, outcome) = self.describe_entry(submitted, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
-                let outcome = self.get_outcome(call, outcome, write_line, anchor.as_ref(), covered);
+                let outcome = self.get_outcome(
+                    call,
+                    outcome,
+                    write_line,
+                    anchor.as_ref(),
+                    is_sealed_in_time,
+                );
                 Ok(GetResult {
                     recorded: Some(recorded),
                     outcome: Some(outcome.await?),
@@ -321,6 +337,7 @@ impl<E: Env> Api<E> {
             };
             results.push(result.await);
         }
+
         require_local_leader(&results)?;
         Ok((results, self.proof_if(proved, anchor, options)?))
     }
@@ -335,7 +352,7 @@ impl<E: Env> Api<E> {
         outcome: Outcome,
         write_line: Option<Bytes>,
         anchor: Option<&Anchor>,
-        covered: bool,
+        is_sealed_in_time: bool,
     ) -> Result<get_result::Outcome, ApiError> {
         let Held {
             write_seq,
@@ -348,6 +365,7 @@ impl<E: Env> Api<E> {
             Outcome::Miss(miss) => return Ok(get_result::Outcome::Miss(wire_miss(miss.reason))),
             other => return Err(unexpected(&other)),
         };
+
         let withheld = |reason: WithheldReason| {
             let write_seq = write_seq.0;
             Ok(get_result::Outcome::Withheld(Withheld {
@@ -358,8 +376,7 @@ impl<E: Env> Api<E> {
         let Some(anchor) = anchor.filter(|anchor| anchor.size.covers(write_seq)) else {
             return withheld(WithheldReason::WriteNotSealed);
         };
-
-        if !covered {
+        if !is_sealed_in_time {
             return withheld(WithheldReason::CheckpointTooOld);
         }
 
@@ -373,14 +390,18 @@ impl<E: Env> Api<E> {
         };
 
         let is_known = call.known_writes.binary_search(&write_seq.0).is_ok();
-        let write = (!is_known).then(|| self.proof(write_seq, write_line, Some(anchor)));
+        let write = if is_known {
+            None
+        } else {
+            Some(self.proof(write_seq, write_line, Some(anchor))?)
+        };
         Ok(get_result::Outcome::Hit(Hit {
             value,
             media_type,
             write_seq: write_seq.0,
             version,
             output_hash: TaggedDigest::sha3(output_hash).to_string(),
-            write: write.transpose()?,
+            write,
         }))
     }
 
@@ -389,7 +410,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         items: Vec<SetItem>,
         options: &ProofOptions,
-        at: fn(usize) -> At,
+        at: fn(usize) -> FieldPrefix,
     ) -> Result<(Vec<Result<SetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
         let log = self.log();
         let len_max = self.value_len_max();
@@ -408,11 +429,12 @@ impl<E: Env> Api<E> {
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
         let anchor = self.sealed_anchor(call, options, &decided).await?;
+
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
-                let (recorded, outcome) = self.recorded(submitted?, anchor.as_ref())?;
+                let (recorded, outcome) = self.describe_entry(submitted?, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
                 let outcome = set_outcome(into_answer(outcome)?)?;
                 Ok(SetResult {
@@ -421,12 +443,13 @@ impl<E: Env> Api<E> {
                 })
             })
             .collect();
+
         require_local_leader(&results)?;
         Ok((results, self.proof_if(proved, anchor, options)?))
     }
 
     /// Submits one state-changing operation and returns its result with its entry.
-    pub(super) async fn change(
+    pub(super) async fn submit_change(
         &self,
         call: &Call,
         request_id: &str,
@@ -439,7 +462,8 @@ impl<E: Env> Api<E> {
         let anchor = self
             .sealed_anchor(call, options, &[Ok(submitted.clone())])
             .await?;
-        let (recorded, outcome) = self.recorded(submitted, anchor.as_ref())?;
+
+        let (recorded, outcome) = self.describe_entry(submitted, anchor.as_ref())?;
         let proof = self.proof_if(is_proved(&recorded), anchor, options)?;
         Ok((recorded, into_answer(outcome)?, proof))
     }
@@ -450,25 +474,26 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         options: &ProofOptions,
-        decided: &[Result<Submitted, ApiError>],
+        decided: &[Result<AppliedOperation, ApiError>],
     ) -> Result<Option<Anchor>, ApiError> {
-        let covers = options.waits_for(decided).max();
-        if covers.is_some() {
-            self.wait_for_seal(covers, None, call.deadline).await;
+        let last_to_seal = options.last_to_seal(decided);
+        if last_to_seal.is_some() {
+            self.wait_for_seal(last_to_seal, None, call.deadline).await;
         }
-        self.anchor(options.known, covers.as_slice(), None)
+        self.anchor(options.known, last_to_seal.as_slice(), None)
     }
 
+    /// Returns the proof of the anchor's checkpoint, if the response proves an entry against it.
     pub(super) fn proof_if(
         &self,
         proved: bool,
         anchor: Option<Anchor>,
         options: &ProofOptions,
     ) -> Result<Option<CheckpointProof>, ApiError> {
-        let anchor = anchor.filter(|_| proved);
-        anchor
-            .map(|anchor| self.checkpoint_proof(&anchor, options.known))
-            .transpose()
+        match anchor {
+            Some(anchor) if proved => Ok(Some(self.checkpoint_proof(&anchor, options.known)?)),
+            _ => Ok(None),
+        }
     }
 }
 
@@ -480,28 +505,28 @@ pub(super) struct ProofOptions {
 }
 
 impl ProofOptions {
-    pub(super) fn new(
-        wait_for: i32,
-        known: u64,
-        max_age_ms: u64,
-        default: Acknowledgement,
-    ) -> Self {
+    pub(super) fn new(wait_for: i32, known: u64, default: Acknowledgement) -> Self {
         let wait_for = match Acknowledgement::try_from(wait_for) {
             Ok(Acknowledgement::Unspecified) | Err(_) => default,
             Ok(mode) => mode,
         };
-        let max_age = match max_age_ms {
-            0 => MAX_AGE_DEFAULT,
-            ms => Duration::from_millis(ms),
-        };
+
         Self {
             stage: match wait_for {
                 Acknowledgement::Sealed => WaitsFor::Seal,
                 _ => WaitsFor::Commit,
             },
             known: TreeSize(known),
-            max_age,
+            max_age: MAX_AGE_DEFAULT,
         }
+    }
+
+    /// Sets the maximum age of a hit's checkpoint. Zero keeps the default.
+    fn with_max_age_ms(mut self, max_age_ms: u64) -> Self {
+        if max_age_ms > 0 {
+            self.max_age = Duration::from_millis(max_age_ms);
+        }
+        self
     }
 
     fn not_before(&self, now: Micros) -> Micros {
@@ -509,15 +534,19 @@ impl ProofOptions {
         Micros(now.0.saturating_sub(age))
     }
 
-    pub(super) fn waits_for<'a>(
-        &'a self,
-        decided: &'a [Result<Submitted, ApiError>],
-    ) -> impl Iterator<Item = Seq> + 'a {
+    /// Returns the last entry of these operations, if the caller waits for their seal.
+    pub(super) fn last_to_seal(
+        &self,
+        decided: &[Result<AppliedOperation, ApiError>],
+    ) -> Option<Seq> {
+        if self.stage != WaitsFor::Seal {
+            return None;
+        }
         decided
             .iter()
             .flatten()
-            .filter(|_| self.stage == WaitsFor::Seal)
-            .filter_map(|one| one.seq)
+            .filter_map(|submitted| submitted.seq)
+            .max()
     }
 }
 
@@ -582,7 +611,7 @@ pub(super) fn refused(answer: Answer) -> Result<Refused, ApiError> {
             state: convert::result_state(state).into(),
             successor: refusal
                 .successor()
-                .map(|s| s.to_string())
+                .map(|successor| successor.to_string())
                 .unwrap_or_default(),
         }),
         other => Err(unexpected(&other)),
@@ -604,7 +633,7 @@ pub(super) fn wire_miss(reason: MissReason) -> Miss {
     }
 }
 
-pub(super) fn batch_size(items: usize) -> Result<(), ApiError> {
+pub(super) fn check_batch_size(items: usize) -> Result<(), ApiError> {
     if (1..=BATCH_ITEMS_MAX).contains(&items) {
         return Ok(());
     }
@@ -623,7 +652,7 @@ pub(super) fn item_error(error: ApiError) -> ItemError {
     }
 }
 
-fn internal() -> ApiError {
+fn missing_result() -> ApiError {
     ApiError::new(ErrorCode::Internal, "an item has no result")
 }
 

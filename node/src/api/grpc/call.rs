@@ -91,9 +91,13 @@ impl Call {
             return Ok(self);
         };
 
-        let end = value.to_str().ok().and_then(|it| Micros::parse(it).ok());
         let expected = "expected a time such as 2026-05-14T10:00:00.000000Z";
-        let end = end.ok_or_else(|| ApiError::field(header::NOT_AFTER, expected))?;
+        let end = value
+            .to_str()
+            .ok()
+            .and_then(|text| Micros::parse(text).ok())
+            .ok_or_else(|| ApiError::field(header::NOT_AFTER, expected))?;
+
         let remaining = Duration::from_micros(end.0.saturating_sub(wall().0));
         if remaining.is_zero() {
             let message = format!("the call was only valid until {end}");
@@ -105,9 +109,11 @@ impl Call {
 }
 
 fn known_writes(metadata: &MetadataMap) -> Vec<u64> {
-    let value = metadata.get_bin(header::KNOWN_WRITES);
-    let value = value.and_then(|value| value.to_bytes().ok());
-    let mut known = value.map_or_else(Vec::new, |value| header::read_known_writes(&value));
+    let mut known = metadata
+        .get_bin(header::KNOWN_WRITES)
+        .and_then(|value| value.to_bytes().ok())
+        .map(|value| header::read_known_writes(&value))
+        .unwrap_or_default();
     known.sort_unstable();
     known
 }
@@ -137,12 +143,13 @@ pub(super) fn timeout(metadata: &MetadataMap) -> Result<Duration, ApiError> {
             "every call requires a deadline: set `grpc-timeout`",
         )
     })?;
+
     let malformed = || ApiError::field(TIMEOUT, "expected 1 to 8 digits and one of H M S m u n");
     let text = header.to_str().map_err(|_| malformed())?;
     let (digits, unit) = text
         .split_at_checked(text.len().saturating_sub(1))
         .ok_or_else(malformed)?;
-    if digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {
+    if digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(malformed());
     }
 

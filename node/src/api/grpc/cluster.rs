@@ -46,6 +46,7 @@ impl<E: Env> Api<E> {
         let identity = self.cluster.own.introductions.identity();
         let log = rules::log(&*self.ledger.state.read())?;
         let cosigners = log.as_ref().map(cosigners).unwrap_or_default();
+
         let members = status.peers.iter().map(|(id, peer)| {
             let (peer_address, client_address) = addresses(&peer.address);
             let cosigner = cosigners.iter().find(|cosigner| cosigner.node.0 == *id);
@@ -60,7 +61,7 @@ impl<E: Env> Api<E> {
                 }),
                 voter: status.voters.contains(id),
                 cosigner: cosigner.is_some(),
-                matched_index: peer.matched.map(|at| at.index),
+                matched_index: peer.matched.map(|position| position.index),
                 silent_ms: peer
                     .silent
                     .and_then(|silent| silent.as_millis().try_into().ok()),
@@ -68,6 +69,7 @@ impl<E: Env> Api<E> {
             }
         });
         let members: Vec<_> = members.collect();
+
         let role = match status.role {
             Role::Leader => NodeRole::Leader,
             Role::Follower => NodeRole::Follower,
@@ -76,6 +78,7 @@ impl<E: Env> Api<E> {
             Role::Learner if members.is_empty() => NodeRole::Uninitialized,
             Role::Learner => NodeRole::Learner,
         };
+
         let leader = status.leader.and_then(|id| status.peers.get(&id));
         let sealed = applying.sealed.0;
         Ok(GetStatusResponse {
@@ -83,12 +86,12 @@ impl<E: Env> Api<E> {
             role: role.into(),
             leader_id: status.leader,
             leader_address: leader
-                .map(|l| addresses(&l.address).1.to_owned())
+                .map(|leader| addresses(&leader.address).1.to_owned())
                 .unwrap_or_default(),
             term: status.term,
             last_log_index: status.last_log.unwrap_or_default(),
-            committed_index: status.committed.map_or(0, |at| at.index),
-            applied_index: status.applied.map_or(0, |at| at.index),
+            committed_index: status.committed.map_or(0, |position| position.index),
+            applied_index: status.applied.map_or(0, |position| position.index),
             origin: identity.origin.unwrap_or_default(),
             ledger_size: applying.size.0,
             head: Bytes::copy_from_slice(&self.ledger.reader.head().0),
@@ -108,8 +111,8 @@ impl<E: Env> Api<E> {
             rules: applying.rules,
             storage: Some(self.storage_status()),
             health: Some(self.measurements()),
-            raft_log_bytes: self.cluster.log.wal.kept_bytes().unwrap_or_default(),
-            purged_index: status.purged.map_or(0, |at| at.index),
+            raft_log_bytes: self.cluster.log.wal.size_bytes().unwrap_or_default(),
+            purged_index: status.purged.map_or(0, |position| position.index),
         })
     }
 
@@ -131,17 +134,19 @@ impl<E: Env> Api<E> {
     fn damages(&self) -> Vec<wire::Damage> {
         let damages = self.ledger.reader.damages();
         let damages = damages.borrow();
-        let wire = damages.iter().map(|damage| wire::Damage {
-            kind: match damage.kind {
-                DamageKind::RaftLog => wire::DamageKind::RaftLog.into(),
-                DamageKind::Ledger => wire::DamageKind::Ledger.into(),
-                DamageKind::Value => wire::DamageKind::Value.into(),
-            },
-            file: damage.file.clone(),
-            place: damage.place,
-            problem: damage.problem.clone(),
-        });
-        wire.collect()
+        damages
+            .iter()
+            .map(|damage| wire::Damage {
+                kind: match damage.kind {
+                    DamageKind::RaftLog => wire::DamageKind::RaftLog.into(),
+                    DamageKind::Ledger => wire::DamageKind::Ledger.into(),
+                    DamageKind::Value => wire::DamageKind::Value.into(),
+                },
+                file: damage.file.clone(),
+                place: damage.place,
+                problem: damage.problem.clone(),
+            })
+            .collect()
     }
 
     async fn get_identity(
@@ -153,10 +158,17 @@ impl<E: Env> Api<E> {
         let keys = &self.cluster.own.keys;
         let (peer_address, client_address) = self.cluster.own.addresses.clone();
         let cosigner = keys.cosigner.as_ref().map(|key| key.public().key);
-        let in_force = self.log().ok();
-        let in_force = in_force.and_then(|log| self.cluster.held_keys(&log.keyset.id).ok());
-        let log = in_force.as_ref().or(keys.log.as_ref());
-        let log = log.map(|log| log.key_set());
+
+        // After a rotation, the keys in force differ from those that the node started with.
+        let in_force = self
+            .log()
+            .ok()
+            .and_then(|log| self.cluster.held_keys(&log.keyset.id).ok());
+        let key_set = in_force
+            .as_ref()
+            .or(keys.log.as_ref())
+            .map(|keys| keys.key_set());
+
         let digest = self.cluster.own.introductions.genesis_digest();
         Ok(GetIdentityResponse {
             node: Some(Node {
@@ -168,17 +180,19 @@ impl<E: Env> Api<E> {
                     .map(|key| Bytes::copy_from_slice(&key))
                     .unwrap_or_default(),
             }),
-            origin: log.map(|set| set.origin().to_owned()).unwrap_or_default(),
+            origin: key_set
+                .map(|set| set.origin().to_owned())
+                .unwrap_or_default(),
             cluster_id: identity.cluster_id.unwrap_or_default(),
             genesis_digest: digest
-                .map(|d| TaggedDigest::sha3(d).to_string())
+                .map(|digest| TaggedDigest::sha3(digest).to_string())
                 .unwrap_or_default(),
             initialized: !self.cluster.consensus.status().voters.is_empty(),
-            has_log_keys: log.is_some(),
-            keyset_id: log
-                .map(|s| TaggedDigest::sha3(s.id()).to_string())
+            has_log_keys: key_set.is_some(),
+            keyset_id: key_set
+                .map(|set| TaggedDigest::sha3(set.id()).to_string())
                 .unwrap_or_default(),
-            log_keys: log.map(|set| set.vkeys().to_vec()).unwrap_or_default(),
+            log_keys: key_set.map(|set| set.vkeys().to_vec()).unwrap_or_default(),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
             genesis: self.cluster.genesis_bytes(),
         })
@@ -206,14 +220,17 @@ impl<E: Env> Api<E> {
         _call: &Call,
         request: PrepareGenesisRequest,
     ) -> Result<PrepareGenesisResponse, ApiError> {
-        let members = request.members.iter();
-        let invited = members.map(|it| (it.node_id, it.peer_address.clone()));
         let digest = self.cluster.prepare_genesis(&request.genesis)?;
         if !request.members.is_empty() {
-            let disk = self.cluster.env.disk();
-            let invitation = &self.cluster.own.invitation;
-            let stored = invitation.replace(disk, invited.collect());
-            stored
+            let invited = request
+                .members
+                .iter()
+                .map(|member| (member.node_id, member.peer_address.clone()))
+                .collect();
+            self.cluster
+                .own
+                .invitation
+                .replace(self.cluster.env.disk(), invited)
                 .map_err(|error| ApiError::new(ErrorCode::BootstrapRefused, error.to_string()))?;
         }
 
@@ -232,7 +249,7 @@ impl<E: Env> Api<E> {
         let members: Vec<_> = request
             .members
             .iter()
-            .map(member)
+            .map(parse_member)
             .collect::<Result<_, _>>()?;
         let cluster_id = self.cluster.initialize(&members, digest.bytes).await?;
         Ok(InitializeResponse { cluster_id })
@@ -248,7 +265,7 @@ impl<E: Env> Api<E> {
             .ok_or_else(|| ApiError::field("node", "missing"))?;
         let seq = self
             .cluster
-            .add(&call.principal.actor, member(&node)?)
+            .add(&call.principal.actor, parse_member(&node)?)
             .await?;
 
         // The seal may need the new node's cosignature, which requires it to catch up first.
@@ -269,7 +286,7 @@ impl<E: Env> Api<E> {
         let node = request
             .node
             .ok_or_else(|| ApiError::field("node", "missing"))?;
-        self.cluster.relocate(member(&node)?).await?;
+        self.cluster.relocate(parse_member(&node)?).await?;
         Ok(MoveNodeResponse {})
     }
 
@@ -329,10 +346,11 @@ impl<E: Env> Api<E> {
     }
 
     fn lacks_cosigners(&self) -> Result<bool, ApiError> {
-        let (members, clock) = (self.log()?.members, self.readiness.clock.borrow());
+        let members = self.log()?.members;
+        let clock = self.readiness.clock.borrow();
         let reachable = members
             .iter()
-            .filter(|it| !clock.silent.contains(&it.node.0));
+            .filter(|member| !clock.silent.contains(&member.node.0));
         Ok(reachable.count() < majority(members.len()))
     }
 
@@ -365,8 +383,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         _request: UpgradeRulesRequest,
     ) -> Result<UpgradeRulesResponse, ApiError> {
-        let upgraded = self.cluster.upgrade_rules(&call.principal.actor);
-        let (rules, seq) = upgraded.await?;
+        let (rules, seq) = self.cluster.upgrade_rules(&call.principal.actor).await?;
         let seq = seq.map(|seq| seq.0);
         Ok(UpgradeRulesResponse { rules, seq })
     }
@@ -398,7 +415,7 @@ impl<E: Env> Api<E> {
     }
 }
 
-fn member(node: &Node) -> Result<NewMember, ApiError> {
+fn parse_member(node: &Node) -> Result<NewMember, ApiError> {
     let cosigner = <[u8; 32]>::try_from(&node.cosigner_key[..])
         .map_err(|_| ApiError::field("node.cosigner_key", "expected 32 bytes"))?;
     if node.node_id == 0 {
@@ -409,11 +426,10 @@ fn member(node: &Node) -> Result<NewMember, ApiError> {
         ("node.peer_address", &node.peer_address),
         ("node.client_address", &node.client_address),
     ] {
-        let port = address
+        let has_host_and_port = address
             .rsplit_once(':')
-            .filter(|(host, _)| !host.is_empty());
-        let port = port.and_then(|(_, port)| port.parse::<u16>().ok());
-        if port.is_none() || !address.bytes().all(|b| b.is_ascii_graphic()) {
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+        if !has_host_and_port || !address.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ApiError::field(field, "expected `host:port`"));
         }
     }

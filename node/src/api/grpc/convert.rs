@@ -6,7 +6,7 @@ use std::fmt;
 use bytes::Bytes;
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
-use candor_ledger::entry::{Model, SemanticMatch, State, Subject, Told, Verdict};
+use candor_ledger::entry::{Entry, Model, SemanticMatch, State, Subject, Told, Verdict};
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Attest, Get, ModelSupersede, Operation, Revoke, Set, Supersede};
@@ -25,14 +25,14 @@ pub(super) const NOT_A_PSEUDONYM: &str = "expected a pseudonym, never a name: `s
 
 /// The position of an operation in its request, displayed as the prefix of its field names.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum At {
+pub(super) enum FieldPrefix {
     /// The request itself is the operation.
     Call,
     Item,
     Items(usize),
 }
 
-impl fmt::Display for At {
+impl fmt::Display for FieldPrefix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Call => Ok(()),
@@ -79,6 +79,11 @@ pub(super) fn operation_name(operation: &Operation) -> &'static str {
     }
 }
 
+/// Parses an entry from this node's own ledger, where a failure means damage.
+pub(super) fn parse_entry(line: &[u8]) -> Result<Entry, ApiError> {
+    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
+}
+
 /// Parses a fingerprint in any accepted notation, or another subject.
 pub(super) fn subject(text: &str, field: &str) -> Result<Subject, ApiError> {
     if let Ok(fingerprint) = Fingerprint::parse(text) {
@@ -87,7 +92,7 @@ pub(super) fn subject(text: &str, field: &str) -> Result<Subject, ApiError> {
     Subject::parse(text).map_err(|error| ApiError::field(field, error.to_string()))
 }
 
-pub(super) fn get(item: &GetItem, at: At) -> Result<Operation, ApiError> {
+pub(super) fn get(item: &GetItem, at: FieldPrefix) -> Result<Operation, ApiError> {
     let fingerprint = Fingerprint::parse(&item.fingerprint)
         .map_err(|error| ApiError::field(format!("{at}fingerprint"), error.to_string()))?;
     let semantic = semantic(item.semantic_match.as_ref(), at)?;
@@ -101,7 +106,7 @@ pub(super) fn get(item: &GetItem, at: At) -> Result<Operation, ApiError> {
 pub(super) fn set(
     item: SetItem,
     value_len_max: u64,
-    at: At,
+    at: FieldPrefix,
 ) -> Result<(Operation, Bytes), ApiError> {
     let output_len = u64::try_from(item.output.len()).unwrap_or(u64::MAX);
     if output_len > value_len_max {
@@ -149,13 +154,13 @@ pub(super) fn supersede(request: &SupersedeRequest) -> Result<Operation, ApiErro
 }
 
 pub(super) fn revoke(request: &RevokeRequest) -> Result<Operation, ApiError> {
-    let named = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
-    Ok(Operation::Revoke(named))
+    let revoke = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
+    Ok(Operation::Revoke(revoke))
 }
 
 pub(super) fn reinstate(request: &ReinstateRequest) -> Result<Operation, ApiError> {
-    let named = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
-    Ok(Operation::Reinstate(named))
+    let revoke = revocation(&request.fingerprint, &request.output_hash, &request.reason)?;
+    Ok(Operation::Reinstate(revoke))
 }
 
 pub(super) fn supersede_model(request: &SupersedeModelRequest) -> Result<Operation, ApiError> {
@@ -168,6 +173,7 @@ pub(super) fn supersede_model(request: &SupersedeModelRequest) -> Result<Operati
             version: side.version.clone(),
         })
     };
+
     Ok(Operation::ModelSupersede(Box::new(ModelSupersede {
         from: model(&request.from, "from")?,
         to: model(&request.to, "to")?,
@@ -187,6 +193,7 @@ pub(super) fn attest(request: &AttestRequest) -> Result<Operation, ApiError> {
             ));
         }
     };
+
     Ok(Operation::Attest(Box::new(Attest {
         subject: subject(&request.subject, "subject")?,
         result,
@@ -217,26 +224,32 @@ fn revocation(text: &str, output_hash: &str, reason: &str) -> Result<Revoke, Api
     })
 }
 
-fn fields(fields: Option<set_item::Fields>, at: At) -> Result<FingerprintFields, ApiError> {
-    let exact = |f: wire::ExactFields| ExactFields {
-        model_name: f.model_name,
-        model_version: f.model_version,
-        prompt_hash: f.prompt_hash,
-        temperature: f.temperature,
-        top_p: f.top_p,
-        system_prompt_hash: f.system_prompt_hash,
-        hardware_class: f.hardware_class,
-        parameters: f.parameters,
+fn fields(
+    fields: Option<set_item::Fields>,
+    at: FieldPrefix,
+) -> Result<FingerprintFields, ApiError> {
+    let exact = |input: wire::ExactFields| ExactFields {
+        model_name: input.model_name,
+        model_version: input.model_version,
+        prompt_hash: input.prompt_hash,
+        temperature: input.temperature,
+        top_p: input.top_p,
+        system_prompt_hash: input.system_prompt_hash,
+        hardware_class: input.hardware_class,
+        parameters: input.parameters,
     };
+
     let (fields, name) = match fields {
-        Some(set_item::Fields::Exact(f)) => (FingerprintFields::Exact(exact(f)), "exact"),
-        Some(set_item::Fields::Semantic(f)) => (FingerprintFields::Semantic(exact(f)), "semantic"),
-        Some(set_item::Fields::ResultOnly(f)) => {
+        Some(set_item::Fields::Exact(input)) => (FingerprintFields::Exact(exact(input)), "exact"),
+        Some(set_item::Fields::Semantic(input)) => {
+            (FingerprintFields::Semantic(exact(input)), "semantic")
+        }
+        Some(set_item::Fields::ResultOnly(input)) => {
             let fields = ResultOnlyFields {
-                model_version: f.model_version,
-                computation_type: f.computation_type,
-                parameters: f.parameters,
-                hardware_class: f.hardware_class,
+                model_version: input.model_version,
+                computation_type: input.computation_type,
+                parameters: input.parameters,
+                hardware_class: input.hardware_class,
             };
             (FingerprintFields::ResultOnly(fields), "result_only")
         }
@@ -248,6 +261,7 @@ fn fields(fields: Option<set_item::Fields>, at: At) -> Result<FingerprintFields,
             ));
         }
     };
+
     fields
         .validate()
         .map_err(|error| ApiError::field(format!("{at}{name}.{}", error.field), error.problem))?;
@@ -256,7 +270,7 @@ fn fields(fields: Option<set_item::Fields>, at: At) -> Result<FingerprintFields,
 
 fn semantic(
     input: Option<&wire::SemanticMatch>,
-    at: At,
+    at: FieldPrefix,
 ) -> Result<Option<SemanticMatch>, ApiError> {
     let Some(input) = input else { return Ok(None) };
     let field = |name: &str| format!("{at}semantic_match.{name}");
@@ -270,26 +284,27 @@ fn semantic(
     }))
 }
 
-fn metadata(input: wire::Told, at: At) -> Result<Told, ApiError> {
-    let some = |text: String| (!text.is_empty()).then_some(text);
+fn metadata(input: wire::Told, at: FieldPrefix) -> Result<Told, ApiError> {
+    let non_empty = |text: String| (!text.is_empty()).then_some(text);
     let digest = |text: String, field: &str| {
         let parse = |text: String| {
             TaggedDigest::parse(&text)
                 .map_err(|error| ApiError::field(format!("{at}told.{field}"), error.to_string()))
         };
-        some(text).map(parse).transpose()
+        non_empty(text).map(parse).transpose()
     };
+
     Ok(Told {
-        decision: some(input.decision),
+        decision: non_empty(input.decision),
         input_tokens: input.input_tokens,
         latency_ms: input.latency_ms,
         model_checksum: digest(input.model_checksum, "model_checksum")?,
-        observed_model_version: some(input.observed_model_version),
+        observed_model_version: non_empty(input.observed_model_version),
         output_tokens: input.output_tokens,
         // The parser's own error would repeat the name.
         person: digest(input.person, "person")
             .map_err(|_| ApiError::field(format!("{at}told.person"), NOT_A_PSEUDONYM))?,
-        trace_id: some(input.trace_id),
+        trace_id: non_empty(input.trace_id),
     })
 }
 

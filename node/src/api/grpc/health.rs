@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use candor_ledger::rules::RULES_NEWEST;
 use candor_proto::AlarmCode;
 use candor_proto::cluster_v1::NodeHealth;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Api;
@@ -15,7 +15,7 @@ use crate::cluster::keys::LOG_KEY_PATH;
 use crate::cluster::monitors::recovery;
 use crate::commit::clock::ClockVerdict;
 use crate::commit::snapshots::Stage;
-use crate::data::storage::{Pace, Room};
+use crate::data::storage::{DiskSpace, DiskSpeed};
 use crate::data::store::{DamageKind, ledger_damage};
 use crate::env::{Disk as _, Env};
 use crate::error::describe_unreachable;
@@ -26,28 +26,40 @@ const EXPIRY_WARNING_S: i64 = 7 * 86_400;
 /// How long token files may differ while a new one is rolled out to the nodes.
 const ROLLOUT_GRACE: Duration = Duration::from_secs(10);
 
-/// The members whose token file differs from this node's, each with the time when that was first
-/// seen and whether the grace period is over.
+/// The members whose token file differs from this node's.
 #[derive(Debug, Default)]
-pub(crate) struct TokenFiles(Mutex<BTreeMap<u64, (Instant, bool)>>);
+pub(crate) struct TokenFiles(Mutex<BTreeMap<u64, TokenFileMismatch>>);
+
+#[derive(Debug)]
+struct TokenFileMismatch {
+    since: Instant,
+    /// Whether it has outlasted [`ROLLOUT_GRACE`].
+    is_overdue: bool,
+}
 
 impl TokenFiles {
     fn update(&self, differing: &BTreeSet<u64>, now: Instant) {
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|node, _| differing.contains(node));
+        let mut mismatches = self.0.lock();
+        mismatches.retain(|node, _| differing.contains(node));
         for node in differing {
-            let (since, is_overdue) = known.entry(*node).or_insert((now, false));
-            if !*is_overdue && now >= *since + ROLLOUT_GRACE {
-                *is_overdue = true;
+            let mismatch = mismatches.entry(*node).or_insert(TokenFileMismatch {
+                since: now,
+                is_overdue: false,
+            });
+            if !mismatch.is_overdue && now >= mismatch.since + ROLLOUT_GRACE {
+                mismatch.is_overdue = true;
                 tracing::warn!(node, "a member's token file differs from this node's");
             }
         }
     }
 
     fn differing(&self) -> Vec<u64> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let overdue = known.iter().filter(|(_, (_, is_overdue))| *is_overdue);
-        overdue.map(|(node, _)| *node).collect()
+        self.0
+            .lock()
+            .iter()
+            .filter(|(_, mismatch)| mismatch.is_overdue)
+            .map(|(node, _)| *node)
+            .collect()
     }
 }
 
@@ -102,17 +114,17 @@ impl<E: Env> Api<E> {
         }
 
         let storage = *self.readiness.storage.borrow();
-        if storage.room > Room::Enough {
+        if storage.room > DiskSpace::Enough {
             let free = storage.free;
             let effect = match storage.room {
-                Room::Exhausted => "neither records nor replicates entries",
-                Room::Enough | Room::Low => "records no new entries",
+                DiskSpace::Exhausted => "neither records nor replicates entries",
+                DiskSpace::Enough | DiskSpace::Low => "records no new entries",
             };
             let message =
                 format!("the disk is nearly full ({free} bytes free): this node {effect}");
             alarms.push(Alarm::new(AlarmCode::DiskFull, message));
         }
-        if storage.pace == Pace::Stalled {
+        if storage.pace == DiskSpeed::Stalled {
             let message = "a disk write has stalled: this node records no new entries";
             alarms.push(Alarm::new(AlarmCode::DiskStalled, message));
         }
@@ -219,7 +231,7 @@ impl<E: Env> Api<E> {
                 format!("the token file of node {node} grants different access than this node's");
             alarms.push(Alarm::new(AlarmCode::TokenFilesDiffer, message));
         }
-        if self.readiness.storage.borrow().pace == Pace::Slow {
+        if self.readiness.storage.borrow().pace == DiskSpeed::Slow {
             let message = "the disk is slow: this node gives up leadership if it has it";
             alarms.push(Alarm::new(AlarmCode::DiskSlow, message));
         }
@@ -247,14 +259,16 @@ impl<E: Env> Api<E> {
     pub(super) fn measurements(&self) -> NodeHealth {
         let certificate = self.cluster.own.tls.as_ref().and_then(|tls| tls.own());
         let validity = certificate.map(|own| (own.not_before(), own.not_after()));
-        let (storage, metrics) = (*self.readiness.storage.borrow(), &self.cluster.metrics);
+        let storage = *self.readiness.storage.borrow();
+        let metrics = &self.cluster.metrics;
+
         NodeHealth {
             time_us: self.cluster.env.wall().0,
             certificate_not_before_s: validity.map(|(first, _)| first),
             certificate_not_after_s: validity.map(|(_, last)| last),
             disk_free_bytes: metrics.disk_free.get(),
             disk_reserve_bytes: self.limits.disk_reserve_bytes,
-            disk_full: storage.room > Room::Enough,
+            disk_full: storage.room > DiskSpace::Enough,
             rules_newest: RULES_NEWEST,
             backup_created_s: metrics.backup_created.get(),
             backup_verified_s: metrics.backup_verified.get(),
@@ -344,13 +358,16 @@ impl<E: Env> Api<E> {
     fn describe_absence(&self, nodes: &[u64]) -> String {
         let mut refusals = self.cluster.peers.reports().refusals();
         refusals.retain(|node, _| nodes.contains(node));
-        let silent = nodes
+        let unreachable: Vec<u64> = nodes
             .iter()
             .copied()
-            .filter(|node| !refusals.contains_key(node));
-        let silent: Vec<u64> = silent.collect();
-        let unreachable = (!silent.is_empty()).then(|| describe_unreachable(&silent));
-        let reasons: Vec<String> = refusals.into_values().chain(unreachable).collect();
+            .filter(|node| !refusals.contains_key(node))
+            .collect();
+
+        let mut reasons: Vec<String> = refusals.into_values().collect();
+        if !unreachable.is_empty() {
+            reasons.push(describe_unreachable(&unreachable));
+        }
         reasons.join("; ")
     }
 
@@ -359,10 +376,15 @@ impl<E: Env> Api<E> {
         let metrics = &self.cluster.metrics;
         let reports = self.cluster.peers.reports();
         let own = self.tokens.digest();
-        let digests = reports.tokens_digests().into_iter();
-        let differing = digests.filter_map(|(node, digest)| (digest[..] != own).then_some(node));
+        let differing = reports
+            .tokens_digests()
+            .into_iter()
+            .filter(|(_, digest)| digest[..] != own)
+            .map(|(node, _)| node)
+            .collect();
         self.token_files
-            .update(&differing.collect(), self.cluster.env.monotonic());
+            .update(&differing, self.cluster.env.monotonic());
+
         let count = |len: usize| u64::try_from(len).unwrap_or(u64::MAX);
         metrics
             .token_files_differ

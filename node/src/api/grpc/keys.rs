@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 use super::Api;
 use super::call::Call;
 use crate::api::principal::Right;
-use crate::cluster::rotation::{Standing, refused};
+use crate::cluster::rotation::{KeyAdmission, refused};
 use crate::commit::keyring::KeySetId;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -41,12 +41,13 @@ impl<E: Env> Api<E> {
         let log = self.log()?;
         let store = self.cluster.own.key_store();
         let history = self.ledger.reader.key_history(&log)?;
-        let keysets = history.iter().map(|named| LedgerKeySet {
-            keyset_id: Bytes::copy_from_slice(&named.keys.id()),
-            seq: named.seq.0,
-            last_size: named.last_size.map(|size| size.0),
+        let keysets = history.iter().map(|keyset| LedgerKeySet {
+            keyset_id: Bytes::copy_from_slice(&keyset.keys.id()),
+            seq: keyset.seq.0,
+            last_size: keyset.last_size.map(|size| size.0),
         });
         let held = store.ring.ids();
+
         Ok(GetKeysResponse {
             node_id: self.cluster.own.node.0,
             origin: log.origin,
@@ -67,6 +68,7 @@ impl<E: Env> Api<E> {
         self.cluster
             .install_keys(keys, &request.authorization)
             .await?;
+
         tracing::info!(%keyset, actor = call.principal.actor, "installed log keys");
         let now = self.cluster.env.wall();
         self.trail
@@ -101,19 +103,21 @@ impl<E: Env> Api<E> {
 
         let keys = cluster.held_keys(&id)?;
         let seq = match cluster.admit_keys(keys.key_set(), &request.authorization)? {
-            Standing::Named(Seq(0)) => {
+            KeyAdmission::InLedger(Seq(0)) => {
                 return Err(refused(
                     "these are the ledger's first keys: generate new ones",
                 ));
             }
-            Standing::Named(seq) => seq,
-            Standing::Successor(current) => {
+            KeyAdmission::InLedger(seq) => seq,
+            KeyAdmission::Successor(current) => {
                 self.test_members(call, &id, &request.skipped_nodes).await?;
                 let actor = &call.principal.actor;
-                let appended = cluster.append_keys(actor, current, keys.key_set(), request.reason);
-                appended.await?
+                cluster
+                    .append_keys(actor, current, keys.key_set(), request.reason)
+                    .await?
             }
         };
+
         let handover = cluster.finish_rotation(seq, call.deadline).await?;
         Ok(RotateKeysResponse {
             seq: seq.0,
@@ -130,11 +134,11 @@ impl<E: Env> Api<E> {
         skipped: &[u64],
     ) -> Result<(), ApiError> {
         let status = self.cluster.consensus.status();
-        if let Some(node) = skipped.iter().find(|it| !status.peers.contains_key(it)) {
+        if let Some(node) = skipped.iter().find(|node| !status.peers.contains_key(node)) {
             return Err(refused(format!("this cluster has no node {node} to skip")));
         }
 
-        let tested = status.voters.iter().filter(|it| !skipped.contains(it));
+        let tested = status.voters.iter().filter(|node| !skipped.contains(node));
         if tested.count() < majority(status.voters.len()) {
             let message = "a majority of the voters must have the new keys: skip fewer nodes";
             return Err(refused(message));
@@ -148,7 +152,7 @@ impl<E: Env> Api<E> {
             ));
         }
 
-        let members = status.peers.keys().filter(|it| !skipped.contains(it));
+        let members = status.peers.keys().filter(|node| !skipped.contains(node));
         let tests = members.map(|node| self.test_member(call, *node, id));
         futures::future::try_join_all(tests).await.map(drop)
     }
@@ -167,6 +171,7 @@ impl<E: Env> Api<E> {
             method: TEST_KEYS.to_owned(),
             message: TestKeysRequest { keyset_id }.encode_to_vec().into(),
         };
+
         let (address, _) = self.cluster.address(node).unwrap_or_default();
         let peers = &self.cluster.peers;
         let tested = peers.forward(node, &address, request, TEST_TIMEOUT).await;
@@ -204,8 +209,7 @@ impl<E: Env> Api<E> {
 }
 
 fn keyset_id(bytes: &[u8]) -> Result<KeySetId, ApiError> {
-    let id = KeySetId::try_from(bytes);
-    id.map_err(|_| ApiError::field("keyset_id", "expected 32 bytes"))
+    KeySetId::try_from(bytes).map_err(|_| ApiError::field("keyset_id", "expected 32 bytes"))
 }
 
 methods! {

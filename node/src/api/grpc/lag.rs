@@ -8,7 +8,7 @@ use std::time::Duration;
 use candor_ledger::ids::{Seq, TreeSize};
 
 use super::Api;
-use crate::commit::applied::Applying;
+use crate::commit::applied::ApplyStatus;
 use crate::env::Env;
 use crate::error::ApiError;
 
@@ -23,19 +23,24 @@ impl<E: Env> Api<E> {
     /// `NOT_LEADER` or `NO_LEADER` if another node may have the entry. The methods below fail
     /// likewise.
     pub(super) async fn require_entry(&self, seq: Seq) -> Result<(), ApiError> {
-        self.caught_up(|now| now.size.covers(seq)).await.map(drop)
+        self.caught_up(|applied| applied.size.covers(seq))
+            .await
+            .map(drop)
     }
 
     /// Returns the sealed size. Only on the leader can it be less than `wanted`.
     pub(super) async fn sealed_size(&self, wanted: TreeSize) -> Result<TreeSize, ApiError> {
-        Ok(self.caught_up(|now| now.sealed >= wanted).await?.sealed)
+        Ok(self
+            .caught_up(|applied| applied.sealed >= wanted)
+            .await?
+            .sealed)
     }
 
     /// Returns the apply progress, provided that it satisfies `is_enough` or this node is the leader.
     pub(super) async fn caught_up(
         &self,
-        is_enough: impl Fn(&Applying) -> bool,
-    ) -> Result<Applying, ApiError> {
+        is_enough: impl Fn(&ApplyStatus) -> bool,
+    ) -> Result<ApplyStatus, ApiError> {
         let mut applying = self.ledger.applying.clone();
         if !is_enough(&applying.borrow()) {
             self.cluster.require_ready_leader().await?;

@@ -56,11 +56,11 @@ pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
 pub(crate) use self::health::TokenFiles;
 use self::proofs::Anchor;
-use self::submission::Submitted;
+use self::submission::AppliedOperation;
 use crate::api::access::rights_for;
 use crate::api::directory::LocalDirectory;
 use crate::api::principal::{Principal, Quota};
-use crate::api::rates::Rates;
+use crate::api::rates::RateLimiter;
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
 use crate::api::usage::Usage;
@@ -96,7 +96,7 @@ pub struct Api<E: Env> {
     /// Held from the checks of a change to the directory until it is recorded.
     pub(crate) administration: tokio::sync::Mutex<()>,
     /// Per-principal rate limits.
-    pub(crate) rates: Rates,
+    pub(crate) rates: RateLimiter,
     /// Per-principal counts of new subjects.
     pub(crate) new_subjects: NewSubjects,
     /// Denied requests and bulk reads that are not recorded yet.
@@ -116,12 +116,12 @@ pub struct Service<E: Env>(pub Arc<Api<E>>);
 
 impl<E: Env> Api<E> {
     /// Builds the part of a response that describes the request's ledger entry.
-    fn recorded(
+    fn describe_entry(
         &self,
-        submitted: Submitted,
+        submitted: AppliedOperation,
         anchor: Option<&Anchor>,
     ) -> Result<(Recorded, Outcome), ApiError> {
-        let Submitted {
+        let AppliedOperation {
             subject,
             outcome,
             seq,
@@ -129,6 +129,7 @@ impl<E: Env> Api<E> {
             ledger_time,
             ..
         } = submitted;
+
         let seq =
             seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the outcome has no entry"))?;
         let proof = self.proof(seq, line, anchor)?;
@@ -136,6 +137,7 @@ impl<E: Env> Api<E> {
             0 => Acknowledgement::Committed,
             _ => Acknowledgement::Sealed,
         };
+
         let recorded = Recorded {
             seq: seq.0,
             acknowledgement: acknowledgement.into(),
@@ -173,7 +175,7 @@ impl<E: Env> Api<E> {
     }
 
     fn with_leader(&self, error: ApiError) -> ApiError {
-        match leader_of(&error).and_then(|leader| self.cluster.address(leader)) {
+        match leader_hint(&error).and_then(|leader| self.cluster.address(leader)) {
             Some((_, client)) => error.with(error_metadata::LEADER_ADDRESS, client),
             None => error,
         }
@@ -189,8 +191,8 @@ impl<E: Env> Api<E> {
     ) -> Result<(), ApiError> {
         let Quota { rate, bytes } = principal.quota();
         let actor = &principal.actor;
-        if let Some(max_bytes) =
-            bytes.filter(|max_bytes| u64::try_from(len).is_ok_and(|len| len > *max_bytes))
+        if let Some(max_bytes) = bytes
+            && u64::try_from(len).is_ok_and(|len| len > max_bytes)
         {
             let message =
                 format!("the request has {len} bytes, but `{actor}` may send at most {max_bytes}");
@@ -223,6 +225,7 @@ impl<E: Env> Api<E> {
         };
         let method = forwarded.method.as_str();
         let message = forwarded.message;
+
         let result = async {
             let mut result = self.forwarded_cache(method, &call, message.clone()).await;
             if result.is_none() {
@@ -234,7 +237,6 @@ impl<E: Env> Api<E> {
             if result.is_none() {
                 result = Box::pin(self.forwarded_search(method, &call, message.clone())).await;
             }
-
             if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;
             }
@@ -249,7 +251,7 @@ impl<E: Env> Api<E> {
             let result = result.unwrap_or_else(unknown);
             result.map_err(|error| {
                 self.record_denial(method, Some(&call.principal), &error);
-                self.count(error)
+                self.reject(error)
             })
         };
         result.instrument(call.span(method)).await
@@ -266,7 +268,7 @@ impl<E: Env> Api<E> {
         // This node can learn of a leader before it has the entry that makes that node a member.
         let Some((address, client_address)) = self.cluster.address(leader) else {
             let reason = format!("the address of the leader, node {leader}, is not known yet");
-            return Err(self.count(ApiError::new(ErrorCode::NoLeader, reason)));
+            return Err(self.reject(ApiError::new(ErrorCode::NoLeader, reason)));
         };
 
         let remaining = call
@@ -293,14 +295,15 @@ impl<E: Env> Api<E> {
         let response = forwarded.map_err(|status| match forwarding_failure(&status) {
             Some((code, reason)) => {
                 let reason = format!("node {leader}, the leader: {reason}");
-                self.count(ApiError::new(code, reason))
+                self.reject(ApiError::new(code, reason))
             }
             None => status,
         })?;
         Ok((response, client_address))
     }
 
-    fn count(&self, error: ApiError) -> Status {
+    /// Counts and logs an error, and converts it to a status.
+    fn reject(&self, error: ApiError) -> Status {
         self.record_error(&error);
         error.into()
     }
@@ -313,6 +316,23 @@ impl<E: Env> Api<E> {
             .errors
             .get_or_create(&[("code", error.code.as_str())])
             .inc();
+    }
+
+    /// Authorizes a request and determines its deadline.
+    fn admit<M>(&self, request: &Request<M>, method: &str, now: Instant) -> Result<Call, ApiError> {
+        let metadata = request.metadata();
+        let caller = request.extensions().get().cloned().unwrap_or_default();
+        let authorization = metadata
+            .get(call::AUTHORIZATION)
+            .and_then(|header| header.to_str().ok());
+        let principal = self.authorize(method, authorization, &caller)?;
+
+        let max_timeout = Duration::from_millis(self.limits.deadline_max_ms);
+        Call::admit(metadata, principal, rights_for(method), now, max_timeout)?.limit_deadline(
+            metadata,
+            now,
+            || self.cluster.env.wall(),
+        )
     }
 }
 
@@ -330,46 +350,32 @@ impl<E: Env> Service<E> {
     {
         let api = &*self.0;
         let now = api.cluster.env.monotonic();
-        let max_timeout = Duration::from_millis(api.limits.deadline_max_ms);
-        let caller = request.extensions().get().cloned().unwrap_or_default();
-        let header = request.metadata().get(call::AUTHORIZATION);
         let call = api
-            .authorize(
-                method,
-                header.and_then(|header| header.to_str().ok()),
-                &caller,
-            )
-            .and_then(|principal| {
-                let rights = rights_for(method);
-                let metadata = request.metadata();
-                Call::admit(metadata, principal, rights, now, max_timeout)?.limit_deadline(
-                    metadata,
-                    now,
-                    || api.cluster.env.wall(),
-                )
-            })
-            .map_err(|error| api.count(error))?;
+            .admit(&request, method, now)
+            .map_err(|error| api.reject(error))?;
+
         let span = call.span(method);
         let message = request.into_inner();
         api.enforce_quota(&call.principal, message.encoded_len(), now)
-            .map_err(|error| span.in_scope(|| api.count(error)))?;
+            .map_err(|error| span.in_scope(|| api.reject(error)))?;
 
-        let copy = message.clone();
         let available = match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {
             Some("get_identity" | "get_status" | "prepare_genesis") => Ok(()),
             _ => api.require_membership(),
         };
-        available.map_err(|error| span.in_scope(|| api.count(error)))?;
+        available.map_err(|error| span.in_scope(|| api.reject(error)))?;
+
+        // The handler consumes the message, which may still have to be forwarded.
+        let copy = message.clone();
         let error = match run(api, &call, message).instrument(span.clone()).await {
             Ok(reply) => return Ok(Response::new(reply)),
             Err(error) => error,
         };
         api.record_denial(method, Some(&call.principal), &error);
 
-        let (Some(leader), ErrorCode::NotLeader, false) =
-            (leader_of(&error), error.code, call.forwarded)
-        else {
-            return Err(span.in_scope(|| api.count(error)));
+        let leader = match leader_hint(&error) {
+            Some(leader) if error.code == ErrorCode::NotLeader && !call.forwarded => leader,
+            _ => return Err(span.in_scope(|| api.reject(error))),
         };
 
         let message = Bytes::from(copy.encode_to_vec());
@@ -390,7 +396,7 @@ impl<E: Env> Service<E> {
 }
 
 /// Returns the leader that an error names, if any.
-fn leader_of(error: &ApiError) -> Option<u64> {
+fn leader_hint(error: &ApiError) -> Option<u64> {
     let id = error.metadata.get(error_metadata::LEADER_ID)?;
     id.parse().ok()
 }
@@ -400,8 +406,9 @@ fn leader_of(error: &ApiError) -> Option<u64> {
 /// node, nothing was done and the client can retry on any member.
 fn forwarding_failure(status: &Status) -> Option<(ErrorCode, String)> {
     let details = status.get_error_details();
-    let info = details.error_info();
-    let info = info.filter(|info| info.domain == error_domain::CANDOR);
+    let info = details
+        .error_info()
+        .filter(|info| info.domain == error_domain::CANDOR);
     let code = match (info, status.code()) {
         (Some(info), _) if info.reason == ErrorCode::PeerRefused.as_str() => ErrorCode::NoLeader,
         (None, Code::FailedPrecondition | Code::PermissionDenied) => ErrorCode::NoLeader,

@@ -4,7 +4,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 
 use super::Api;
 use super::proofs::Anchor;
-use crate::commit::applied::Applying;
+use crate::commit::applied::ApplyStatus;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -16,7 +16,7 @@ impl<E: Env> Api<E> {
     /// `NOT_LEADER` or `NO_LEADER` while this node lags.
     pub(super) async fn resume(&self, token: &str) -> Result<(Option<Anchor>, Seq), ApiError> {
         let (size, seq) = parse_token(token)?;
-        let has_both = |now: &Applying| now.sealed >= size && now.size.covers(seq);
+        let has_both = |applied: &ApplyStatus| applied.sealed >= size && applied.size.covers(seq);
         if !has_both(&self.caught_up(has_both).await?) {
             return Err(restart_error(
                 "the leader does not know the checkpoint of the first page",

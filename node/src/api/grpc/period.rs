@@ -10,6 +10,7 @@ use candor_ledger::rules;
 
 use super::Api;
 use super::call::Call;
+use super::convert::parse_entry;
 use crate::api::principal::Principal;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -38,11 +39,12 @@ pub(super) fn require_enforced(principal: &Principal, call: &str) -> Result<(), 
     let is_enforced = || {
         call.rsplit('/')
             .next()
-            .is_some_and(|it| METHODS.contains(&it))
+            .is_some_and(|method| METHODS.contains(&method))
     };
     if principal.period.is_none() || is_enforced() {
         return Ok(());
     }
+
     let message = "a token that is limited to a period of records may not make this call";
     Err(ApiError::new(ErrorCode::PermissionDenied, message))
 }
@@ -57,12 +59,19 @@ pub(super) fn allows(principal: &Principal, entry: &Entry) -> bool {
 }
 
 /// Returns whether an entry is before, within or after the principal's period.
-pub(super) fn place_of(principal: &Principal, line: &[u8]) -> Result<Ordering, ApiError> {
+pub(super) fn compare_to_period(principal: &Principal, line: &[u8]) -> Result<Ordering, ApiError> {
     let Some(period) = &principal.period else {
         return Ok(Ordering::Equal);
     };
-    let time = parse(line)?.time;
-    Ok(time.cmp(&time.clamp(*period.start(), *period.end())))
+
+    let time = parse_entry(line)?.time;
+    Ok(if time < *period.start() {
+        Ordering::Less
+    } else if time > *period.end() {
+        Ordering::Greater
+    } else {
+        Ordering::Equal
+    })
 }
 
 impl<E: Env> Api<E> {
@@ -80,9 +89,9 @@ impl<E: Env> Api<E> {
         };
 
         let lifecycle = rules::lifecycle(&*self.ledger.state.read(), &principal.tenant, subject)?;
-        let mut next = lifecycle.map(|it| it.last);
+        let mut next = lifecycle.map(|lifecycle| lifecycle.last);
         while let Some(seq) = next {
-            let entry = parse(&self.read_entry(call, seq).await?)?;
+            let entry = parse_entry(&self.read_entry(call, seq).await?)?;
             let is_follow_up = entry.subject_prev.is_some()
                 && matches!(entry.body, Body::RecordRead(_) | Body::Erase(_));
             if !is_follow_up && !allows(principal, &entry) {
@@ -94,13 +103,10 @@ impl<E: Env> Api<E> {
                 );
                 return Err(ApiError::new(ErrorCode::PermissionDenied, message));
             }
+
             next = entry.subject_prev;
             tokio::task::coop::consume_budget().await;
         }
         Ok(())
     }
-}
-
-fn parse(line: &[u8]) -> Result<Entry, ApiError> {
-    Entry::parse(line).map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))
 }

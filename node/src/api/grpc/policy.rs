@@ -22,12 +22,15 @@ impl<E: Env> Api<E> {
     pub(super) fn policy_text(&self) -> Result<String, ApiError> {
         let log = self.log()?;
         let history = self.ledger.reader.key_history(&log)?;
+
         // The ledger's rules and `admit_keys` accept only keys that are valid in a trust policy.
         let invalid = |problem: String| ApiError::new(ErrorCode::Internal, problem);
-        let first = history.first();
-        let first = first.expect("invariant: the history starts with the genesis");
-        let policy = Policy::for_cluster(&first.keys, &cosigners(&log));
-        let mut policy = policy.map_err(|error| invalid(error.to_string()))?;
+        let first = history
+            .first()
+            .expect("invariant: the history starts with the genesis");
+        let mut policy = Policy::for_cluster(&first.keys, &cosigners(&log))
+            .map_err(|error| invalid(error.to_string()))?;
+
         for (retired, next) in history.iter().zip(history.iter().skip(1)) {
             let Some(last_size) = retired.last_size else {
                 break;
@@ -37,6 +40,7 @@ impl<E: Env> Api<E> {
             policy = rotated
                 .ok_or_else(|| invalid(format!("a policy cannot list the keys of entry {seq}")))?;
         }
+
         let genesis = self.ledger.reader.root_at(TreeSize(1))?;
         Ok(policy.with_genesis(&log.origin, genesis).to_text())
     }
@@ -58,8 +62,11 @@ impl<E: Env> Api<E> {
             let Some(note) = note.and_then(|note| Note::parse(note.as_bytes()).ok()) else {
                 continue;
             };
-            let has_rotation = changes.iter().any(|it| matches!(it.body, Body::Keys(_)));
-            let seal = size.last().filter(|_| has_rotation);
+
+            let has_rotation = changes
+                .iter()
+                .any(|change| matches!(change.body, Body::Keys(_)));
+            let seal = if has_rotation { size.last() } else { None };
             let changes = changes.iter().map(|change| change.seq).chain(seal);
             for seq in changes.filter(|seq| *seq >= from) {
                 if receipts.len() >= CHANGES_MAX {

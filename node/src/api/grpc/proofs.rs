@@ -5,11 +5,12 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 use candor_proto::audit_v1::{CheckpointProof, Proof};
+use candor_proto::error_metadata;
 use tokio::time::Instant;
 
 use super::Api;
 use crate::env::Env;
-use crate::error::ApiError;
+use crate::error::{ApiError, ErrorCode};
 
 /// The checkpoint that all proofs in one response lead to.
 #[derive(Clone, Debug)]
@@ -36,14 +37,20 @@ impl<E: Env> Api<E> {
     ) -> bool {
         let mut applying = self.ledger.applying.clone();
         let sealed = applying.borrow().sealed;
-        if let Some(seq) = seq.filter(|seq| !sealed.covers(*seq)) {
+        if let Some(seq) = seq
+            && !sealed.covers(seq)
+        {
             self.cluster.proposer.want_sealed(seq);
         }
-        let enough = applying.wait_for(|now| {
-            seq.is_none_or(|seq| now.sealed.covers(seq))
-                && not_before.is_none_or(|time| now.sealed_time >= time)
+
+        let sealed_in_time = applying.wait_for(|applied| {
+            seq.is_none_or(|seq| applied.sealed.covers(seq))
+                && not_before.is_none_or(|time| applied.sealed_time >= time)
         });
-        matches!(tokio::time::timeout_at(deadline, enough).await, Ok(Ok(_)))
+        matches!(
+            tokio::time::timeout_at(deadline, sealed_in_time).await,
+            Ok(Ok(_))
+        )
     }
 
     /// Chooses the checkpoint for a response. Prefers the one that the client already knows, if it
@@ -63,6 +70,7 @@ impl<E: Env> Api<E> {
             let note = Bytes::new();
             return Ok(Some(Anchor { size: known, note }));
         }
+
         let newest = self.ledger.reader.newest_note()?;
         Ok(newest.map(|(size, note)| Anchor { size, note }))
     }
@@ -112,6 +120,7 @@ impl<E: Env> Api<E> {
             Some(line) => line,
             None => Bytes::from(self.ledger.reader.entry(seq)?),
         };
+
         let covering = anchor.filter(|anchor| anchor.size.covers(seq));
         let (path, size) = match covering {
             Some(anchor) => (
@@ -127,6 +136,12 @@ impl<E: Env> Api<E> {
             size,
         })
     }
+}
+
+/// Returns the error for an entry that no checkpoint covers yet.
+pub(super) fn not_sealed(seq: Seq) -> ApiError {
+    let message = format!("entry {seq} is committed and not sealed yet");
+    ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq)
 }
 
 pub(super) fn hashes(path: &[NodeHash]) -> Vec<Bytes> {

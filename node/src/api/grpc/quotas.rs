@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::Api;
 use super::validation::is_repeated;
 use crate::api::drain::wait_for_stop;
-use crate::api::usage::Counts;
+use crate::api::usage::UsageCounts;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -28,7 +28,7 @@ const SAVE_INTERVAL: Duration = Duration::from_mins(1);
 impl<E: Env> Api<E> {
     /// Refuses an operation that adds data for a tenant that is over its quota or was removed.
     pub(super) fn require_quota(&self, request: &Request) -> Result<(), ApiError> {
-        let directory = self.directory.known();
+        let directory = self.directory.cached();
         let name = &request.tenant;
         let Some(tenant) = directory.tenants.get(name) else {
             return Ok(());
@@ -39,7 +39,7 @@ impl<E: Env> Api<E> {
                 .counts()
                 .tenants
                 .get(name)
-                .map_or(0, |it| it.bytes())
+                .map_or(0, |usage| usage.bytes())
         };
         let refusal = |problem: String| {
             ApiError::new(
@@ -47,6 +47,7 @@ impl<E: Env> Api<E> {
                 format!("tenant `{name}` {problem}"),
             )
         };
+
         let error = match tenant.quota_bytes {
             _ if tenant.removed.is_some() => refusal("was removed, and may add no data".to_owned()),
             Some(quota) if used() >= quota => refusal(format!(
@@ -75,6 +76,7 @@ impl<E: Env> Api<E> {
             () = self.follow_directory() => {}
             () = self.follow_usage() => {}
         }
+
         let counts = self.usage.counts().clone();
         if counts.size > 0 {
             counts.save(self.cluster.env.disk(), &self.ledger.reader);
@@ -82,7 +84,7 @@ impl<E: Env> Api<E> {
     }
 
     async fn follow_directory(&self) {
-        let mut saved = self.directory.known().size;
+        let mut saved = self.directory.cached().size;
         loop {
             match self.directory.fetch(&self.ledger).await {
                 Ok(directory) => {
@@ -92,7 +94,7 @@ impl<E: Env> Api<E> {
                             .save(self.cluster.env.disk(), &self.ledger.reader);
                     }
                     if !directory.tenants.is_empty() {
-                        self.usage.want();
+                        self.usage.enable();
                     }
                 }
                 Err(error) => {
@@ -105,10 +107,11 @@ impl<E: Env> Api<E> {
     }
 
     async fn follow_usage(&self) {
-        let mut unsaved = (self.cluster.env.monotonic(), Counts::default());
+        let mut unsaved = UsageCounts::default();
+        let mut unsaved_since = self.cluster.env.monotonic();
         let mut size = self.ledger.reader.size();
         loop {
-            self.save_when_due(&mut unsaved);
+            self.save_when_due(&mut unsaved, &mut unsaved_since);
             match self.usage.count_page(&self.ledger.reader, size).await {
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
@@ -126,15 +129,17 @@ impl<E: Env> Api<E> {
 
     /// Saves the figures of an interval ago, whose entries are durable by now. Those of entries
     /// that a crash takes back would be useless, and counting would start over.
-    fn save_when_due(&self, (since, counts): &mut (Instant, Counts)) {
+    fn save_when_due(&self, counts: &mut UsageCounts, since: &mut Instant) {
         let now = self.cluster.env.monotonic();
         if now < *since + SAVE_INTERVAL || counts.size > self.cluster.log.shelf.durable_size().0 {
             return;
         }
+
         if counts.size > 0 {
             counts.save(self.cluster.env.disk(), &self.ledger.reader);
         }
-        (*since, *counts) = (now, self.usage.counts().clone());
+        *since = now;
+        *counts = self.usage.counts().clone();
     }
 
     fn update_tenant_metrics(&self) {
@@ -151,8 +156,10 @@ impl<E: Env> Api<E> {
                 .set(used.bytes());
         }
 
-        for (name, tenant) in &self.directory.known().tenants {
-            if let (Some(quota), None) = (tenant.quota_bytes, tenant.removed) {
+        for (name, tenant) in &self.directory.cached().tenants {
+            if let Some(quota) = tenant.quota_bytes
+                && tenant.removed.is_none()
+            {
                 metrics.tenant_quota.get_or_create(&label(name)).set(quota);
             } else {
                 metrics.tenant_quota.remove(&label(name));

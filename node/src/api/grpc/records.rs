@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{self, Body, Entry};
+use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
     AddRecord, EraseValue, Operation, ReadContent, StateView as _, privileged,
@@ -18,10 +18,11 @@ use candor_proto::record_v1::{
     FindRequest, FindResponse, FindResult, ReadContentRequest, ReadContentResponse, RecordItem,
 };
 
-use super::cache::{ProofOptions, batch_size, is_proved, item_error, require_local_leader};
+use super::cache::{ProofOptions, check_batch_size, is_proved, item_error, require_local_leader};
 use super::call::Call;
-use super::convert::At;
-use super::search::{Budget, Search};
+use super::convert::{FieldPrefix, parse_entry};
+use super::proofs::not_sealed;
+use super::search::{Budget, SearchQuery};
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
@@ -35,40 +36,55 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: BatchAddRequest,
     ) -> Result<BatchAddResponse, ApiError> {
-        batch_size(request.items.len())?;
+        check_batch_size(request.items.len())?;
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
-        let items = request.items.into_iter().enumerate();
+
         let log = self.log();
         let len_max = self.value_len_max();
         let queue = |number, item: RecordItem| {
-            let at = At::Items(number);
+            let at = FieldPrefix::Items(number);
             let request_id = item.request_id.clone();
-            let prepared = record(item, len_max.clone()?, at)?;
-            self.authorize_kind(call, &prepared.0)?;
-            self.authorize_record(call, &prepared.0)?;
-            self.queue(call, &log, &request_id, prepared, options.stage, at)
+            let (operation, contents) = parse_record(item, len_max.clone()?, at)?;
+            self.authorize_kind(call, &operation)?;
+            self.authorize_record(call, &operation)?;
+            self.queue(
+                call,
+                &log,
+                &request_id,
+                (operation, contents),
+                options.stage,
+                at,
+            )
         };
 
         // The caller sends a postponed record again, so later ones must not overtake it.
         let mut postponed: Option<ApiError> = None;
-        let queued = items.map(|(number, item)| match &postponed {
-            Some(error) => Err(error.clone()),
-            None => queue(number, item).inspect_err(|error| {
-                postponed = error.code.is_retriable().then(|| error.clone());
-            }),
-        });
-        let decided = self.wait_for_outcomes(call, queued.collect()).await;
+        let mut queued = Vec::with_capacity(request.items.len());
+        for (number, item) in request.items.into_iter().enumerate() {
+            if let Some(error) = &postponed {
+                queued.push(Err(error.clone()));
+                continue;
+            }
+            let result = queue(number, item);
+            if let Err(error) = &result
+                && error.code.is_retriable()
+            {
+                postponed = Some(error.clone());
+            }
+            queued.push(result);
+        }
+
+        let decided = self.wait_for_outcomes(call, queued).await;
         let anchor = self.sealed_anchor(call, &options, &decided).await?;
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
-                let (recorded, _) = self.recorded(submitted?, anchor.as_ref())?;
+                let (recorded, _) = self.describe_entry(submitted?, anchor.as_ref())?;
                 proved |= is_proved(&recorded);
                 Ok(recorded)
             })
@@ -98,10 +114,12 @@ impl<E: Env> Api<E> {
         };
 
         let text = |name: &str| add.record.get(name).and_then(Value::as_str);
-        let action = privileged::action(&add.subject, &add.kind, text);
-        let Some(action) = action.filter(|_| !call.principal.may(Right::Write)) else {
+        let Some(action) = privileged::action(&add.subject, &add.kind, text) else {
             return Ok(());
         };
+        if call.principal.may(Right::Write) {
+            return Ok(());
+        }
 
         let message = format!("{action} requires the right `write`");
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
@@ -114,7 +132,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: FindRequest,
     ) -> Result<FindResponse, ApiError> {
-        let search = Search::parse(&request)?;
+        let search = SearchQuery::parse(&request)?;
         let known = TreeSize(request.known_size);
         let (anchor, after) = match request.page_token.as_str() {
             "" => (self.search_anchor(known).await?, None),
@@ -123,6 +141,7 @@ impl<E: Env> Api<E> {
                 (anchor, Some(seq))
             }
         };
+
         let mut budget = Budget::default();
         let page = self.search_page(call, &search, after, anchor.as_ref(), &mut budget);
         let FindResult {
@@ -146,9 +165,8 @@ impl<E: Env> Api<E> {
     ) -> Result<ReadContentResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = self.readable(call, seq).await?;
-        let entry = Entry::parse(&line)
-            .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+        let line = self.read_visible_entry(call, seq).await?;
+        let entry = parse_entry(&line)?;
         if let Some(response) = self.reserved_content(call, &request, &entry, &line).await? {
             return Ok(response);
         }
@@ -165,21 +183,21 @@ impl<E: Env> Api<E> {
         let digest = record
             .content
             .get(&request.role)
-            .map(|content| content.digest);
-        let digest = digest.ok_or_else(|| {
-            let roles: Vec<_> = record.content.keys().map(String::as_str).collect();
-            let roles = match roles.as_slice() {
-                [] => "none".to_owned(),
-                roles => format!("`{}`", roles.join("`, `")),
-            };
-            ApiError::field(
-                "role",
-                format!("no content has this role; the record has {roles}"),
-            )
-        })?;
+            .map(|content| content.digest)
+            .ok_or_else(|| {
+                let roles: Vec<_> = record.content.keys().map(String::as_str).collect();
+                let roles = match roles.as_slice() {
+                    [] => "none".to_owned(),
+                    roles => format!("`{}`", roles.join("`, `")),
+                };
+                ApiError::field(
+                    "role",
+                    format!("no content has this role; the record has {roles}"),
+                )
+            })?;
+
         if !self.wait_for_seal(Some(seq), None, call.deadline).await {
-            let message = format!("entry {seq} is committed and not sealed yet");
-            return Err(ApiError::new(ErrorCode::NotSealed, message).with(error_metadata::SEQ, seq));
+            return Err(not_sealed(seq));
         }
 
         let operation = Operation::ReadContent(Box::new(ReadContent {
@@ -191,22 +209,22 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Committed,
         );
         let submitted = self
             .submit(call, &request.request_id, operation, options.stage)
             .await
             .map_err(|error| self.mark_if_erased(error, &call.principal.tenant, &digest))?;
-        let waits_for = [Ok(submitted.clone())];
-        let waits_for = options.waits_for(&waits_for).max();
-        if waits_for.is_some() {
-            self.wait_for_seal(waits_for, None, call.deadline).await;
+
+        let last_to_seal = options.last_to_seal(&[Ok(submitted.clone())]);
+        if last_to_seal.is_some() {
+            self.wait_for_seal(last_to_seal, None, call.deadline).await;
         }
 
-        let covers = waits_for.unwrap_or(seq);
+        let covers = last_to_seal.unwrap_or(seq);
         let anchor = self.anchor(options.known, &[covers], None)?;
-        let (recorded, _) = self.recorded(submitted, anchor.as_ref())?;
+        let (recorded, _) = self.describe_entry(submitted, anchor.as_ref())?;
+
         let value = self
             .ledger
             .reader
@@ -262,11 +280,10 @@ impl<E: Env> Api<E> {
         let options = ProofOptions::new(
             request.wait_for,
             request.known_size,
-            0,
             Acknowledgement::Sealed,
         );
         let (recorded, _, checkpoint) = self
-            .change(call, &request.request_id, operation, &options)
+            .submit_change(call, &request.request_id, operation, &options)
             .await?;
         Ok(EraseResponse {
             recorded: Some(recorded),
@@ -276,10 +293,10 @@ impl<E: Env> Api<E> {
 }
 
 /// Returns the operation and its contents, concatenated in the order of their roles.
-fn record(
+fn parse_record(
     item: RecordItem,
     value_len_max: u64,
-    at: At,
+    at: FieldPrefix,
 ) -> Result<(Operation, Option<Bytes>), ApiError> {
     let record = match canonical::parse(item.record.as_bytes()) {
         Ok(Value::Object(record)) => record,
@@ -289,6 +306,7 @@ fn record(
         }
         Err(cause) => return Err(ApiError::field(format!("{at}record"), cause.to_string())),
     };
+
     let mut content = BTreeMap::new();
     for Content {
         role,
@@ -303,22 +321,22 @@ fn record(
             return Err(error.with(error_metadata::LIMIT, value_len_max));
         }
 
-        let named = entry::Content {
+        let descriptor = entry::Content {
             digest: sha3_256(&value),
             len,
             media_type,
         };
-        if content.insert(role.clone(), (named, value)).is_some() {
+        if content.insert(role.clone(), (descriptor, value)).is_some() {
             let message = format!("duplicate role `{role}`");
             return Err(ApiError::field(format!("{at}contents"), message));
         }
     }
 
     let mut values = BytesMut::new();
-    let mut named = BTreeMap::new();
+    let mut descriptors = BTreeMap::new();
     for (role, (content, value)) in content {
         values.extend_from_slice(&value);
-        named.insert(role, content);
+        descriptors.insert(role, content);
     }
 
     let add = AddRecord {
@@ -326,7 +344,7 @@ fn record(
         kind: item.kind,
         schema: item.schema,
         record,
-        content: named,
+        content: descriptors,
     };
     let values = (!values.is_empty()).then(|| values.freeze());
     Ok((Operation::AddRecord(Box::new(add)), values))

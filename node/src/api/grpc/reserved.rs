@@ -59,6 +59,7 @@ impl<E: Env> Api<E> {
             (false, true) => "the right `anchor` only adds records of reserved kinds".to_owned(),
             _ => return Ok(()),
         };
+
         let error = ApiError::new(ErrorCode::PermissionDenied, message);
         self.record_denial(BATCH_ADD, Some(principal), &error);
         Err(error)
@@ -75,14 +76,17 @@ impl<E: Env> Api<E> {
         line: &Bytes,
     ) -> Result<Option<ReadContentResponse>, ApiError> {
         let (Some(kind), Body::RecordAdd(record)) = (reserved::kind_of(entry), &entry.body) else {
-            return require_right(&call.principal, &[Right::Read, Right::Audit]).map(|()| None);
+            require_right(&call.principal, &[Right::Read, Right::Audit])?;
+            return Ok(None);
         };
         if kind != reserved::TIMESTAMP {
             require_right(&call.principal, &[Right::Anchor])?;
         }
 
-        let content = record.content.get(&request.role);
-        let content = content.ok_or_else(|| ApiError::field("role", "no content has this role"))?;
+        let content = record
+            .content
+            .get(&request.role)
+            .ok_or_else(|| ApiError::field("role", "no content has this role"))?;
         let value = self
             .ledger
             .reader
@@ -92,6 +96,7 @@ impl<E: Env> Api<E> {
             let message = "the content is missing or damaged on this node";
             ApiError::new(ErrorCode::StorageDamaged, message)
         })?;
+
         let seq = Seq(request.seq);
         let known = TreeSize(request.known_size);
         let anchor = self.anchor(known, &[seq], None)?;

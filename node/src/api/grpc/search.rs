@@ -1,6 +1,6 @@
 //! Searches in the index of names: the pages of `Find`, and `candor.record.v1.SearchService`.
 
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{Index, Key, Prefix, model_name, names};
@@ -11,6 +11,7 @@ use candor_proto::record_v1::{BatchFindRequest, BatchFindResponse, FindRequest, 
 
 use super::Api;
 use super::call::Call;
+use super::convert::parse_entry;
 use super::pages::{page_size, page_token};
 use super::period;
 use super::proofs::Anchor;
@@ -34,7 +35,7 @@ const INDEX_BATCH: usize = 256;
 const INDEX_BATCH_FIRST: usize = 16;
 
 /// A valid search.
-pub(super) struct Search {
+pub(super) struct SearchQuery {
     filters: Vec<(Index, String)>,
     page_size: usize,
 }
@@ -48,7 +49,7 @@ pub(super) struct Budget {
     is_late: bool,
 }
 
-impl Search {
+impl SearchQuery {
     pub(super) fn parse(request: &FindRequest) -> Result<Self, ApiError> {
         Ok(Self {
             filters: parse_filters(request)?,
@@ -59,11 +60,12 @@ impl Search {
     /// Returns the subject that every match has, if there is one. Only records have a kind, and a
     /// record names no decision but its subject.
     fn subject(&self) -> Option<Subject> {
-        let name = |index| self.filters.iter().find(|(by, _)| *by == index);
-        let (_, id) = name(Index::Kind).and(name(Index::Decision))?;
-        name_problem(id)
-            .is_none()
-            .then(|| Subject::Decision(id.clone()))
+        let has_kind = self.filters.iter().any(|(by, _)| *by == Index::Kind);
+        let (_, id) = self.filters.iter().find(|(by, _)| *by == Index::Decision)?;
+        if !has_kind || name_problem(id).is_some() {
+            return None;
+        }
+        Some(Subject::Decision(id.clone()))
     }
 }
 
@@ -82,11 +84,13 @@ impl<E: Env> Api<E> {
         let searches = parse_batch(&request.searches)?;
         let known = TreeSize(request.known_size);
         let anchor = self.search_anchor(known).await?;
+
         let mut results = Vec::new();
         let mut budget = Budget::default();
         for search in &searches {
-            let page = self.search_page(call, search, None, anchor.as_ref(), &mut budget);
-            let page = page.await?;
+            let page = self
+                .search_page(call, search, None, anchor.as_ref(), &mut budget)
+                .await?;
             if budget.is_late && page.entries.is_empty() && !results.is_empty() {
                 // It may have ended before its first entry, and then has no token.
                 break;
@@ -117,13 +121,14 @@ impl<E: Env> Api<E> {
     pub(super) async fn search_page(
         &self,
         call: &Call,
-        search: &Search,
+        search: &SearchQuery,
         mut after: Option<Seq>,
         anchor: Option<&Anchor>,
         budget: &mut Budget,
     ) -> Result<FindResult, ApiError> {
         let tenant = &call.principal.tenant;
         let filters = &search.filters;
+
         // Searches for duplicates mostly name new cases. The state's Bloom filter rules those out
         // without a scan of the index.
         if let Some(subject) = search.subject()
@@ -133,41 +138,42 @@ impl<E: Env> Api<E> {
         }
 
         let mut entries = Vec::new();
-        let mut more = true;
-        'page: while more {
-            let seqs = self.indexed(tenant, filters, after)?;
-            more = seqs.len() == INDEX_BATCH;
+        let mut has_more = true;
+        'page: while has_more {
+            let seqs = self.scan_index(tenant, filters, after)?;
+            has_more = seqs.len() == INDEX_BATCH;
             for seq in seqs {
                 budget.is_late = budget.scanned > 0 && self.is_too_late_for(call, seq);
                 if entries.len() >= search.page_size || budget.is_spent() {
-                    more = true;
+                    has_more = true;
                     break 'page;
                 }
 
                 after = Some(seq);
                 budget.scanned += 1;
                 let line = self.read_entry(call, seq).await?;
-                let place = period::place_of(&call.principal, &line)?;
-                if place.is_lt() {
+                let relative_to_period = period::compare_to_period(&call.principal, &line)?;
+                if relative_to_period.is_lt() {
                     // Times never decrease, so all further entries are too old as well.
-                    more = false;
+                    has_more = false;
                     break 'page;
                 }
-                if place.is_eq() && matches_filters(&line, filters)? {
+                if relative_to_period.is_eq() && matches_filters(&line, filters)? {
                     budget.bytes += line.len();
                     entries.push(self.proof(seq, Some(line), anchor)?);
                 }
             }
         }
 
+        let resume_after = if has_more { after } else { None };
         Ok(FindResult {
             entries,
-            next_page_token: page_token(anchor, after.filter(|_| more)),
+            next_page_token: page_token(anchor, resume_after),
         })
     }
 
     /// Returns a batch of the entries that match the first filter, newest first.
-    fn indexed(
+    fn scan_index(
         &self,
         tenant: &str,
         filters: &[(Index, String)],
@@ -185,6 +191,7 @@ impl<E: Env> Api<E> {
             name: name.clone(),
             seq,
         });
+
         let mut seqs = Vec::new();
         let mut batch = INDEX_BATCH_FIRST;
         while seqs.len() < INDEX_BATCH {
@@ -195,7 +202,8 @@ impl<E: Env> Api<E> {
                 Key::Indexed { seq, .. } => Some(*seq),
                 _ => None,
             }));
-            (last, batch) = (keys.into_iter().next_back(), INDEX_BATCH);
+            last = keys.into_iter().next_back();
+            batch = INDEX_BATCH;
             if is_last {
                 break;
             }
@@ -204,7 +212,7 @@ impl<E: Env> Api<E> {
     }
 }
 
-fn parse_batch(requests: &[FindRequest]) -> Result<Vec<Search>, ApiError> {
+fn parse_batch(requests: &[FindRequest]) -> Result<Vec<SearchQuery>, ApiError> {
     let expected = || format!("expected 1 to {SEARCHES_MAX}, found {}", requests.len());
     if requests.is_empty() {
         return Err(ApiError::field("searches", expected()));
@@ -216,7 +224,7 @@ fn parse_batch(requests: &[FindRequest]) -> Result<Vec<Search>, ApiError> {
 
     let parse = |(number, request): (usize, &FindRequest)| {
         let search = match request.page_token.as_str() {
-            "" => Search::parse(request),
+            "" => SearchQuery::parse(request),
             _ => Err(ApiError::field("page_token", "only `Find` takes a token")),
         };
         search
@@ -238,6 +246,7 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
         (name, "") => model_name(name),
         (name, version) => format!("{}/{}", model_name(name), model_name(version)),
     };
+
     let names = [
         (Index::Decision, request.decision.clone()),
         (Index::Trace, request.trace_id.clone()),
@@ -246,8 +255,10 @@ fn parse_filters(request: &FindRequest) -> Result<Vec<(Index, String)>, ApiError
         (Index::Actor, request.actor.clone()),
         (Index::Kind, request.kind.clone()),
     ];
-    let filters = names.into_iter().filter(|(_, name)| !name.is_empty());
-    let mut filters: Vec<_> = filters.collect();
+    let mut filters: Vec<_> = names
+        .into_iter()
+        .filter(|(_, name)| !name.is_empty())
+        .collect();
 
     // Model lifecycle records are few, while one model may have made millions of decisions.
     if request.kind == "model" {
@@ -270,8 +281,7 @@ fn matches_filters(line: &[u8], filters: &[(Index, String)]) -> Result<bool, Api
     if filters.len() == 1 {
         return Ok(true);
     }
-    let entry = Entry::parse(line)
-        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
+    let entry = parse_entry(line)?;
     let names = names(&entry);
     Ok(filters.iter().all(|name| names.contains(name)))
 }

@@ -11,7 +11,7 @@ use candor_proto::error_metadata;
 use tokio::time::Instant;
 
 use super::call::Call;
-use super::convert::At;
+use super::convert::FieldPrefix;
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Principal;
@@ -21,8 +21,8 @@ use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 /// An operation that is waiting for its outcome.
-pub(super) struct Queued {
-    at: At,
+pub(super) struct QueuedOperation {
+    at: FieldPrefix,
     subject: Subject,
     /// Whether the subject has no entries yet.
     is_new: bool,
@@ -33,7 +33,7 @@ pub(super) struct Queued {
 
 /// An operation that has been applied.
 #[derive(Clone, Debug)]
-pub(super) struct Submitted {
+pub(super) struct AppliedOperation {
     /// The entry's subject, in its ledger notation.
     pub(super) subject: String,
     pub(super) outcome: Outcome,
@@ -44,7 +44,7 @@ pub(super) struct Submitted {
     pub(super) ledger_time: Micros,
 }
 
-impl Submitted {
+impl AppliedOperation {
     /// Returns the write entry of a hit, which must be sealed before the value is served.
     pub(super) fn write_seq(&self) -> Option<Seq> {
         match &self.outcome {
@@ -62,25 +62,33 @@ impl<E: Env> Api<E> {
         request_id: &str,
         operation: Operation,
         waits_for: WaitsFor,
-    ) -> Result<Submitted, ApiError> {
+    ) -> Result<AppliedOperation, ApiError> {
         let log = self.log();
         let operation = (operation, None);
-        let queued = self.queue(call, &log, request_id, operation, waits_for, At::Call)?;
-        self.decided(call, queued, &mut BTreeSet::new()).await
+        let queued = self.queue(
+            call,
+            &log,
+            request_id,
+            operation,
+            waits_for,
+            FieldPrefix::Call,
+        )?;
+        self.wait_for_outcome(call, queued, &mut BTreeSet::new())
+            .await
     }
 
     /// Waits for the outcomes of several queued operations.
     pub(super) async fn wait_for_outcomes(
         &self,
         call: &Call,
-        queued: Vec<Result<Queued, ApiError>>,
-    ) -> Vec<Result<Submitted, ApiError>> {
+        queued: Vec<Result<QueuedOperation, ApiError>>,
+    ) -> Vec<Result<AppliedOperation, ApiError>> {
         let mut decided = Vec::with_capacity(queued.len());
         let mut created = BTreeSet::new();
         // Operations are decided in the order in which they were queued.
         for queued in queued {
             decided.push(match queued {
-                Ok(queued) => self.decided(call, queued, &mut created).await,
+                Ok(queued) => self.wait_for_outcome(call, queued, &mut created).await,
                 Err(error) => Err(error),
             });
         }
@@ -96,8 +104,8 @@ impl<E: Env> Api<E> {
         request_id: &str,
         (operation, value): (Operation, Option<Bytes>),
         waits_for: WaitsFor,
-        at: At,
-    ) -> Result<Queued, ApiError> {
+        at: FieldPrefix,
+    ) -> Result<QueuedOperation, ApiError> {
         let request_id = RequestId::parse(request_id)
             .map_err(|cause| ApiError::field(format!("{at}request_id"), cause.to_string()))?;
         let Principal { tenant, actor, .. } = &call.principal;
@@ -107,6 +115,7 @@ impl<E: Env> Api<E> {
             request_id,
             operation,
         };
+
         let log = log.as_ref().map_err(ApiError::clone)?;
         request
             .validate(&log.origin, &log.params)
@@ -149,7 +158,7 @@ impl<E: Env> Api<E> {
             ),
             None => self.cluster.queue_request(request, value, waits_for),
         };
-        Ok(Queued {
+        Ok(QueuedOperation {
             at,
             subject,
             is_new,
@@ -161,12 +170,12 @@ impl<E: Env> Api<E> {
 
     /// Waits for an outcome. `created` holds the subjects that this call has created, because each
     /// of their operations was queued as new.
-    async fn decided(
+    async fn wait_for_outcome(
         &self,
         call: &Call,
-        queued: Queued,
+        queued: QueuedOperation,
         created: &mut BTreeSet<Subject>,
-    ) -> Result<Submitted, ApiError> {
+    ) -> Result<AppliedOperation, ApiError> {
         let applied = tokio::time::timeout_at(call.deadline, queued.pending.decided())
             .await
             .map_err(|_| {
@@ -176,6 +185,7 @@ impl<E: Env> Api<E> {
             // Only the precondition of a change to the register denies access.
             .inspect_err(|error| self.record_denial(BATCH_ADD, Some(&call.principal), error))
             .map_err(|error| self.with_leader(error))?;
+
         let subject = queued.subject.to_string();
         if queued.is_new && applied.line.is_some() && created.insert(queued.subject) {
             let now = self.cluster.env.monotonic();
@@ -193,10 +203,11 @@ impl<E: Env> Api<E> {
         operations
             .get_or_create(&[("op", op), ("outcome", name)])
             .inc();
+
         reject_unrecorded(&applied.outcome, ledger_time, queued.at)?;
 
         let line = applied.line.map(|(_, line)| line);
-        let mut submitted = Submitted {
+        let mut submitted = AppliedOperation {
             subject,
             outcome: applied.outcome,
             seq,
@@ -210,7 +221,11 @@ impl<E: Env> Api<E> {
 
     /// Fetches the archived entries that a response needs: the write of a hit, or the original
     /// entry of a repeated request.
-    async fn fetch_archived(&self, call: &Call, submitted: &mut Submitted) -> Result<(), ApiError> {
+    async fn fetch_archived(
+        &self,
+        call: &Call,
+        submitted: &mut AppliedOperation,
+    ) -> Result<(), ApiError> {
         let archived = self.ledger.reader.archived_size();
         if let Some(seq) = submitted.seq.filter(|seq| archived.covers(*seq)) {
             submitted.line = Some(self.read_entry(call, seq).await?);
@@ -231,7 +246,12 @@ impl<E: Env> Api<E> {
         subject: &Subject,
         now: Instant,
     ) -> Result<bool, ApiError> {
-        if self.ledger.state.read().knows(&principal.tenant, subject)? {
+        if self
+            .ledger
+            .state
+            .read()
+            .has_subject(&principal.tenant, subject)?
+        {
             return Ok(false);
         }
 
@@ -251,7 +271,11 @@ impl<E: Env> Api<E> {
 }
 
 /// Turns an outcome that left no entry into an error. Such a request had no effect.
-fn reject_unrecorded(outcome: &Outcome, ledger_time: Micros, at: At) -> Result<(), ApiError> {
+fn reject_unrecorded(
+    outcome: &Outcome,
+    ledger_time: Micros,
+    at: FieldPrefix,
+) -> Result<(), ApiError> {
     let (code, message) = match outcome {
         Outcome::RequestIdAhead { .. } => (
             ErrorCode::RequestIdAhead,
@@ -281,6 +305,7 @@ fn reject_unrecorded(outcome: &Outcome, ledger_time: Micros, at: At) -> Result<(
         }
         _ => return Ok(()),
     };
+
     let error = ApiError::at(code, format!("{at}request_id"), message);
     Err(error.with(error_metadata::LEDGER_TIME, ledger_time))
 }

@@ -4,12 +4,12 @@
 use candor_ledger::entry::tenant::{self, Change, Register};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{Operation, RULES_V4, Request, StateView as _, register};
-use candor_proto::error_metadata;
 use candor_proto::record_v1::tenant_service_server::TenantService;
 use candor_proto::record_v1::{GetRegisterRequest, GetRegisterResponse};
 
 use super::Api;
 use super::call::Call;
+use super::proofs::not_sealed;
 use super::validation::is_repeated;
 use crate::api::principal::Right;
 use crate::commit::precondition::{Precondition, Refusal};
@@ -30,9 +30,7 @@ impl<E: Env> Api<E> {
         if let Some(&last) = seqs.last()
             && !self.wait_for_seal(Some(last), None, call.deadline).await
         {
-            let message = format!("entry {last} is committed and not sealed yet");
-            let error = ApiError::new(ErrorCode::NotSealed, message);
-            return Err(error.with(error_metadata::SEQ, last));
+            return Err(not_sealed(last));
         }
 
         let known = TreeSize(request.known_size);
@@ -71,6 +69,7 @@ impl<E: Env> Api<E> {
         let state = self.ledger.state.clone();
         let request = request.clone();
         let is_new_ledger = self.cluster.genesis_rules() >= RULES_V4;
+
         let (precondition, refusal) = Precondition::new(move || {
             let state = state.read();
             let register = state.register(&request.tenant)?;
@@ -86,10 +85,16 @@ impl<E: Env> Api<E> {
 
 /// Returns whether a change creates the register with the ledger's defaults, or adds its first key.
 fn is_first_use(register: &Register, change: &Change, is_new_ledger: bool) -> bool {
-    let setting = (register.changes() == 0).then_some(is_new_ledger);
+    // Only the change that creates the register states its settings.
+    let expected_setting = if register.changes() == 0 {
+        Some(is_new_ledger)
+    } else {
+        None
+    };
     register.keys().is_empty()
         && change.retire.is_none()
-        && [change.strict, change.fold_case] == [setting; 2]
+        && change.strict == expected_setting
+        && change.fold_case == expected_setting
 }
 
 methods! {

@@ -14,7 +14,7 @@ use candor_schemas::Verdict;
 use candor_schemas::personal::{CONTENT_DIGESTS, is_person_alias};
 
 use super::Api;
-use super::convert::{At, NOT_A_PSEUDONYM};
+use super::convert::{FieldPrefix, NOT_A_PSEUDONYM};
 use crate::cluster::events;
 use crate::data::state::LiveState;
 use crate::env::Env;
@@ -26,10 +26,15 @@ const NOT_KEYED: &str = "is not under a registered tenant key, although the tena
 const KEY_ROLE: &str = "key";
 
 /// A refused field of a request, and its problem.
-type Checked = Result<(), (String, String)>;
+struct InvalidField {
+    field: String,
+    problem: String,
+}
+
+type CheckResult = Result<(), InvalidField>;
 
 /// The settings by which a tenant's request is checked.
-struct Checks<'a> {
+struct Validator<'a> {
     rules: u32,
     register: &'a Register,
     /// Whether to refuse what released clients could write.
@@ -38,7 +43,12 @@ struct Checks<'a> {
 
 impl<E: Env> Api<E> {
     /// Checks a record or cache write.
-    pub(super) fn validate(&self, request: &Request, rules: u32, at: At) -> Result<(), ApiError> {
+    pub(super) fn validate(
+        &self,
+        request: &Request,
+        rules: u32,
+        at: FieldPrefix,
+    ) -> Result<(), ApiError> {
         let is_write = matches!(
             request.operation,
             Operation::AddRecord(_) | Operation::Set(_)
@@ -48,18 +58,20 @@ impl<E: Env> Api<E> {
         if !is_write || request.tenant == events::TENANT {
             return Ok(());
         }
+
         let register = self.ledger.state.read().register(&request.tenant)?;
         let is_strict = if register.changes() > 0 {
             register.is_strict()
         } else {
             self.cluster.genesis_rules() >= RULES_V4
         };
-        let checks = Checks {
+        let validator = Validator {
             rules,
             register: &register,
             is_strict,
         };
-        let Err((field, problem)) = checks.operation(&request.operation) else {
+        let Err(InvalidField { field, problem }) = validator.check_operation(&request.operation)
+        else {
             return Ok(());
         };
 
@@ -83,17 +95,19 @@ pub(super) fn is_repeated(state: &LiveState, request: &Request) -> Result<bool, 
     Ok(matches!(known, Some(Record::Request(known)) if Some(known.digest) == request.digest()))
 }
 
-impl Checks<'_> {
-    fn operation(&self, operation: &Operation) -> Checked {
+impl Validator<'_> {
+    fn check_operation(&self, operation: &Operation) -> CheckResult {
         match operation {
-            Operation::AddRecord(add) => self.record(add),
-            Operation::Set(set) => self.write(set),
+            Operation::AddRecord(add) => self.check_record(add),
+            Operation::Set(set) => self.check_write(set),
             _ => Ok(()),
         }
     }
 
-    fn record(&self, add: &AddRecord) -> Checked {
-        if let Some(field) = add.field_of_version_4().filter(|_| self.rules < RULES_V4) {
+    fn check_record(&self, add: &AddRecord) -> CheckResult {
+        if self.rules < RULES_V4
+            && let Some(field) = add.field_of_version_4()
+        {
             let problem = format!(
                 "requires version 4 of the ledger's rules, but version {} is in force: run \
                  `candor cluster upgrade`",
@@ -103,21 +117,22 @@ impl Checks<'_> {
         }
 
         check_persons(&add.record)?;
-        self.schema(add)?;
+        self.check_schema(add)?;
         if add.schema == "candor.model/1" && !matches!(add.subject, Subject::Model(_)) {
             return refuse("subject", "a model's event needs `model:<name>/<version>`");
         }
+
         if self.is_strict {
             check_aliases(&add.record)?;
         }
         if requires_keys(self.register) {
             check_digests(&add.record)?;
-            self.contents(add)?;
+            self.check_contents(add)?;
         }
         Ok(())
     }
 
-    fn schema(&self, add: &AddRecord) -> Checked {
+    fn check_schema(&self, add: &AddRecord) -> CheckResult {
         let check = if self.is_strict {
             candor_schemas::check_text
         } else {
@@ -139,7 +154,7 @@ impl Checks<'_> {
 
     /// Checks that each content is encrypted: with a usable key, or with the record's own key,
     /// which in turn is.
-    fn contents(&self, add: &AddRecord) -> Checked {
+    fn check_contents(&self, add: &AddRecord) -> CheckResult {
         let has_own_key = add.content.contains_key(KEY_ROLE);
         let is_protected = add.content.iter().all(|(role, content)| {
             if has_own_key && role != KEY_ROLE {
@@ -151,7 +166,7 @@ impl Checks<'_> {
         require(is_protected, "contents", NOT_KEYED)
     }
 
-    fn write(&self, set: &Set) -> Checked {
+    fn check_write(&self, set: &Set) -> CheckResult {
         let is_a_case = set.told.decision.as_deref() != Some(tenant::DECISION);
         require(
             is_a_case,
@@ -175,19 +190,15 @@ impl Checks<'_> {
             )?;
         }
 
-        let mut originals = set
-            .semantic
-            .iter()
-            .map(|it| it.original_prompt_hash.to_string());
-        require(
-            originals.all(|it| is_keyed(&it)),
-            "original_prompt_hash",
-            NOT_KEYED,
-        )
+        if let Some(semantic) = &set.semantic {
+            let hash = semantic.original_prompt_hash.to_string();
+            require(is_keyed(&hash), "original_prompt_hash", NOT_KEYED)?;
+        }
+        Ok(())
     }
 }
 
-fn check_persons(record: &Object) -> Checked {
+fn check_persons(record: &Object) -> CheckResult {
     let is_pseudonym = |value: &Value| {
         value
             .as_str()
@@ -205,18 +216,20 @@ fn check_persons(record: &Object) -> Checked {
         return Ok(());
     };
     let field = "record.candor_persons";
-    let Some(others) = others.as_array().filter(|_| first.is_some()) else {
-        return refuse(
+    match others.as_array() {
+        Some(others) if first.is_some() => {
+            require(others.iter().all(is_pseudonym), field, NOT_A_PSEUDONYM)
+        }
+        _ => refuse(
             field,
             "expected a list of the persons after the one in `person`",
-        );
-    };
-    require(others.iter().all(is_pseudonym), field, NOT_A_PSEUDONYM)
+        ),
+    }
 }
 
 /// Refuses a field that the SDK would have turned into `person`, because no search would find it.
 /// Beside a `person`, such a field is a custom one, which a client may list as permanent.
-fn check_aliases(record: &Object) -> Checked {
+fn check_aliases(record: &Object) -> CheckResult {
     if record.get("person").is_some() {
         return Ok(());
     }
@@ -227,17 +240,19 @@ fn check_aliases(record: &Object) -> Checked {
         _ => false,
     });
     let problem = "names a person: put their pseudonym in `person` instead";
-    alias.map_or(Ok(()), |(name, _)| {
-        refuse(format!("record.{name}"), problem)
-    })
+    match alias {
+        Some((name, _)) => refuse(format!("record.{name}"), problem),
+        None => Ok(()),
+    }
 }
 
 /// Refuses an unkeyed hash in the fields that the SDK keys.
-fn check_digests(record: &Object) -> Checked {
+fn check_digests(record: &Object) -> CheckResult {
     let is_hash = |text: &str| {
         let hex = text.rsplit(':').next().unwrap_or(text);
         hex.len() >= 32 && hex.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
+
     let unkeyed = CONTENT_DIGESTS
         .into_iter()
         .chain(["source_id"])
@@ -245,10 +260,13 @@ fn check_digests(record: &Object) -> Checked {
             let text = record.get(name).and_then(Value::as_str);
             text.is_some_and(|text| is_hash(text) && !is_keyed(text))
         });
-    unkeyed.map_or(Ok(()), |name| refuse(format!("record.{name}"), NOT_KEYED))
+    match unkeyed {
+        Some(name) => refuse(format!("record.{name}"), NOT_KEYED),
+        None => Ok(()),
+    }
 }
 
-fn require(condition: bool, field: &str, problem: &str) -> Checked {
+fn require(condition: bool, field: &str, problem: &str) -> CheckResult {
     if condition {
         Ok(())
     } else {
@@ -256,6 +274,9 @@ fn require(condition: bool, field: &str, problem: &str) -> Checked {
     }
 }
 
-fn refuse(field: impl Into<String>, problem: impl Into<String>) -> Checked {
-    Err((field.into(), problem.into()))
+fn refuse(field: impl Into<String>, problem: impl Into<String>) -> CheckResult {
+    Err(InvalidField {
+        field: field.into(),
+        problem: problem.into(),
+    })
 }

@@ -37,8 +37,9 @@ where
         if let Ok(stream) = stream {
             let routes = Extension(stream.connect_info()).layer(routes.clone());
             let service = TowerToHyperService::new(routes);
-            let connection = builder.serve_connection(TokioIo::new(stream), service);
-            let connection = connection.into_owned();
+            let connection = builder
+                .serve_connection(TokioIo::new(stream), service)
+                .into_owned();
             let stopping = stopping.clone();
             connections.spawn(async move {
                 let mut connection = pin!(connection);
@@ -56,6 +57,7 @@ where
         std::future::ready(())
     });
     accepting.await;
+
     stopping.cancel();
     connections.close();
     connections.wait().await;
@@ -68,7 +70,7 @@ mod tests {
     use std::io;
     use std::net::SocketAddr;
 
-    use candor_proto::tls::Door;
+    use candor_proto::tls::Listener as Port;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
     use tokio::sync::watch;
     use tokio::time::timeout;
@@ -98,12 +100,12 @@ mod tests {
     }
 
     /// Sends `sent` and then nothing. Returns whether the server closed the connection in time.
-    async fn is_closed(door: Door, sent: &str) -> bool {
+    async fn is_closed(port: Port, sent: &str) -> bool {
         let (mut client, server) = tokio::io::duplex(1 << 16);
         let closer = ConnectionCloser::new(watch::channel(false).1);
-        let incoming = incoming(OneConnection(Some(server)), door, None, &closer);
+        let incoming = incoming(OneConnection(Some(server)), port, None, &closer);
         let serving = async {
-            if matches!(door, Door::Http) {
+            if matches!(port, Port::Http) {
                 return serve(incoming, Router::new(), pending()).await;
             }
             let service = tonic_health::server::health_reporter().1;
@@ -121,18 +123,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn every_port_closes_a_connection_that_never_completes_a_request() {
-        for door in [Door::Http, Door::Clients, Door::Peers] {
+        for port in [Port::Http, Port::Clients, Port::Peers] {
             for sent in ["", "PRI * HTTP/2"] {
-                assert!(is_closed(door, sent).await, "{door:?} {sent:?}");
+                assert!(is_closed(port, sent).await, "{port:?} {sent:?}");
             }
         }
 
         let half = "GET /livez HTTP/1.1\r\nhost: node\r\n";
         for sent in [half, &format!("{half}\r\n"), PREFACE] {
-            assert!(is_closed(Door::Http, sent).await, "{sent:?}");
+            assert!(is_closed(Port::Http, sent).await, "{sent:?}");
         }
 
         // The deadline ends with the preface: a peer's idle channel stays open.
-        assert!(!is_closed(Door::Peers, PREFACE).await);
+        assert!(!is_closed(Port::Peers, PREFACE).await);
     }
 }

@@ -9,7 +9,7 @@ mod tiles;
 
 use std::sync::Arc;
 
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -43,7 +43,7 @@ pub async fn serve<E: Env>(
     connections::serve(incoming, routes, stop).await;
 }
 
-async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
+async fn readyz<E: Env>(State(api): State<Arc<Api<E>>>) -> Response {
     let reasons = api.readiness_alarms();
     if reasons.is_empty() {
         return "ready\n".into_response();
@@ -53,7 +53,7 @@ async fn readyz<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
 }
 
 async fn metrics<E: Env>(
-    Shared(api): Shared<Arc<Api<E>>>,
+    State(api): State<Arc<Api<E>>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Response {
@@ -76,6 +76,7 @@ async fn metrics<E: Env>(
 fn error_response<E: Env>(api: &Api<E>, error: &ApiError) -> Response {
     api.record_error(error);
     let body = json!({ "code": error.code.as_str(), "message": error.message });
+
     let mut headers = HeaderMap::new();
     let mut set_header = |name, value| headers.insert(name, HeaderValue::from_static(value));
     set_header(header::CONTENT_TYPE, "application/json");
@@ -110,7 +111,8 @@ fn authorize_request<E: Env>(
     headers: &HeaderMap,
     caller: &Caller,
 ) -> Result<(), ApiError> {
-    let authorization = headers.get(header::AUTHORIZATION);
-    let authorization = authorization.and_then(|header| header.to_str().ok());
+    let authorization = headers
+        .get(header::AUTHORIZATION)
+        .and_then(|header| header.to_str().ok());
     api.authorize(route, authorization, caller).map(drop)
 }

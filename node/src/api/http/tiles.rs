@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::Extension;
-use axum::extract::State as Shared;
+use axum::extract::State;
 use axum::http::{HeaderMap, Uri, header};
 use axum::response::{IntoResponse, Response};
 use candor_ledger::ids::{Seq, TreeSize};
@@ -25,7 +25,7 @@ const CACHE_PUBLIC: &str = "public, max-age=31536000, immutable";
 const CACHE_PRIVATE: &str = "private, max-age=31536000, immutable";
 
 /// Handles `/checkpoint`, which returns the latest checkpoint.
-pub(super) async fn newest_checkpoint<E: Env>(Shared(api): Shared<Arc<Api<E>>>) -> Response {
+pub(super) async fn newest_checkpoint<E: Env>(State(api): State<Arc<Api<E>>>) -> Response {
     let newest = api.ledger.reader.latest_checkpoint().map_err(Into::into);
     let note = newest.map(|newest| newest.map(|(_, note)| note));
     note_response(&api, note, "there is no checkpoint yet", CACHE_BRIEFLY)
@@ -33,18 +33,20 @@ pub(super) async fn newest_checkpoint<E: Env>(Shared(api): Shared<Arc<Api<E>>>) 
 
 /// Handles `/checkpoint/<size>`, an extension of the specification that returns a stored
 /// checkpoint. An auditor requests it when its replay reaches a seal.
-pub(super) async fn checkpoint<E: Env>(Shared(api): Shared<Arc<Api<E>>>, uri: Uri) -> Response {
+pub(super) async fn checkpoint<E: Env>(State(api): State<Arc<Api<E>>>, uri: Uri) -> Response {
     let size = uri.path().strip_prefix("/checkpoint/").unwrap_or_default();
-    let parsed = size.parse().ok();
-    let parsed = parsed.filter(|number: &u64| number.to_string() == size);
-    let note = parsed
-        .ok_or_else(|| {
-            ApiError::new(
-                ErrorCode::UnknownCheckpoint,
-                "expected `/checkpoint/<size>`",
-            )
-        })
-        .and_then(|size| Ok(api.ledger.reader.checkpoint(TreeSize(size))?));
+    let note = match size.parse::<u64>() {
+        // Only the canonical spelling counts, not `+7` or `007`.
+        Ok(number) if number.to_string() == size => api
+            .ledger
+            .reader
+            .checkpoint(TreeSize(number))
+            .map_err(ApiError::from),
+        _ => Err(ApiError::new(
+            ErrorCode::UnknownCheckpoint,
+            "expected `/checkpoint/<size>`",
+        )),
+    };
     note_response(
         &api,
         note,
@@ -75,7 +77,7 @@ fn note_response<E: Env>(
 
 /// Handles `/tile/...`. The path is not percent-decoded, so an escaped variant matches no tile.
 pub(super) async fn tile<E: Env>(
-    Shared(api): Shared<Arc<Api<E>>>,
+    State(api): State<Arc<Api<E>>>,
     Extension(caller): Extension<Caller>,
     uri: Uri,
     headers: HeaderMap,
@@ -84,12 +86,13 @@ pub(super) async fn tile<E: Env>(
     let read = async {
         let tile = TileId::parse(path)
             .map_err(|error| ApiError::new(ErrorCode::UnknownTile, error.to_string()))?;
-        Ok((tile.kind, read_tile(&api, tile, (&headers, &caller)).await?))
+        Ok((tile.kind, read_tile(&api, tile, &headers, &caller).await?))
     };
     let (kind, bytes) = match read.await {
         Ok(result) => result,
         Err(error) => return error_response(&api, &error),
     };
+
     let cache_control = match kind {
         TileKind::Entries => CACHE_PRIVATE,
         TileKind::Hashes(_) => CACHE_PUBLIC,
@@ -104,20 +107,23 @@ pub(super) async fn tile<E: Env>(
 async fn read_tile<E: Env>(
     api: &Api<E>,
     tile: TileId,
-    (headers, caller): (&HeaderMap, &Caller),
+    headers: &HeaderMap,
+    caller: &Caller,
 ) -> Result<Vec<u8>, ApiError> {
     if tile.kind == TileKind::Entries {
         authorize_request(api, ENTRY_TILES, headers, caller)?;
     }
-
     api.require_membership()?;
+
     // Serve only sealed entries, because no checkpoint covers the others yet.
     let reader = &api.ledger.reader;
     let sealed = reader.newest_checkpoint().unwrap_or(TreeSize(0));
-    let level = tile.tree_level().filter(|_| tile.is_within(sealed));
-    let Some(level) = level else {
-        let message = format!("the sealed tree of {sealed} entries has no `{tile}`");
-        return Err(ApiError::new(ErrorCode::UnknownTile, message));
+    let level = match tile.tree_level() {
+        Some(level) if tile.is_within(sealed) => level,
+        _ => {
+            let message = format!("the sealed tree of {sealed} entries has no `{tile}`");
+            return Err(ApiError::new(ErrorCode::UnknownTile, message));
+        }
     };
 
     let mut bytes = Vec::new();

@@ -52,9 +52,10 @@ impl SeenBoots {
         } else {
             &mut seen.sent
         };
-        if slot.replace(boot_id.to_owned()).as_deref() == Some(boot_id) {
+        if slot.as_deref() == Some(boot_id) {
             return;
         }
+        *slot = Some(boot_id.to_owned());
 
         while self.0.len() > PEERS_MAX {
             self.0.pop_first();
@@ -63,11 +64,11 @@ impl SeenBoots {
     }
 
     pub(super) fn contains(&self, boot_id: &str) -> bool {
-        let ids = self
-            .0
+        self.0
             .values()
-            .flat_map(|seen| [&seen.confirmed, &seen.sent]);
-        ids.flatten().any(|id| id == boot_id)
+            .flat_map(|seen| [&seen.confirmed, &seen.sent])
+            .flatten()
+            .any(|id| id == boot_id)
     }
 
     /// Saves the file. A failure is only logged, because the file matters only after 64 starts and

@@ -21,7 +21,8 @@ pub(crate) fn is_authorized(current: &SigningKeys, next: &KeySet, proof: &[u8]) 
 }
 
 fn mac(current: &SigningKeys, next: &KeySet) -> SimpleHmac<Sha3_256> {
-    let mac = SimpleHmac::<Sha3_256>::new_from_slice(current.to_secret_text().as_bytes());
-    let mac = mac.expect("invariant: HMAC takes keys of any length");
-    mac.chain_update(CONTEXT).chain_update(next.id())
+    SimpleHmac::<Sha3_256>::new_from_slice(current.to_secret_text().as_bytes())
+        .expect("invariant: HMAC takes keys of any length")
+        .chain_update(CONTEXT)
+        .chain_update(next.id())
 }

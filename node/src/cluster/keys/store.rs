@@ -10,12 +10,13 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use candor_ledger::rules::LogState;
 use candor_ledger::signature::SigningKeys;
 use candor_ledger::text;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::{LOG_KEY_PATH, encrypted};
@@ -39,7 +40,7 @@ pub(crate) struct ConfiguredSecrets {
 }
 
 #[derive(Default)]
-enum Protection {
+enum KeyProtection {
     #[default]
     Plain,
     Passphrase(Zeroizing<String>),
@@ -52,19 +53,19 @@ enum Protection {
 #[derive(Default)]
 pub(crate) struct KeyStore {
     pub(crate) ring: Keyring,
-    protection: Protection,
+    protection: KeyProtection,
     configured: Option<KeySetId>,
     is_configured_retired: AtomicBool,
     /// Held while files are changed.
-    files: Mutex<Files>,
+    files: Mutex<KeyFiles>,
 }
 
 #[derive(Default)]
-struct Files {
+struct KeyFiles {
     /// The set that a start loads first: from `keys/log.key`, or from `keys.log` without a copy.
     primary: Option<KeySetId>,
     /// The sets in readable files of their own.
-    further: BTreeSet<KeySetId>,
+    additional: BTreeSet<KeySetId>,
 }
 
 impl KeyStore {
@@ -83,19 +84,19 @@ impl KeyStore {
     ) -> io::Result<Self> {
         let store = Self {
             protection: match &configured.passphrase {
-                _ if is_copied => Protection::Plain,
-                Some(passphrase) => Protection::Passphrase(passphrase.clone()),
-                None => Protection::ConfiguredKeys(primary.to_secret_text()),
+                _ if is_copied => KeyProtection::Plain,
+                Some(passphrase) => KeyProtection::Passphrase(passphrase.clone()),
+                None => KeyProtection::ConfiguredKeys(primary.to_secret_text()),
             },
             configured: configured.keys.as_ref().map(|keys| keys.key_set().id()),
             ..Self::default()
         };
-        store.lock().primary = Some(primary.key_set().id());
+        store.files.lock().primary = Some(primary.key_set().id());
         for keys in [primary].into_iter().chain(&configured.keys) {
             store.ring.insert(Arc::clone(keys));
         }
 
-        for name in names(disk)? {
+        for name in list_key_files(disk)? {
             let path = format!("{DIRECTORY}/{name}");
             if !path.ends_with(PLAIN) && !path.ends_with(ENCRYPTED) {
                 continue;
@@ -109,7 +110,7 @@ impl KeyStore {
 
             match store.read(disk, &path) {
                 Ok(keys) => {
-                    store.lock().further.insert(keys.key_set().id());
+                    store.files.lock().additional.insert(keys.key_set().id());
                     store.ring.insert(Arc::new(keys));
                 }
                 Err(error) => tracing::warn!(file = path, problem = %error, "ignoring a key file"),
@@ -120,9 +121,10 @@ impl KeyStore {
 
     /// Stores a set durably, and adds it to the keyring once it has been read back.
     pub(crate) fn install<D: Disk>(&self, disk: &D, keys: &SigningKeys) -> io::Result<()> {
-        let (mut files, id) = (self.lock(), keys.key_set().id());
+        let mut files = self.files.lock();
+        let id = keys.key_set().id();
         if self.ring.get(&id).is_some()
-            && (files.primary == Some(id) || files.further.contains(&id))
+            && (files.primary == Some(id) || files.additional.contains(&id))
         {
             // A previous process may have crashed before the file's name was durable.
             return disk.sync_dir(DIRECTORY);
@@ -130,11 +132,11 @@ impl KeyStore {
 
         let text = keys.to_secret_text();
         let (suffix, text) = match &self.protection {
-            Protection::Plain => (PLAIN, text),
-            Protection::Passphrase(secret) => {
+            KeyProtection::Plain => (PLAIN, text),
+            KeyProtection::Passphrase(secret) => {
                 (ENCRYPTED, encrypted::encrypt(&text, secret)?.into())
             }
-            Protection::ConfiguredKeys(secret) => (
+            KeyProtection::ConfiguredKeys(secret) => (
                 ENCRYPTED,
                 encrypted::encrypt_with_key(&text, secret)?.into(),
             ),
@@ -148,7 +150,7 @@ impl KeyStore {
             return Err(io::Error::other(message));
         }
 
-        files.further.insert(id);
+        files.additional.insert(id);
         self.ring.insert(Arc::new(stored));
         Ok(())
     }
@@ -163,28 +165,32 @@ impl KeyStore {
         current: &KeySetId,
         retired: &[KeySetId],
     ) -> io::Result<()> {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         let Some(keys) = self.ring.get(current) else {
             return Ok(());
         };
-        if matches!(self.protection, Protection::Plain) && files.primary != Some(*current) {
+        if matches!(self.protection, KeyProtection::Plain) && files.primary != Some(*current) {
             disk.write_durable(LOG_KEY_PATH, keys.to_secret_text().as_bytes(), MODE_SECRET)?;
             files.primary = Some(*current);
         }
 
         // A previous process may have crashed before the replacement was durable.
         disk.sync_dir(DIRECTORY)?;
-        let second_copy = (files.primary == Some(*current)).then_some(current);
-        let names = names(disk)?;
-        for id in retired.iter().chain(second_copy) {
-            files.further.remove(id);
+
+        let mut obsolete = retired.to_vec();
+        if files.primary == Some(*current) {
+            obsolete.push(*current);
+        }
+        let names = list_key_files(disk)?;
+        for id in &obsolete {
+            files.additional.remove(id);
             // This includes the temporary file of an interrupted write.
             for name in names.iter().filter(|name| name.starts_with(&stem(id))) {
                 disk.remove_file(&format!("{DIRECTORY}/{name}"))?;
             }
         }
-
         disk.sync_dir(DIRECTORY)?;
+
         let is_retired = self.configured.is_some_and(|id| retired.contains(&id));
         self.is_configured_retired
             .store(is_retired, Ordering::Release);
@@ -197,9 +203,8 @@ impl KeyStore {
     pub(crate) fn can_seal<D: Disk>(&self, ledger: &LedgerReader<D>, log: &LogState) -> bool {
         // The reader reports damage, which keeps the node from leading anyway.
         let handover = ledger.pending_handover(log).ok().flatten();
-        let outgoing = handover.map(|handover| handover.keyset);
-        let mut needed = [log.keyset.id].into_iter().chain(outgoing);
-        needed.all(|id| self.ring.get(&id).is_some())
+        let holds = |id: &KeySetId| self.ring.get(id).is_some();
+        holds(&log.keyset.id) && handover.is_none_or(|handover| holds(&handover.keyset))
     }
 
     /// Whether `keys.log` names a file with retired keys, which only the operator can replace.
@@ -213,19 +218,15 @@ impl KeyStore {
             _ if !encrypted::is_encrypted(&bytes) => {
                 text::read(&bytes).map_err(io::Error::other)?
             }
-            Protection::Passphrase(secret) | Protection::ConfiguredKeys(secret) => {
+            KeyProtection::Passphrase(secret) | KeyProtection::ConfiguredKeys(secret) => {
                 encrypted::decrypt(&bytes, secret)?
             }
-            Protection::Plain => {
+            KeyProtection::Plain => {
                 let message = "the file is encrypted, but this node has no passphrase";
                 return Err(io::Error::other(message));
             }
         });
         SigningKeys::parse_secret_text(&text).map_err(io::Error::other)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Files> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -235,7 +236,7 @@ fn stem(id: &KeySetId) -> String {
 }
 
 /// Lists the files that rotations have written.
-fn names<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
+fn list_key_files<D: Disk>(disk: &D) -> io::Result<Vec<String>> {
     let names = disk.list(DIRECTORY)?.into_iter().map(|entry| entry.name);
     Ok(names.filter(|name| name.starts_with(PREFIX)).collect())
 }

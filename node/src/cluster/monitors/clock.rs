@@ -8,9 +8,9 @@ use candor_ledger::time::Micros;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{leads, transfer_leadership};
+use super::{is_leader, transfer_leadership};
 use crate::cluster::members::Cluster;
-use crate::commit::clock::{ClockVerdict, ClockView, Clocks, POLL_INTERVAL};
+use crate::commit::clock::{ClockVerdict, ClockView, POLL_INTERVAL, PeerClocks};
 use crate::commit::clock_step::Reading;
 use crate::env::Env;
 use crate::error::describe_unreachable;
@@ -27,66 +27,60 @@ pub async fn watch_clocks<E: Env>(
 ) {
     let own = cluster.own.node.0;
     let mut leadership = cluster.consensus.leadership();
-    let mut clocks = Clocks::default();
+    let mut clocks = PeerClocks::default();
     let mut untrusted_since: Option<Instant> = None;
 
-    // The condition last logged: too few members are reachable, or too few agree.
-    let mut logged = None;
+    // The last verdict logged: `true` if too few members were reachable, `false` if too few agreed.
+    let mut logged_lacks_majority = None;
     let mut transferred_in_term = None;
     while !*stopping.borrow() {
         let status = cluster.consensus.status();
-        let others = status.peers.keys().copied();
-        let others: BTreeSet<u64> = others.filter(|peer| *peer != own).collect();
-        clocks.expect(&others, cluster.env.monotonic());
+        let others: BTreeSet<u64> = status
+            .peers
+            .keys()
+            .copied()
+            .filter(|peer| *peer != own)
+            .collect();
+        clocks.set_peers(&others, cluster.env.monotonic());
+
         let reading = Reading::now(&cluster.env);
-        clocks.asked(reading.monotonic, reading.wall);
+        clocks.record_poll(reading.monotonic, reading.wall);
         let step_ms = cluster.check_clock(reading);
-        let requests = others.into_iter().map(|peer| {
-            let cluster = &cluster;
-            async move {
-                let sent = cluster.env.wall();
-                let peer_time = cluster.peers.clock(peer).await?;
-                let received = (cluster.env.monotonic(), cluster.env.wall());
-                Some((peer, Micros(peer_time), sent, received))
-            }
-        });
-        for (peer, peer_time, sent, (received, own)) in futures::future::join_all(requests)
-            .await
-            .into_iter()
-            .flatten()
-        {
-            clocks.answered(peer, received, peer_time, sent, own);
-        }
+        poll_peers(&cluster, others, &mut clocks).await;
 
         // Before genesis there is nothing to timestamp.
-        let max_skew = cluster
+        let max_skew_ms = cluster
             .own
             .genesis
             .borrow()
             .as_ref()
-            .map_or(0, |g| g.params.max_skew_ms);
-        let max_skew = Duration::from_millis(max_skew);
+            .map_or(0, |genesis| genesis.params.max_skew_ms);
+        let max_skew = Duration::from_millis(max_skew_ms);
         let voters = status.voters.iter().copied();
-        let clock_view = clocks.judge(own, voters, max_skew, cluster.env.monotonic());
-        let clock_view = clock_view.with_step(step_ms);
+        let clock_view = clocks
+            .evaluate(own, voters, max_skew, cluster.env.monotonic())
+            .with_step(step_ms);
         let before = view.send_replace(clock_view.clone());
         report_step(&cluster, before.step_ms, step_ms);
 
         // A node that is not a voting member has no majority to agree with.
         let is_member = status.voters.contains(&own) && !cluster.own.introductions.is_removed();
         if clock_view.verdict != ClockVerdict::Unsure || !is_member {
-            (untrusted_since, logged, transferred_in_term) = (None, None, None);
+            untrusted_since = None;
+            logged_lacks_majority = None;
+            transferred_in_term = None;
         } else {
             let now = cluster.env.monotonic();
             let since = *untrusted_since.get_or_insert(now);
             // Measure elapsed time rather than rounds, because every leadership change triggers an
             // extra round.
             if now.saturating_duration_since(since) >= UNTRUSTED_CLOCK_MAX {
-                if logged.replace(clock_view.lacks_majority) != Some(clock_view.lacks_majority) {
+                if logged_lacks_majority != Some(clock_view.lacks_majority) {
+                    logged_lacks_majority = Some(clock_view.lacks_majority);
                     log_verdict(&clock_view);
                 }
                 let is_new_term = transferred_in_term != Some(status.term);
-                if !clock_view.lacks_majority && is_new_term && leads(&cluster) {
+                if !clock_view.lacks_majority && is_new_term && is_leader(&cluster) {
                     transferred_in_term = Some(status.term);
                     transfer_leadership(&cluster).await;
                 }
@@ -98,6 +92,40 @@ pub async fn watch_clocks<E: Env>(
             // A new leader needs a verdict before it timestamps anything, so poll immediately.
             Ok(()) = leadership.changed() => {}
         }
+    }
+}
+
+/// Requests the time of all peers at once, and records the responses.
+async fn poll_peers<E: Env>(cluster: &Cluster<E>, peers: BTreeSet<u64>, clocks: &mut PeerClocks) {
+    struct Sample {
+        peer: u64,
+        peer_time: Micros,
+        sent_wall: Micros,
+        received: Instant,
+        received_wall: Micros,
+    }
+
+    let requests = peers.into_iter().map(|peer| async move {
+        let sent_wall = cluster.env.wall();
+        let peer_time = Micros(cluster.peers.clock(peer).await?);
+        Some(Sample {
+            peer,
+            peer_time,
+            sent_wall,
+            received: cluster.env.monotonic(),
+            received_wall: cluster.env.wall(),
+        })
+    });
+
+    let samples = futures::future::join_all(requests).await;
+    for sample in samples.into_iter().flatten() {
+        clocks.record_response(
+            sample.peer,
+            sample.received,
+            sample.peer_time,
+            sample.sent_wall,
+            sample.received_wall,
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use super::transfer_leadership;
 use crate::cluster::members::Cluster;
 use crate::commit::consensus::Leadership;
 use crate::config::LimitsSection;
-use crate::data::storage::{Pace, Room, Storage};
+use crate::data::storage::{DiskSpace, DiskSpeed, StorageHealth};
 use crate::env::{Disk, Env};
 
 /// At 500 MB/s, the disk fills by less than half of the default reserve between two checks.
@@ -24,29 +24,32 @@ const TRANSFER_COOLDOWN: Duration = Duration::from_mins(1);
 pub async fn watch_storage<E: Env>(
     cluster: Arc<Cluster<E>>,
     limits: LimitsSection,
-    storage: watch::Sender<Storage>,
+    storage: watch::Sender<StorageHealth>,
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut transferred_at: Option<Instant> = None;
     let mut leadership = cluster.consensus.leadership();
     while !*stopping.borrow() {
         let before = *storage.borrow();
-        let now = Storage {
-            pace: pace(&cluster, &limits),
-            ..room(&cluster, before, limits.disk_reserve_bytes)
+        let current = StorageHealth {
+            pace: measure_speed(&cluster, &limits),
+            ..measure_space(&cluster, before, limits.disk_reserve_bytes)
         };
-        if now != before {
-            log_changes(before, now, &limits);
-            storage.send_replace(now);
+        if current != before {
+            log_changes(before, current, &limits);
+            storage.send_replace(current);
         }
 
         let is_leader = matches!(*leadership.borrow_and_update(), Leadership::Leader { .. });
-        let clock = cluster.env.monotonic();
-        let cooldown_over = |at: Instant| clock.saturating_duration_since(at) >= TRANSFER_COOLDOWN;
-        if now.is_fit_to_lead() {
-            transferred_at = transferred_at.filter(|at| !cooldown_over(*at));
-        } else if is_leader && transferred_at.is_none() {
-            transferred_at = transfer_leadership(&cluster).await.then_some(clock);
+        let now = cluster.env.monotonic();
+        if current.is_fit_to_lead() {
+            if transferred_at
+                .is_some_and(|at| now.saturating_duration_since(at) >= TRANSFER_COOLDOWN)
+            {
+                transferred_at = None;
+            }
+        } else if is_leader && transferred_at.is_none() && transfer_leadership(&cluster).await {
+            transferred_at = Some(now);
         }
 
         tokio::select! {
@@ -57,7 +60,11 @@ pub async fn watch_storage<E: Env>(
     }
 }
 
-fn room<E: Env>(cluster: &Cluster<E>, before: Storage, reserve: u64) -> Storage {
+fn measure_space<E: Env>(
+    cluster: &Cluster<E>,
+    before: StorageHealth,
+    reserve: u64,
+) -> StorageHealth {
     let free = match cluster.env.disk().free_bytes() {
         Ok(free) => free,
         Err(error) => {
@@ -66,9 +73,10 @@ fn room<E: Env>(cluster: &Cluster<E>, before: Storage, reserve: u64) -> Storage 
         }
     };
     cluster.metrics.disk_free.set(free);
+
     match before.room.next(free, reserve) {
         room if room == before.room => before,
-        room => Storage {
+        room => StorageHealth {
             room,
             free,
             ..before
@@ -76,7 +84,7 @@ fn room<E: Env>(cluster: &Cluster<E>, before: Storage, reserve: u64) -> Storage 
     }
 }
 
-fn pace<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> Pace {
+fn measure_speed<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> DiskSpeed {
     let writes = cluster.log.wal.write_times();
     let now = cluster.env.monotonic();
     let longest = writes.longest(now).as_micros();
@@ -84,25 +92,26 @@ fn pace<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> Pace {
         .metrics
         .log_write_longest
         .set(u64::try_from(longest).unwrap_or(u64::MAX));
-    let [slow, stalled] =
-        [limits.slow_write_ms, limits.stalled_write_ms].map(Duration::from_millis);
-    Pace::of(&writes, now, slow, stalled)
+
+    let slow = Duration::from_millis(limits.slow_write_ms);
+    let stalled = Duration::from_millis(limits.stalled_write_ms);
+    DiskSpeed::of(&writes, now, slow, stalled)
 }
 
-fn log_changes(before: Storage, now: Storage, limits: &LimitsSection) {
-    let free = now.free;
+fn log_changes(before: StorageHealth, current: StorageHealth, limits: &LimitsSection) {
+    let free = current.free;
     let reserve = limits.disk_reserve_bytes;
-    match now.room {
+    match current.room {
         room if room == before.room => {}
-        Room::Enough => tracing::info!(free, "the disk has enough free space again"),
+        DiskSpace::Enough => tracing::info!(free, "the disk has enough free space again"),
         room => tracing::error!(free, reserve, ?room, "the disk is nearly full"),
     }
 
-    match now.pace {
+    match current.pace {
         pace if pace == before.pace => {}
-        Pace::Prompt => tracing::info!("disk writes are fast again"),
-        Pace::Slow => tracing::warn!(slow_ms = limits.slow_write_ms, "the disk is slow"),
-        Pace::Stalled => {
+        DiskSpeed::Prompt => tracing::info!("disk writes are fast again"),
+        DiskSpeed::Slow => tracing::warn!(slow_ms = limits.slow_write_ms, "the disk is slow"),
+        DiskSpeed::Stalled => {
             tracing::error!(
                 stalled_ms = limits.stalled_write_ms,
                 "a disk write has stalled"

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{has_others, leads, transfer_leadership};
+use super::{has_other_voters, is_leader, transfer_leadership};
 use crate::cluster::members::Cluster;
 use crate::commit::applied::ApplyStatus;
 use crate::commit::consensus::Abstention;
@@ -51,7 +51,8 @@ pub async fn watch_integrity<E: Env>(
         // An election that was already running when this node became unfit may still be won. Any
         // change after this line triggers another iteration.
         leadership.borrow_and_update();
-        let seen = seals(&applying.borrow());
+        let last_seals = seals(&applying.borrow());
+
         let current = damages.borrow_and_update().clone();
         let is_new = |damage: &&Damage| !reported.contains(damage);
         for damage in current.iter().filter(is_new) {
@@ -80,25 +81,32 @@ pub async fn watch_integrity<E: Env>(
         if can_sign && !could_sign {
             tracing::info!("this node has the keys of the ledger again");
             cluster.consensus.resume(Abstention::Keys);
-        } else if let Some(file) = mismatched.filter(|_| could_sign) {
+        } else if could_sign && let Some(file) = mismatched {
             tracing::error!(
                 file,
                 "the key does not match the ledger: this node cannot lead"
             );
             cluster.consensus.abstain(Abstention::Keys);
         }
-
         could_sign = can_sign;
-        let mut new = current.iter().filter(is_new);
-        let new_value = new.any(|damage| damage.kind == DamageKind::Value);
+
+        let has_new_value_damage = current
+            .iter()
+            .filter(is_new)
+            .any(|damage| damage.kind == DamageKind::Value);
         reported.clone_from(&current);
         let is_unfit = is_ledger_damaged || !can_sign;
-        if is_unfit || new_value {
+        if is_unfit || has_new_value_damage {
             transfer_leadership(&cluster).await;
         }
 
-        let must_retry = is_unfit && leads(&cluster) && has_others(&cluster);
-        let sealed = async { applying.wait_for(|now| seals(now) != seen).await.is_ok() };
+        let must_retry = is_unfit && is_leader(&cluster) && has_other_voters(&cluster);
+        let sealed = async {
+            applying
+                .wait_for(|applied| seals(applied) != last_seals)
+                .await
+                .is_ok()
+        };
         tokio::select! {
             is_running = sealed => if !is_running { return },
             _ = installed.changed() => {}

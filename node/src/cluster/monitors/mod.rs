@@ -23,16 +23,18 @@ pub use self::{integrity as guard, recovery as alone, transfer_leadership as han
 
 /// Timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The target of a transfer that leaves the choice to the leader.
+const ANY_VOTER: u64 = 0;
 
 /// Transfers leadership to an eligible voter, if this node is the leader and another voter exists.
 /// Returns `false` if a needed transfer failed.
 pub async fn transfer_leadership<E: Env>(cluster: &Cluster<E>) -> bool {
-    if !leads(cluster) || !has_others(cluster) {
+    if !is_leader(cluster) || !has_other_voters(cluster) {
         return true;
     }
 
     let deadline = cluster.env.monotonic() + TRANSFER_TIMEOUT;
-    match cluster.transfer(0, deadline).await {
+    match cluster.transfer(ANY_VOTER, deadline).await {
         Ok((leader, _)) => tracing::info!(leader, "transferred leadership"),
         Err(ref error) => {
             tracing::warn!(problem = %error, "cannot transfer leadership");
@@ -42,11 +44,11 @@ pub async fn transfer_leadership<E: Env>(cluster: &Cluster<E>) -> bool {
     true
 }
 
-fn leads<E: Env>(cluster: &Cluster<E>) -> bool {
+fn is_leader<E: Env>(cluster: &Cluster<E>) -> bool {
     let leadership = cluster.consensus.leadership();
     matches!(*leadership.borrow(), Leadership::Leader { .. })
 }
 
-fn has_others<E: Env>(cluster: &Cluster<E>) -> bool {
+fn has_other_voters<E: Env>(cluster: &Cluster<E>) -> bool {
     cluster.consensus.status().voters.len() > 1
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use candor_ledger::ids::NodeId;
 use tokio::sync::watch;
 
-use super::leads;
+use super::is_leader;
 use crate::cluster::members::{Cluster, NewMember};
 use crate::cluster::redo::{ACTOR, Redo};
 use crate::env::{Disk, Env, MODE_PUBLIC};
@@ -28,8 +28,11 @@ pub(crate) struct RemovedMembers(pub(crate) Vec<NodeId>);
 impl RemovedMembers {
     /// Durably writes the node IDs, one per line.
     pub(crate) fn store<D: Disk>(&self, disk: &D) -> std::io::Result<()> {
-        let lines = self.0.iter().map(|node| format!("{node}\n"));
-        let lines = lines.collect::<String>();
+        let lines = self
+            .0
+            .iter()
+            .map(|node| node.to_string() + "\n")
+            .collect::<String>();
         disk.write_durable(FILE, lines.as_bytes(), MODE_PUBLIC)
     }
 
@@ -38,9 +41,12 @@ impl RemovedMembers {
             return Ok(None);
         };
         let text = String::from_utf8_lossy(&bytes);
-        let nodes = text.lines().map(|line| line.parse().map(NodeId));
-        let nodes = nodes.collect::<Result<_, _>>();
-        nodes.map(Self).map(Some).map_err(std::io::Error::other)
+        let nodes = text
+            .lines()
+            .map(|line| line.parse().map(NodeId))
+            .collect::<Result<_, _>>()
+            .map_err(std::io::Error::other)?;
+        Ok(Some(Self(nodes)))
     }
 }
 
@@ -59,22 +65,25 @@ pub async fn finish_recovery<E: Env>(
             return;
         }
     };
-    let done = async {
-        while !leads(&cluster) || !try_record(&cluster, &removed.0).await {
+
+    let recovery = async {
+        while !is_leader(&cluster) || !try_record(&cluster, &removed.0).await {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if let Some(redo) = &redo {
             finish_restore(&cluster, redo).await;
         }
+
         let size = cluster.ledger.reader.size();
         let mut applying = cluster.ledger.applying.clone();
         // This fails only if the node is stopping.
-        let _ = applying.wait_for(|now| now.sealed >= size).await;
+        let _ = applying.wait_for(|applied| applied.sealed >= size).await;
     };
     tokio::select! {
-        () = done => {}
+        () = recovery => {}
         _ = stopping.wait_for(|stopping| *stopping) => return,
     }
+
     tracing::info!("single-node recovery is complete: add members with `candor cluster add`");
     if let Err(error) = cluster.env.disk().remove_file(FILE) {
         tracing::warn!(problem = %error, "cannot delete `{FILE}`");
@@ -86,6 +95,7 @@ async fn finish_restore<E: Env>(cluster: &Cluster<E>, redo: &Redo) {
         tracing::warn!(problem = error.message, "the restore is not finished yet");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     // If the file remained, the next start would undo later changes.
     while let Err(error) = Redo::remove(cluster.env.disk()) {
         tracing::error!(problem = %error, "the restore is not finished yet");
@@ -95,7 +105,7 @@ async fn finish_restore<E: Env>(cluster: &Cluster<E>, redo: &Redo) {
 }
 
 async fn try_record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> bool {
-    let recorded = record(cluster, removed).await;
+    let recorded = record_membership(cluster, removed).await;
     if let Err(error) = &recorded {
         tracing::warn!(
             problem = error.message,
@@ -107,11 +117,11 @@ async fn try_record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> bool {
 
 /// Records the membership changes. One old member leaves last, after this node has joined, because
 /// the ledger requires at least one member and limits their number.
-async fn record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> Result<(), ApiError> {
-    let (last, first) = removed
-        .split_last()
-        .map_or((None, removed), |(last, first)| (Some(last), first));
-    for node in first {
+async fn record_membership<E: Env>(
+    cluster: &Cluster<E>,
+    removed: &[NodeId],
+) -> Result<(), ApiError> {
+    for node in removed.iter().take(removed.len().saturating_sub(1)) {
         cluster.remove(ACTOR, node.0).await?;
     }
 
@@ -127,7 +137,7 @@ async fn record<E: Env>(cluster: &Cluster<E>, removed: &[NodeId]) -> Result<(), 
         cluster.join(ACTOR, &member).await?;
     }
 
-    if let Some(node) = last {
+    if let Some(node) = removed.last() {
         cluster.remove(ACTOR, node.0).await?;
     }
     Ok(())

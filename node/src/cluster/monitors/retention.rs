@@ -50,7 +50,7 @@ pub struct Retention<E: Env> {
 }
 
 /// What a pass has done so far.
-struct Pass {
+struct RetentionPass {
     cutoff: Option<Micros>,
     /// The first entry that the next pass must read, because its output has not expired or is held.
     unfinished: Option<TreeSize>,
@@ -58,7 +58,7 @@ struct Pass {
 }
 
 /// An output that a write names.
-struct Output {
+struct WrittenOutput {
     name: (String, [u8; 32]),
     expires: Micros,
 }
@@ -75,11 +75,13 @@ impl<E: Env> Retention<E> {
         let reader = &self.cluster.ledger.reader;
         let mut bookmark = Bookmark::new(BOOKMARK, after_s, env.monotonic());
         let mut from = bookmark.load(env.disk(), reader.size()).unwrap_or_default();
+
         loop {
             match self.pass(from).await {
                 Ok(next) => from = next,
                 Err(error) => tracing::error!(problem = %error, "cannot delete expired outputs"),
             }
+
             let size = reader.size();
             tokio::time::sleep(Duration::from_secs(after_s).min(PASS_INTERVAL_MAX)).await;
             // Only a later marker makes the deletions durable.
@@ -91,14 +93,15 @@ impl<E: Env> Retention<E> {
 
     /// Deletes the expired outputs of the entries after `from`. Returns where the next pass begins.
     async fn pass(&self, mut from: TreeSize) -> Result<TreeSize, ApiError> {
-        let now = self.after_next_command().await?;
-        let mut pass = Pass {
-            cutoff: cutoff(&self.config, now.time),
+        let applied = self.after_next_command().await?;
+        let mut pass = RetentionPass {
+            cutoff: cutoff(&self.config, applied.time),
             unfinished: None,
             removed: 0,
         };
-        while from < now.size {
-            let (marked, until) = self.mark(&mut pass, from, now.size).await?;
+
+        while from < applied.size {
+            let (marked, until) = self.mark(&mut pass, from, applied.size).await?;
             if marked > 0 {
                 self.unmark_retained(&pass, until).await?;
                 self.sweep(&mut pass, from).await?;
@@ -116,17 +119,18 @@ impl<E: Env> Retention<E> {
     /// their number, and where it stopped.
     async fn mark(
         &self,
-        pass: &mut Pass,
+        pass: &mut RetentionPass,
         mut from: TreeSize,
         size: TreeSize,
     ) -> Result<(usize, TreeSize), ApiError> {
         let mut marked = 0;
         while from < size && marked < MARKED_MAX {
             let (outputs, end) = self.outputs(from, size).await?;
-            for Output { name, expires } in outputs {
-                if Some(expires) >= pass.cutoff || self.is_held(&name).await? {
+            for WrittenOutput { name, expires } in outputs {
+                let (tenant, hash) = &name;
+                if pass.retains(expires) || self.is_held(&name).await? {
                     pass.revisit(from);
-                } else if !self.is_content(&name)? && self.repairer.mark_value(&name.0, &name.1) {
+                } else if !self.is_content(&name)? && self.repairer.mark_value(tenant, hash) {
                     marked += 1;
                 }
             }
@@ -137,15 +141,16 @@ impl<E: Env> Retention<E> {
 
     /// Unmarks the outputs that a write still needs. This reads the ledger, because the state
     /// forgets a version when the next one is written. Marking has seen the entries before `seen`.
-    async fn unmark_retained(&self, pass: &Pass, seen: TreeSize) -> Result<(), ApiError> {
+    async fn unmark_retained(&self, pass: &RetentionPass, seen: TreeSize) -> Result<(), ApiError> {
         // The command in progress may have stored its values but not yet its entries.
         let size = self.after_next_command().await?.size;
         let mut from = pass.unfinished.unwrap_or(seen);
         while from < size {
             let (outputs, end) = self.outputs(from, size).await?;
-            for Output { name, expires } in outputs {
-                if Some(expires) >= pass.cutoff {
-                    self.repairer.unmark_value(&name.0, &name.1);
+            for WrittenOutput { name, expires } in outputs {
+                let (tenant, hash) = &name;
+                if pass.retains(expires) {
+                    self.repairer.unmark_value(tenant, hash);
                 }
             }
             from = end;
@@ -154,14 +159,15 @@ impl<E: Env> Retention<E> {
     }
 
     /// Deletes the marked outputs, which entries after `from` name.
-    async fn sweep(&self, pass: &mut Pass, from: TreeSize) -> Result<(), ApiError> {
+    async fn sweep(&self, pass: &mut RetentionPass, from: TreeSize) -> Result<(), ApiError> {
         while let Some(name) = self.repairer.first_marked_value() {
+            let (tenant, hash) = &name;
             // Check at the last moment, because a hold or a record may be added during the pass.
             if self.is_held(&name).await? {
                 pass.revisit(from);
-                self.repairer.unmark_value(&name.0, &name.1);
+                self.repairer.unmark_value(tenant, hash);
             } else if self.is_content(&name)? {
-                self.repairer.unmark_value(&name.0, &name.1);
+                self.repairer.unmark_value(tenant, hash);
             } else if self.repairer.remove_value_if_marked(&name)? {
                 pass.removed += 1;
                 self.cluster.metrics.values_removed.inc();
@@ -177,30 +183,31 @@ impl<E: Env> Retention<E> {
         &self,
         from: TreeSize,
         size: TreeSize,
-    ) -> Result<(Vec<Output>, TreeSize), ApiError> {
+    ) -> Result<(Vec<WrittenOutput>, TreeSize), ApiError> {
         tokio::task::yield_now().await;
         let reader = &self.cluster.ledger.reader;
         let first = Seq(from.0);
         if reader.archived_size().covers(first) {
             let (outputs, end) = reader.archived_outputs(first)?;
-            let outputs = outputs.into_iter().map(|output| Output {
+            let outputs = outputs.into_iter().map(|output| WrittenOutput {
                 name: (output.tenant, output.hash),
                 expires: output.expires,
             });
             return Ok((outputs.collect(), TreeSize(end.0)));
         }
 
-        let is_write = memchr::memmem::Finder::new(br#""op":"cache.write""#);
+        // A substring search saves parsing the entries that cannot be writes.
+        let write_op = memchr::memmem::Finder::new(br#""op":"cache.write""#);
         let page = first..Seq(size.0.min(from.0 + PAGE_LEN));
         let mut outputs = Vec::new();
         let mut end = from;
         for line in reader.fetch_entries(page, PAGE_BYTES).await? {
             end.0 += 1;
-            if is_write.find(&line).is_some()
+            if write_op.find(&line).is_some()
                 && let Ok(entry) = Entry::parse(&line)
                 && let Body::Write(write) = &entry.body
             {
-                outputs.push(Output {
+                outputs.push(WrittenOutput {
                     expires: entry.time.plus_millis(write.ttl_ms),
                     name: (entry.tenant, write.output_hash),
                 });
@@ -212,8 +219,8 @@ impl<E: Env> Retention<E> {
     async fn after_next_command(&self) -> Result<ApplyStatus, ApiError> {
         let mut applying = self.cluster.ledger.applying.clone();
         let index = applying.borrow().index;
-        let now = applying.wait_for(|now| now.index > index).await;
-        Ok(*now.map_err(|_| SubmitError::Stopping)?)
+        let applied = applying.wait_for(|applied| applied.index > index).await;
+        Ok(*applied.map_err(|_| SubmitError::Stopping)?)
     }
 
     async fn is_held(&self, (tenant, hash): &(String, [u8; 32])) -> Result<bool, ApiError> {
@@ -229,7 +236,13 @@ impl<E: Env> Retention<E> {
     }
 }
 
-impl Pass {
+impl RetentionPass {
+    /// Returns whether an output with this expiry is still retained.
+    fn retains(&self, expires: Micros) -> bool {
+        self.cutoff.is_none_or(|cutoff| expires >= cutoff)
+    }
+
+    /// Makes the next pass begin at `from` or earlier.
     fn revisit(&mut self, from: TreeSize) {
         self.unfinished = Some(self.unfinished.map_or(from, |first| first.min(from)));
     }

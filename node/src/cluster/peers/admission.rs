@@ -33,12 +33,14 @@ pub(super) fn require_node_certificate(certificate: Option<&Certificate>) -> Res
 
 /// Determines the access of a caller that claims to be `node`. With TLS, its certificate must be
 /// valid for that member's host.
-pub(super) fn access_of(
+pub(super) fn determine_access(
     node: u64,
     claimed: &ClaimedMember,
     certificate: Option<&Certificate>,
 ) -> Result<Access, String> {
-    let is_its_host = |address: &String| certificate.is_none_or(|it| it.is_for(host_of(address)));
+    let is_its_host = |address: &String| {
+        certificate.is_none_or(|certificate| certificate.is_for(host_of(address)))
+    };
     if claimed.addresses.iter().any(is_its_host) {
         return Ok(Access::Member);
     }

@@ -3,10 +3,9 @@
 //! Raft appends use it, because a separate call for each needs more packets and more wake-ups at
 //! both ends.
 
-use std::sync::{Mutex, PoisonError};
-
 use candor_proto::raft_v1::peer_service_client::PeerServiceClient;
 use candor_proto::raft_v1::{CallRequest, CallResponse};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -44,12 +43,12 @@ impl AppendStream {
         &self,
         request: &CallRequest,
     ) -> Result<Option<Response<CallResponse>>, Status> {
-        let idle = self.idle().take();
+        let idle = self.idle.lock().take();
         if let Some(mut stream) = idle
             // The stream may have ended long ago, when the peer's process exited.
             && let Ok(response) = stream.exchange(request).await
         {
-            *self.idle() = Some(stream);
+            *self.idle.lock() = Some(stream);
             return Ok(Some(response));
         }
 
@@ -58,7 +57,7 @@ impl AppendStream {
             opened => opened?,
         };
         let response = stream.exchange(request).await?;
-        *self.idle() = Some(stream);
+        *self.idle.lock() = Some(stream);
         Ok(Some(response))
     }
 
@@ -74,10 +73,6 @@ impl AppendStream {
             requests,
             responses,
         })
-    }
-
-    fn idle(&self) -> std::sync::MutexGuard<'_, Option<OpenStream>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

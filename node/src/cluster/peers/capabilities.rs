@@ -20,6 +20,7 @@ impl<E: Env> Peers<E> {
 
     /// Returns the newest rules version that a peer supports, or `None` if it is unreachable.
     pub async fn rules(&self, node: u64) -> Option<u32> {
+        // A peer that omits the field, which then reads as 0, supports version 1.
         self.query_capabilities(node)
             .await
             .map(|response| response.rules.max(1))

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use candor_proto::raft_v1::{
 use candor_proto::tls::{Stream, Tls, host_of};
 use candor_proto::unary::UnaryChannel;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Endpoint, Uri};
@@ -26,13 +27,14 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
 use super::append_stream::AppendStream;
-use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW, lock};
+use super::{HandshakeState, MESSAGE_LEN_MAX, Reports, WINDOW};
 use crate::commit::consensus::{PeerError, PeerTransport, RaftCall};
 use crate::commit::sealer::{COSIGN_TIMEOUT, CosignClient, CosignOutcome};
 use crate::env::Env;
 use crate::error::ErrorCode;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(1);
 /// An idle connection is pinged after this long, and closed if the ping takes this long again.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 /// Reconnect to a peer that has not responded to a priority call for this long. TCP backs off its
@@ -126,7 +128,7 @@ impl<E: Env> Peers<E> {
     /// Replaces the known peer addresses.
     pub fn set_addresses(&self, addresses: BTreeMap<u64, String>) {
         self.reports().retain(|node| addresses.contains_key(&node));
-        *lock(&self.shared.addresses) = addresses;
+        *self.shared.addresses.lock() = addresses;
     }
 
     /// Returns the result of the last exchange with each peer.
@@ -145,10 +147,11 @@ impl<E: Env> Peers<E> {
             .call_in_session(
                 Source::member(node),
                 Lane::Priority,
-                Duration::from_secs(1),
+                CLOCK_TIMEOUT,
                 |mut client, session| async move { client.clock(ClockRequest { session }).await },
             )
             .await;
+
         let wall = response.as_ref().ok().map(|reply| reply.wall_us);
         self.reports().set_response(node, response.ok());
         wall
@@ -214,6 +217,7 @@ impl<E: Env> Peers<E> {
                 other => other,
             }
         };
+
         tokio::select! {
             biased;
             result = work => {
@@ -221,7 +225,7 @@ impl<E: Env> Peers<E> {
                     self.shared.own.mark_removed();
                 }
                 if !matches!(&result, Err(status) if status.code() == Code::Unavailable) {
-                    *lock(&connection.last_response) = self.shared.env.monotonic();
+                    *connection.last_response.lock() = self.shared.env.monotonic();
                 }
                 result.map(tonic::Response::into_inner)
             }
@@ -229,8 +233,8 @@ impl<E: Env> Peers<E> {
                 Err(Status::unavailable("the peer is unresponsive; reconnecting"))
             }
             () = tokio::time::sleep(timeout) => {
-                let silent = self.shared.env.monotonic() - *lock(&connection.last_response);
-                if lane == Lane::Priority && silent > UNRESPONSIVE_AFTER {
+                let silent_for = self.shared.env.monotonic() - *connection.last_response.lock();
+                if lane == Lane::Priority && silent_for > UNRESPONSIVE_AFTER {
                     self.disconnect(node);
                 }
                 Err(Status::deadline_exceeded("the request to the peer timed out"))
@@ -240,7 +244,7 @@ impl<E: Env> Peers<E> {
 
     /// Closes both connections to a node and cancels their calls. The next call reconnects.
     fn disconnect(&self, node: u64) {
-        let mut connections = lock(&self.shared.connections);
+        let mut connections = self.shared.connections.lock();
         for lane in [Lane::Bulk, Lane::Priority] {
             if let Some(connection) = connections.remove(&(node, lane)) {
                 connection.closed.cancel();
@@ -254,18 +258,20 @@ impl<E: Env> Peers<E> {
         address: Option<&str>,
         lane: Lane,
     ) -> Result<Connection, Status> {
-        let address = self.address_override(node).or(address);
-        let address = match address {
+        let address = match self.address_override(node).or(address) {
             Some(address) => address.to_owned(),
-            None => lock(&self.shared.addresses)
+            None => self
+                .shared
+                .addresses
+                .lock()
                 .get(&node)
                 .cloned()
                 .ok_or_else(|| Status::unavailable(format!("node {node} has no known address")))?,
         };
-        let mut connections = lock(&self.shared.connections);
-        if let Some(connection) = connections
-            .get(&(node, lane))
-            .filter(|connection| connection.address == address)
+
+        let mut connections = self.shared.connections.lock();
+        if let Some(connection) = connections.get(&(node, lane))
+            && connection.address == address
         {
             return Ok(connection.clone());
         }
@@ -284,6 +290,7 @@ impl<E: Env> Peers<E> {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(2 * WINDOW);
+
         let tls_error = Arc::default();
         let connector = Arc::new(Connector {
             env: self.shared.env.clone(),
@@ -297,6 +304,7 @@ impl<E: Env> Peers<E> {
                 connector.connect(address).await.map(TokioIo::new)
             }
         }));
+
         let append_stream = Arc::new(AppendStream::new(channel.clone()));
         let client = PeerServiceClient::new(UnaryChannel(channel))
             .max_decoding_message_size(MESSAGE_LEN_MAX)
@@ -320,7 +328,9 @@ impl<E: Env> Peers<E> {
         stale: Option<&Bytes>,
     ) -> Result<Bytes, Status> {
         let mut current = connection.session.lock().await;
-        if let Some(session) = current.as_ref().filter(|session| Some(*session) != stale) {
+        if let Some(session) = current.as_ref()
+            && Some(session) != stale
+        {
             return Ok(session.clone());
         }
 
@@ -333,22 +343,21 @@ impl<E: Env> Peers<E> {
             .client
             .clone()
             .handshake(Request::new(request))
-            .await;
-        let response = response
+            .await
             .inspect_err(|status| {
                 let message = refusal(node, connection, status);
                 self.reports().set_refusal(node, message);
             })?
             .into_inner();
+
         let hello = response.hello.unwrap_or_default();
-        let admitted = self.shared.own.admit(&hello, Some(node));
-        let message = admitted
-            .err()
-            .map(|error| format!("rejected node {node}: {error}"));
-        self.reports().set_refusal(node, message.clone());
-        if let Some(message) = message {
+        if let Err(error) = self.shared.own.admit(&hello, Some(node)) {
+            let message = format!("rejected node {node}: {error}");
+            self.reports().set_refusal(node, Some(message.clone()));
             return Err(Status::failed_precondition(message));
         }
+
+        self.reports().set_refusal(node, None);
         *current = Some(response.session.clone());
         Ok(response.session)
     }
@@ -365,7 +374,7 @@ struct Connector<E: Env> {
 impl<E: Env> Connector<E> {
     async fn connect(&self, address: &str) -> io::Result<Stream<E::Stream>> {
         let connected = self.env.connect(address).await;
-        let stream = connected.inspect_err(|_| lock(&self.tls_error).clear())?;
+        let stream = connected.inspect_err(|_| self.tls_error.lock().clear())?;
         let Some(tls) = &self.tls else {
             return Ok(Stream::Plain(stream));
         };
@@ -373,12 +382,13 @@ impl<E: Env> Connector<E> {
         let secured = tls.connect(host_of(address), stream).await;
         // A closed connection means that the peer is down or partitioned, not that its certificate
         // is bad.
-        let failure = secured.as_ref().err();
-        let failure = failure.filter(|error| !is_disconnect(error.kind()));
-        let message = failure.map(ToString::to_string).unwrap_or_default();
+        let message = match &secured {
+            Err(error) if !is_disconnect(error.kind()) => error.to_string(),
+            _ => String::new(),
+        };
 
         // Log each error once, although reconnects happen several times per second.
-        let previous = std::mem::replace(&mut *lock(&self.tls_error), message.clone());
+        let previous = std::mem::replace(&mut *self.tls_error.lock(), message.clone());
         if !message.is_empty() && message != previous {
             tracing::error!(address, problem = message, "a peer cannot be trusted");
         }
@@ -401,6 +411,7 @@ impl<E: Env> PeerTransport for Peers<E> {
         };
         let address = Some(super::addresses(address).0);
         let own = self.shared.own.identity().node_id;
+
         let pending = async {
             let append_stream = match kind {
                 RaftCall::Append => Some(self.connection(to, address, lane)?.append_stream),
@@ -426,6 +437,7 @@ impl<E: Env> PeerTransport for Peers<E> {
             })
             .await
         };
+
         pending
             .await
             .map(|reply| reply.body)
@@ -464,6 +476,7 @@ impl<E: Env> CosignClient for Peers<E> {
             )
             .await
             .ok()?;
+
         match response.answer? {
             cosign_response::Answer::NotYet(_) => Some(CosignOutcome::NotYet),
             cosign_response::Answer::Differs(differs) => {
@@ -479,7 +492,7 @@ impl<E: Env> CosignClient for Peers<E> {
 
 /// Describes why a handshake failed. Returns `None` if the peer is simply down.
 fn refusal(node: u64, connection: &Connection, status: &Status) -> Option<String> {
-    let tls_error = lock(&connection.tls_error);
+    let tls_error = connection.tls_error.lock();
     match status.code() {
         Code::FailedPrecondition | Code::PermissionDenied => Some(format!(
             "node {node} rejected this node: {}",

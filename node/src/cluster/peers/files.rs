@@ -64,6 +64,7 @@ impl<E: Env> Peers<E> {
             proof_size: proof.0,
             ..FetchEntriesRequest::default()
         };
+
         let response = self
             .call_in_session(from, Lane::Bulk, timeout, |mut client, session| {
                 let request = FetchEntriesRequest {
@@ -112,6 +113,7 @@ impl<E: Env> Peers<E> {
             hash: Bytes::copy_from_slice(hash),
         };
         let names: Vec<ValueName> = names.iter().take(VALUES_MAX).map(name).collect();
+
         let response = self
             .call_in_session(from, Lane::Bulk, timeout, |mut client, session| {
                 let names = names.clone();
@@ -132,14 +134,18 @@ pub(super) async fn entries<D: Disk>(
     request: &FetchEntriesRequest,
 ) -> Result<FetchEntriesResponse, Status> {
     let range = Seq(request.from)..Seq(request.until.max(request.from));
-    let items = reader.fetch_entries(range, PAGE_BYTES).await;
-    let items = items.map_err(to_status)?;
+    let items = reader
+        .fetch_entries(range, PAGE_BYTES)
+        .await
+        .map_err(to_status)?;
     let count = u64::try_from(items.len()).unwrap_or(u64::MAX);
     let end = TreeSize(request.from.saturating_add(count));
+
     let mut path = Vec::new();
     if request.proof_size > 0 && end.0 > 0 {
-        let nodes = reader.consistency(end, TreeSize(request.proof_size));
-        let nodes = nodes.map_err(to_status)?;
+        let nodes = reader
+            .consistency(end, TreeSize(request.proof_size))
+            .map_err(to_status)?;
         path.extend(nodes.iter().map(|node| Bytes::copy_from_slice(&node.0)));
     }
 
@@ -163,8 +169,10 @@ pub(super) fn note<D: Disk>(
 
 /// Lists the sizes of the stored checkpoints.
 pub(super) fn sizes<D: Disk>(reader: &LedgerReader<D>, after: u64) -> ListCheckpointsResponse {
-    let stored = reader.checkpoints().into_iter().map(|size| size.0);
-    let sizes = stored
+    let sizes = reader
+        .checkpoints()
+        .into_iter()
+        .map(|size| size.0)
         .filter(|size| *size > after)
         .take(SIZES_MAX)
         .collect();
@@ -176,12 +184,17 @@ pub(super) async fn values<D: Disk>(
     reader: &LedgerReader<D>,
     request: &FetchValuesRequest,
 ) -> Result<FetchValuesResponse, Status> {
-    let name = |name: &ValueName| <[u8; 32]>::try_from(&name.hash[..]);
-    let hashes: Result<Vec<_>, _> = request.names.iter().take(VALUES_MAX).map(name).collect();
-    let hashes = hashes.map_err(|_| Status::invalid_argument("expected a hash of 32 bytes"))?;
-    let tenants = request.names.iter().map(|name| name.tenant.clone());
-    let stored = reader.fetch_values(tenants.zip(hashes).collect(), VALUE_BYTES);
-    let stored = stored.await.map_err(to_status)?;
+    let mut keys = Vec::new();
+    for name in request.names.iter().take(VALUES_MAX) {
+        let hash = <[u8; 32]>::try_from(&name.hash[..])
+            .map_err(|_| Status::invalid_argument("expected a hash of 32 bytes"))?;
+        keys.push((name.tenant.clone(), hash));
+    }
+
+    let stored = reader
+        .fetch_values(keys, VALUE_BYTES)
+        .await
+        .map_err(to_status)?;
     let values = stored.into_iter().map(|value| FetchedValue {
         value: value.map(Bytes::from),
     });
@@ -203,15 +216,18 @@ fn to_status(error: StoreError) -> Status {
 fn parse_page(response: &FetchEntriesResponse) -> Result<Page, Status> {
     let malformed = || Status::data_loss("a malformed page of entries");
     let mut entries = Vec::new();
-    let mut at = 0;
+    let mut offset = 0;
     for line in response.lines.split_inclusive(|byte| *byte == b'\n') {
         let entry = line.strip_suffix(b"\n").ok_or_else(malformed)?;
-        entries.push(response.lines.slice(at..at + entry.len()));
-        at += line.len();
+        entries.push(response.lines.slice(offset..offset + entry.len()));
+        offset += line.len();
     }
 
-    let hash = |bytes: &Bytes| <[u8; 32]>::try_from(&bytes[..]).map(NodeHash);
-    let path: Result<Vec<NodeHash>, _> = response.path.iter().map(hash).collect();
-    let path = path.map_err(|_| malformed())?;
+    let path = response
+        .path
+        .iter()
+        .map(|bytes| <[u8; 32]>::try_from(&bytes[..]).map(NodeHash))
+        .collect::<Result<_, _>>()
+        .map_err(|_| malformed())?;
     Ok(Page { entries, path })
 }

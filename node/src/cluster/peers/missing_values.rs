@@ -28,12 +28,12 @@ impl<E: Env> Peers<E> {
 
                 let count = values.len().min(missing.len());
                 for (name, value) in missing.drain(..count).zip(values) {
-                    let value = value.as_deref().map(HashedValue::of);
-                    match value {
+                    let (tenant, hash) = &name;
+                    match value.as_deref().map(HashedValue::of) {
                         // It may be among the erasures that the store has forgotten meanwhile.
                         Some(_) if repairer.erased_epoch() != epoch => still_missing.push(name),
-                        Some(value) if value.hash() == name.1 => {
-                            repairer.put_value(&name.0, value)?;
+                        Some(value) if value.hash() == *hash => {
+                            repairer.put_value(tenant, value)?;
                         }
                         Some(_) => {
                             tracing::error!(

@@ -21,14 +21,17 @@ pub use reports::Reports;
 pub use service::PeerApi;
 pub use sessions::{PeerHandler, Settled};
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_proto::raft_v1::{Hello, LogPosition};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::cluster::identity::{
-    Identity, IdentityError, KnownPeers, LogMark, PeerRefused, SeenBoots,
+    BOOT_IDS_MAX, Identity, IdentityError, KnownPeers, LogMark, PeerRefused, RANDOM_ID_LEN,
+    SeenBoots,
 };
 use crate::cluster::keys::store::KeyStore;
 use crate::commit::consensus::{Status, last_on_disk};
@@ -53,16 +56,20 @@ pub struct HandshakeState<E: Env> {
     env: E,
     wal: Wal<E::Disk>,
     /// Held briefly: read for a hello, and written by a handshake or a marker.
-    inner: Mutex<Inner>,
+    inner: Mutex<IdentityState>,
     /// Becomes true, permanently, when this node learns that it was removed.
     removed: watch::Sender<bool>,
     pub(crate) key_store: Arc<KeyStore>,
 }
 
-struct Inner {
+// Part of the released API, which `parking_lot`'s locks would otherwise take away.
+impl<E: Env + UnwindSafe> UnwindSafe for HandshakeState<E> {}
+impl<E: Env + RefUnwindSafe> RefUnwindSafe for HandshakeState<E> {}
+
+struct IdentityState {
     identity: Identity,
     genesis_digest: Option<[u8; 32]>,
-    memory: KnownPeers,
+    known_peers: KnownPeers,
     seen: SeenBoots,
 }
 
@@ -105,11 +112,11 @@ impl<E: Env> HandshakeState<E> {
         genesis_digest: Option<[u8; 32]>,
         wal: Wal<E::Disk>,
     ) -> Result<Self, IdentityError> {
-        let memory = KnownPeers::load(&env, &identity)?;
-        let inner = Inner {
+        let known_peers = KnownPeers::load(&env, &identity)?;
+        let inner = IdentityState {
             identity,
             genesis_digest,
-            memory,
+            known_peers,
             seen: SeenBoots::load(env.disk()).unwrap_or_default(),
         };
         Ok(Self {
@@ -147,7 +154,7 @@ impl<E: Env> HandshakeState<E> {
         origin: &str,
         genesis_digest: [u8; 32],
     ) -> Result<(), IdentityError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.identity.bind(&self.env, cluster_id, origin)?;
         inner.genesis_digest = Some(genesis_digest);
         Ok(())
@@ -155,12 +162,12 @@ impl<E: Env> HandshakeState<E> {
 
     /// Returns a copy of the node's identity.
     pub fn identity(&self) -> Identity {
-        self.lock().identity.clone()
+        self.inner.lock().identity.clone()
     }
 
     /// Digest of the stored genesis body.
     pub fn genesis_digest(&self) -> Option<[u8; 32]> {
-        self.lock().genesis_digest
+        self.inner.lock().genesis_digest
     }
 
     /// Durably records what the peers have acknowledged. Called at each marker. Only committed
@@ -170,28 +177,32 @@ impl<E: Env> HandshakeState<E> {
             return;
         };
 
-        let mut inner = self.lock();
-        let before = inner.memory.clone();
+        let mut inner = self.inner.lock();
+        let before = inner.known_peers.clone();
         for (node, peer) in &status.peers {
-            if let Some(matched) = peer.matched.filter(|_| *node != status.node) {
+            if *node != status.node
+                && let Some(matched) = peer.matched
+            {
                 let LogPos { term, index, .. } = matched.min(committed);
-                inner.memory.acknowledged(*node, LogMark { term, index });
+                inner
+                    .known_peers
+                    .acknowledged(*node, LogMark { term, index });
             }
         }
 
-        if inner.memory == before {
+        if inner.known_peers == before {
             return;
         }
-        if let Err(error) = inner.memory.save(&self.env) {
+        if let Err(error) = inner.known_peers.save(&self.env) {
             tracing::warn!(problem = %error, "cannot store the peers' acknowledged log positions");
         }
     }
 
     /// Builds this node's hello message.
     pub fn hello(&self) -> Hello {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let identity = &inner.identity;
-        let bytes = |hex_text: &String| Bytes::from(hex::decode(hex_text).unwrap_or_default());
+        let decode_hex = |hex_text: &String| Bytes::from(hex::decode(hex_text).unwrap_or_default());
 
         // If the log cannot be read, claim nothing. The peer then rejects this node, which is safe.
         let last_log = last_on_disk(&self.wal).unwrap_or_default();
@@ -200,13 +211,13 @@ impl<E: Env> HandshakeState<E> {
             cluster_id: identity.cluster_id.clone().unwrap_or_default(),
             genesis_digest: Bytes::copy_from_slice(&inner.genesis_digest.unwrap_or_default()),
             node_id: identity.node_id,
-            incarnation: bytes(&identity.incarnation),
-            last_log: last_log.map(|at| LogPosition {
-                term: at.term,
-                leader: at.leader,
-                index: at.index,
+            incarnation: decode_hex(&identity.incarnation),
+            last_log: last_log.map(|position| LogPosition {
+                term: position.term,
+                leader: position.leader,
+                index: position.index,
             }),
-            boot_ids: identity.boot_ids.iter().map(bytes).collect(),
+            boot_ids: identity.boot_ids.iter().map(decode_hex).collect(),
         }
     }
 
@@ -221,7 +232,7 @@ impl<E: Env> HandshakeState<E> {
             });
         }
 
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let own_cluster = inner.identity.cluster_id.as_deref();
         let same_genesis = inner
             .genesis_digest
@@ -239,7 +250,7 @@ impl<E: Env> HandshakeState<E> {
     /// [`HelloRefused`]. Nothing else from the peer may be trusted after an error.
     pub fn admit(&self, hello: &Hello, expected: Option<u64>) -> Result<u64, HelloRefused> {
         self.check_cluster(hello)?;
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(expected) = expected
             && expected != hello.node_id
         {
@@ -250,9 +261,9 @@ impl<E: Env> HandshakeState<E> {
         }
 
         if hello.node_id == inner.identity.node_id
-            || hello.incarnation.len() != 16
+            || hello.incarnation.len() != RANDOM_ID_LEN
             || hello.boot_ids.is_empty()
-            || hello.boot_ids.len() > crate::cluster::identity::BOOT_IDS_MAX
+            || hello.boot_ids.len() > BOOT_IDS_MAX
         {
             return Err(HelloRefused::Malformed);
         }
@@ -262,31 +273,24 @@ impl<E: Env> HandshakeState<E> {
         let last = hello
             .last_log
             .as_ref()
-            .map_or(LogMark::default(), |at| LogMark {
-                term: at.term,
-                index: at.index,
+            .map_or(LogMark::default(), |position| LogMark {
+                term: position.term,
+                index: position.index,
             });
-        let before = inner.memory.clone();
+
+        let before = inner.known_peers.clone();
         inner
-            .memory
+            .known_peers
             .admit(hello.node_id, &incarnation, &boot_ids, last)?;
-        if inner.memory != before {
-            inner.memory.save(&self.env)?;
+        if inner.known_peers != before {
+            inner.known_peers.save(&self.env)?;
         }
 
-        let Inner { identity, seen, .. } = &mut *inner;
+        let IdentityState { identity, seen, .. } = &mut *inner;
         let is_reply = expected.is_some();
         seen.note(self.env.disk(), hello.node_id, identity.boot_id(), is_reply);
         Ok(hello.node_id)
     }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        lock(&self.inner)
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Splits a member's address text, `<peer> <client>`, as stored in the membership.

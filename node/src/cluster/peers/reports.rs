@@ -1,12 +1,10 @@
 //! The result of the last exchange with each peer: its `Clock` response or a rejected handshake.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use bytes::Bytes;
 use candor_proto::raft_v1::ClockResponse;
-
-use super::lock;
+use parking_lot::Mutex;
 
 /// Reports by node ID. An unreachable peer has none.
 #[derive(Debug, Default)]
@@ -15,29 +13,34 @@ pub struct Reports {
     refusals: Mutex<BTreeMap<u64, String>>,
 }
 
+// The locks are not poisoned by a panic, but each report is only ever replaced as a whole.
+impl std::panic::RefUnwindSafe for Reports {}
+
 impl Reports {
     /// Returns the addresses that other members report for this member.
     pub fn addresses_of(&self, node: u64) -> Vec<String> {
-        let responses = lock(&self.responses);
-        let members = responses.values().flat_map(|response| &response.members);
-        let matching = members.filter(|member| member.node_id == node);
-        matching.map(|member| member.peer_address.clone()).collect()
+        self.responses
+            .lock()
+            .values()
+            .flat_map(|response| &response.members)
+            .filter(|member| member.node_id == node)
+            .map(|member| member.peer_address.clone())
+            .collect()
     }
 
     /// The digests of the token files of the peers that report one.
     pub fn tokens_digests(&self) -> BTreeMap<u64, Bytes> {
-        let responses = lock(&self.responses);
-        let reported = responses
+        self.responses
+            .lock()
             .iter()
-            .filter(|(_, it)| !it.tokens_digest.is_empty());
-        reported
+            .filter(|(_, response)| !response.tokens_digest.is_empty())
             .map(|(node, response)| (*node, response.tokens_digest.clone()))
             .collect()
     }
 
     /// Returns the reason for each running peer with which handshakes fail.
     pub fn refusals(&self) -> BTreeMap<u64, String> {
-        lock(&self.refusals).clone()
+        self.refusals.lock().clone()
     }
 
     pub(super) fn set_response(&self, node: u64, response: Option<ClockResponse>) {
@@ -50,14 +53,14 @@ impl Reports {
 
     /// Forgets nodes that are no longer members.
     pub(super) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        lock(&self.responses).retain(|node, _| is_member(*node));
-        lock(&self.refusals).retain(|node, _| is_member(*node));
+        self.responses.lock().retain(|node, _| is_member(*node));
+        self.refusals.lock().retain(|node, _| is_member(*node));
     }
 }
 
 fn set<T>(map: &Mutex<BTreeMap<u64, T>>, node: u64, value: Option<T>) {
     match value {
-        Some(value) => lock(map).insert(node, value),
-        None => lock(map).remove(&node),
+        Some(value) => map.lock().insert(node, value),
+        None => map.lock().remove(&node),
     };
 }

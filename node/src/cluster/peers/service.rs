@@ -59,14 +59,14 @@ impl<E: Env, H: PeerHandler> PeerApi<E, H> {
         request: Request<M>,
         session: impl Fn(&M) -> &Bytes,
     ) -> Result<M, Status> {
-        let caller = caller_of(&request);
+        let caller = request_caller(&request);
         let message = request.into_inner();
         self.sessions.require_member(session(&message), &caller)?;
         Ok(message)
     }
 }
 
-fn caller_of<M>(request: &Request<M>) -> Caller {
+fn request_caller<M>(request: &Request<M>) -> Caller {
     request.extensions().get().cloned().unwrap_or_default()
 }
 
@@ -78,8 +78,9 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<HandshakeRequest>,
     ) -> Result<Response<HandshakeResponse>, Status> {
-        let caller = caller_of(&request);
+        let caller = request_caller(&request);
         reject_client(&caller)?;
+
         let request = request.into_inner();
         let hello = request.hello.unwrap_or_default();
         let own = self.own.hello();
@@ -90,16 +91,20 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         }
 
         // Check the cluster first: a node of another cluster must not be told that it was removed.
-        let checked = self.own.check_cluster(&hello);
-        checked.map_err(|error| reject(error.to_string()))?;
+        self.own
+            .check_cluster(&hello)
+            .map_err(|error| reject(error.to_string()))?;
 
         // Check access next, so that nothing is recorded about an unauthorized caller.
-        let access = self.sessions.access_of(hello.node_id, &caller)?;
-        let admitted = self.own.admit(&hello, None);
-        let node = admitted.map_err(|error| reject(error.to_string()))?;
-        let mut name = [0; 16];
-        self.env.fill_random(&mut name);
-        let session = Bytes::copy_from_slice(&name);
+        let access = self.sessions.determine_access(hello.node_id, &caller)?;
+        let node = self
+            .own
+            .admit(&hello, None)
+            .map_err(|error| reject(error.to_string()))?;
+
+        let mut session_id = [0; 16];
+        self.env.fill_random(&mut session_id);
+        let session = Bytes::copy_from_slice(&session_id);
         self.sessions.open(session.clone(), node, caller, access);
         Ok(Response::new(HandshakeResponse {
             hello: Some(own),
@@ -108,7 +113,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
     }
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallResponse>, Status> {
-        let caller = caller_of(&request);
+        let caller = request_caller(&request);
         let response = self.sessions.call(request.into_inner(), &caller).await?;
         Ok(Response::new(response))
     }
@@ -118,7 +123,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         request: Request<Streaming<CallRequest>>,
     ) -> Result<Response<Self::TalkStream>, Status> {
         let sessions = Arc::clone(&self.sessions);
-        let caller = caller_of(&request);
+        let caller = request_caller(&request);
         reject_client(&caller)?;
         let responses = request.into_inner().then(move |request| {
             let sessions = Arc::clone(&sessions);
@@ -136,9 +141,10 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<CosignRequest>,
     ) -> Result<Response<CosignResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         let root = <[u8; 32]>::try_from(&request.root[..])
             .map_err(|_| Status::invalid_argument("expected a root of 32 bytes"))?;
+
         let answer = match self
             .sessions
             .node
@@ -164,7 +170,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<ClockRequest>,
     ) -> Result<Response<ClockResponse>, Status> {
-        self.member_request(request, |it| &it.session)?;
+        self.member_request(request, |message| &message.session)?;
         let node = &self.sessions.node;
         Ok(Response::new(ClockResponse {
             wall_us: self.env.wall().0,
@@ -179,7 +185,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<ForwardRequest>,
     ) -> Result<Response<ForwardResponse>, Status> {
-        let caller = caller_of(&request);
+        let caller = request_caller(&request);
         let (metadata, _, call) = request.into_parts();
         self.sessions.require_member(&call.session, &caller)?;
         let message = self.sessions.node.forwarded(call, metadata).await?;
@@ -190,7 +196,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<SettleRequest>,
     ) -> Result<Response<SettleResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         let settled = self.sessions.node.settle(request.index).await?;
         Ok(Response::new(SettleResponse {
             applied_index: settled.applied_index,
@@ -204,7 +210,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchEntriesRequest>,
     ) -> Result<Response<FetchEntriesResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         Ok(Response::new(files::entries(&self.reader, &request).await?))
     }
 
@@ -212,7 +218,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchCheckpointRequest>,
     ) -> Result<Response<FetchCheckpointResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         Ok(Response::new(files::note(&self.reader, request.size)?))
     }
 
@@ -220,7 +226,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<ListCheckpointsRequest>,
     ) -> Result<Response<ListCheckpointsResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         Ok(Response::new(files::sizes(&self.reader, request.after)))
     }
 
@@ -228,7 +234,7 @@ impl<E: Env, H: PeerHandler> PeerService for PeerApi<E, H> {
         &self,
         request: Request<FetchValuesRequest>,
     ) -> Result<Response<FetchValuesResponse>, Status> {
-        let request = self.member_request(request, |it| &it.session)?;
+        let request = self.member_request(request, |message| &message.session)?;
         Ok(Response::new(files::values(&self.reader, &request).await?))
     }
 }

@@ -1,18 +1,21 @@
 //! Peer sessions, and the check of every call against them.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tree::NodeHash;
 use candor_proto::raft_v1::{CallRequest, CallResponse, ForwardRequest, MemberAddress};
 use candor_proto::tls::Caller;
+use parking_lot::Mutex;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-use super::admission::{Access, ClaimedMember, access_of, not_a_member, require_node_certificate};
-use super::lock;
+use super::admission::{
+    Access, ClaimedMember, determine_access, not_a_member, require_node_certificate,
+};
 use crate::commit::consensus::RaftCall;
 use crate::commit::sealer::CosignOutcome;
 use crate::error::{ApiError, ErrorCode};
@@ -76,6 +79,9 @@ pub(super) struct Sessions<H> {
     open: Mutex<BTreeMap<Bytes, Session>>,
 }
 
+// The lock is not poisoned by a panic, but each session is only ever inserted as a whole.
+impl<H: RefUnwindSafe> RefUnwindSafe for Sessions<H> {}
+
 #[derive(Clone)]
 struct Session {
     node: u64,
@@ -90,18 +96,20 @@ impl<H: PeerHandler> Sessions<H> {
     }
 
     /// Determines the access of a caller that claims this node ID.
-    pub(super) fn access_of(&self, node: u64, caller: &Caller) -> Result<Access, Status> {
+    pub(super) fn determine_access(&self, node: u64, caller: &Caller) -> Result<Access, Status> {
         self.reject_removed(node, caller)?;
         let certificate = caller.certificate.as_deref();
-        access_of(node, &self.node.claimed(node), certificate)
+        determine_access(node, &self.node.claimed(node), certificate)
             .map_err(|error| log_rejection(caller, Status::permission_denied(error)))
     }
 
     pub(super) fn open(&self, name: Bytes, node: u64, caller: Caller, access: Access) {
-        let mut open = lock(&self.open);
+        let mut open = self.open.lock();
         if open.len() >= SESSIONS_MAX {
+            // A peer whose session is dropped repeats the handshake.
             open.clear();
         }
+
         let session = Session {
             node,
             caller,
@@ -143,13 +151,17 @@ impl<H: PeerHandler> Sessions<H> {
 
     fn check(&self, name: &Bytes, caller: &Caller) -> Result<(u64, Access), Status> {
         reject_client(caller)?;
-        let session = lock(&self.open).get(name).cloned();
-        let session = session.filter(|it| it.caller.certificate == caller.certificate);
+        let session = self
+            .open
+            .lock()
+            .get(name)
+            .cloned()
+            .filter(|session| session.caller.certificate == caller.certificate);
         let Some(Session { node, access, .. }) = session else {
             // This is not a warning, because it happens once for every member after this node
             // restarts.
             tracing::info!(
-                certificate = names(caller),
+                certificate = certificate_names(caller),
                 "rejected a peer call without a session"
             );
             return Err(Status::unauthenticated(
@@ -160,7 +172,9 @@ impl<H: PeerHandler> Sessions<H> {
         match access {
             Access::Member => self.reject_removed(node, caller).map(|()| (node, access)),
             // The membership may have arrived since the handshake.
-            Access::Provisional => self.access_of(node, caller).map(|access| (node, access)),
+            Access::Provisional => self
+                .determine_access(node, caller)
+                .map(|access| (node, access)),
         }
     }
 
@@ -183,13 +197,13 @@ pub(super) fn reject_client(caller: &Caller) -> Result<(), Status> {
 
 /// Logs a rejection and returns its status.
 pub(super) fn log_rejection(caller: &Caller, status: Status) -> Status {
-    let certificate = names(caller);
+    let certificate = certificate_names(caller);
     let problem = status.message();
     tracing::warn!(certificate, problem, "rejected a peer");
     status
 }
 
-fn names(caller: &Caller) -> Option<String> {
+fn certificate_names(caller: &Caller) -> Option<String> {
     let certificate = caller.certificate.as_ref();
     certificate.map(|certificate| certificate.names().join(", "))
 }

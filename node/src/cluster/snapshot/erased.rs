@@ -30,8 +30,10 @@ impl ErasurePurge {
         let disk = cluster.env.disk();
         let wal = &cluster.log.wal;
         let exists = |path| disk.stat(path).map(|stat| stat.is_some());
+
         if self.has_rotated {
-            if wal.left().is_none() {
+            // The log reports the retired segments until the last of them is purged.
+            if wal.retired_index().is_none() {
                 disk.remove_file(ROTATED_FILE)?;
                 self.has_rotated = false;
             }
@@ -44,7 +46,7 @@ impl ErasurePurge {
             return Ok(());
         }
 
-        wal.leave(u64::MAX).await?;
+        wal.retire_segment(u64::MAX).await?;
         self.has_rotated = true;
         Ok(())
     }

@@ -119,15 +119,20 @@ pub fn roster_provider<D: Disk>(
             return Some(roster);
         };
 
-        let named = [Some(log.keyset), log.keyset_next];
-        let keys = named.into_iter().flatten().filter_map(|name| {
-            let keys = log_keys(&ledger.reader, &log.origin, name.seq);
-            keys.ok().map(Arc::new)
-        });
+        let keys = std::iter::once(log.keyset)
+            .chain(log.keyset_next)
+            .filter_map(|name| {
+                let keys = log_keys(&ledger.reader, &log.origin, name.seq);
+                keys.ok().map(Arc::new)
+            });
 
         // The notes that this node lacks may be older than a rotation that it has applied.
-        let earlier = ledger.reader.key_history(&log).unwrap_or_default();
-        let earlier = earlier.into_iter().map(|named| Arc::new(named.keys));
+        let earlier = ledger
+            .reader
+            .key_history(&log)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|keyset| Arc::new(keyset.keys));
         Some(roster.with_state(&log.members, keys.chain(earlier).collect()))
     })
 }
@@ -193,23 +198,24 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     async fn receive(&self, offer: &Arc<Offer>) -> Result<(), Abort> {
         let manifest = &offer.manifest;
         let Some(sealed) = self.precheck(offer) else {
-            self.shelf.forget(offer);
+            self.shelf.discard_offer(offer);
             return Err(Abort::Retry);
         };
 
         let (base, mut incoming) = self.open()?;
-        let mut pool = SourcePool::of(offer, self.node);
+        let mut pool = SourcePool::from_offer(offer, self.node);
         let from = incoming.size();
         let node = offer.from;
         let size = manifest.size;
         tracing::info!(%base, %from, to = %size, node, "a snapshot is offered; fetching");
-        self.shelf.tell(|progress| {
+        self.shelf.update_progress(|progress| {
             progress.stage = Stage::Fetching;
             progress.total = size.0;
             progress.done = from.0;
             progress.notes = 0;
             progress.since.get_or_insert(self.env.wall().0);
         });
+
         if from.0 > 0 && from < size {
             self.verify_prefix(offer, &mut incoming, base, &sealed, &mut pool)
                 .await?;
@@ -219,8 +225,9 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         while incoming.size() < size {
             self.ensure_current(offer)?;
             if adoption != Adoption::Ended {
-                let next = self.adopt_next(offer, &mut incoming, &sealed, &mut pool);
-                adoption = next.await?;
+                adoption = self
+                    .adopt_next(offer, &mut incoming, &sealed, &mut pool)
+                    .await?;
             }
             if adoption != Adoption::Continues {
                 self.next_page(&mut incoming, &sealed, &mut pool).await?;
@@ -232,17 +239,19 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             let from = offer.from;
             tracing::error!(from, problem = %error, "rejected a snapshot whose checkpoint fails verification");
             self.reject_source(&mut pool, from);
-            self.shelf.forget(offer);
+            self.shelf.discard_offer(offer);
             return Err(Abort::Retry);
         }
 
         self.fetch_notes(offer, &incoming, &roster, &mut pool)
             .await?;
         self.ensure_current(offer)?;
+
+        // The manifest marks the staging area as complete, so all else must be durable first.
         incoming.sync()?;
         manifest.store(self.env.disk(), INSTALL)?;
         self.shelf
-            .tell(|progress| progress.stage = Stage::Installing);
+            .update_progress(|progress| progress.stage = Stage::Installing);
         Ok(())
     }
 
@@ -252,7 +261,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     /// node this far behind gets one only by fetching a snapshot. So that part is fetched too.
     fn open(&self) -> Result<(TreeSize, Incoming<E::Disk>), StoreError> {
         let disk = self.env.disk();
-        let marked = self.shelf.marked();
+        let marked = self.shelf.durable_size();
         let sealed = self.reader.checkpoints().last().copied();
         match (Incoming::open(disk, &self.reader, marked), sealed) {
             (Err(StoreError::Damaged { .. }), Some(sealed)) if sealed < marked => {
@@ -297,8 +306,9 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         sealed: &Checkpoint,
         pool: &mut SourcePool,
     ) -> Result<(), Abort> {
-        let mut differ = 0_u32;
+        let mut failed_proofs = 0_u32;
         for (node, address) in pool.addresses.clone() {
+            // An empty range requests only the consistency proof.
             let at = Seq(incoming.size().0);
             let request = self.page(node, &address, at..at, sealed.size);
             let Ok(Ok(page)) = tokio::time::timeout(PROOF_TIMEOUT, request).await else {
@@ -313,12 +323,12 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                     pool.current = Some(node);
                     return Ok(());
                 }
-                Err(_) => differ += 1,
+                Err(_) => failed_proofs += 1,
             }
         }
 
         self.ensure_current(offer)?;
-        if differ == 0 {
+        if failed_proofs == 0 {
             return Err(Abort::Retry);
         }
         if incoming.size() > base {
@@ -329,7 +339,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             super::incoming::clear(self.env.disk())?;
             return Err(Abort::Retry);
         }
-        tracing::error!(size = %base, differ, "no peer can prove that the local ledger is a prefix of the sealed ledger");
+        tracing::error!(size = %base, differ = failed_proofs, "no peer can prove that the local ledger is a prefix of the sealed ledger");
         Err(Abort::Retry)
     }
 
@@ -344,7 +354,8 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             return Ok(());
         };
 
-        self.shelf.tell(|progress| progress.source = Some(node));
+        self.shelf
+            .update_progress(|progress| progress.source = Some(node));
         let range = Seq(incoming.size().0)..Seq(sealed.size.0);
         let page = match self.page(node, &address, range, sealed.size).await {
             Ok(page) => page,
@@ -353,6 +364,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 return Ok(());
             }
         };
+
         let (size, root) = incoming.root_after(&page.entries);
         let grown = size > incoming.size() && size <= sealed.size;
         let proof = verify_consistency(size, &root, sealed.size, &sealed.root, &page.path);
@@ -365,7 +377,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
 
         incoming.append(&page.entries)?;
         let bytes: usize = page.entries.iter().map(|entry| entry.len() + 1).sum();
-        self.shelf.tell(|progress| {
+        self.shelf.update_progress(|progress| {
             progress.done = size.0;
             progress.bytes += u64::try_from(bytes).unwrap_or(0);
         });
@@ -389,12 +401,10 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 Some(own) => Some(own),
                 None => incoming.note(size)?,
             };
+
             while !current.as_ref().is_some_and(matches_crc) {
                 self.ensure_current(offer)?;
-                match self
-                    .fetch_note(offer.from, (size, *crc), roster, pool)
-                    .await
-                {
+                match self.fetch_note(offer.from, size, *crc, roster, pool).await {
                     NoteLookup::Note(note) => {
                         incoming.put_note(size, &note)?;
                         break;
@@ -403,7 +413,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                     NoteLookup::NotYet => tokio::time::sleep(RETRY_DELAY).await,
                 }
             }
-            self.shelf.tell(|progress| progress.notes += 1);
+            self.shelf.update_progress(|progress| progress.notes += 1);
         }
         Ok(())
     }
@@ -413,7 +423,8 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     async fn fetch_note(
         &self,
         leader: u64,
-        (size, crc): (TreeSize, u32),
+        size: TreeSize,
+        crc: u32,
         roster: &Roster,
         pool: &mut SourcePool,
     ) -> NoteLookup {
@@ -427,7 +438,8 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                     let is_valid = signed.is_ok_and(|(checkpoint, _)| checkpoint.size == size);
                     if is_valid && crc32c::crc32c(note.as_bytes()) == crc {
                         let bytes = u64::try_from(note.len()).unwrap_or(0);
-                        self.shelf.tell(|progress| progress.bytes += bytes);
+                        self.shelf
+                            .update_progress(|progress| progress.bytes += bytes);
                         return NoteLookup::Note(note);
                     }
                     tracing::error!(node, %size, "a peer sent a checkpoint note that does not match the manifest");
@@ -471,7 +483,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     }
 
     fn reject_source(&self, pool: &mut SourcePool, node: u64) {
-        self.shelf.tell(|progress| progress.refused += 1);
+        self.shelf.update_progress(|progress| progress.refused += 1);
         pool.avoid(node, INVALID_SOURCE_PENALTY);
     }
 
@@ -479,10 +491,11 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     /// passed it by replaying the Raft log.
     fn ensure_current(&self, offer: &Arc<Offer>) -> Result<(), Abort> {
         // Entries beyond a sealed size come from commands after the one that closed it.
-        if self.shelf.marked() > offer.manifest.size {
+        if self.shelf.durable_size() > offer.manifest.size {
             tracing::info!(at = %offer.manifest.at, "the Raft log has overtaken the snapshot; dropping the offer");
-            self.shelf.tell(|progress| progress.stage = Stage::Idle);
-            self.shelf.forget(offer);
+            self.shelf
+                .update_progress(|progress| progress.stage = Stage::Idle);
+            self.shelf.discard_offer(offer);
             return Err(Abort::Retry);
         }
 
@@ -503,7 +516,7 @@ async fn with_timeout<T>(request: impl Future<Output = Result<T, Status>>) -> Re
 
 impl SourcePool {
     /// Creates a pool of the other members in the manifest.
-    fn of(offer: &Offer, own: u64) -> Self {
+    fn from_offer(offer: &Offer, own: u64) -> Self {
         let members = members_of(offer.manifest.membership.clone()).unwrap_or_default();
         let others = members.into_iter().filter(|(node, _)| *node != own);
         let address = |text: String| addresses(&text).0.to_owned();
@@ -522,14 +535,16 @@ impl SourcePool {
     fn next_except(&mut self, tried: &[u64]) -> Option<(u64, String)> {
         let now = Instant::now();
         self.avoided.retain(|_, until| *until > now);
-        let free = |node: &u64| !self.avoided.contains_key(node) && !tried.contains(node);
-        let chosen = self.current.filter(|node| free(node));
-        let chosen = chosen.or_else(|| self.addresses.keys().copied().find(|node| free(node)))?;
+        let is_usable = |node: &u64| !self.avoided.contains_key(node) && !tried.contains(node);
+        let chosen = match self.current {
+            Some(node) if is_usable(&node) => node,
+            _ => self.addresses.keys().copied().find(is_usable)?,
+        };
         self.current = Some(chosen);
         Some((chosen, self.addresses.get(&chosen)?.clone()))
     }
 
-    fn avoid(&mut self, node: u64, span: Duration) {
-        self.avoided.insert(node, Instant::now() + span);
+    fn avoid(&mut self, node: u64, penalty: Duration) {
+        self.avoided.insert(node, Instant::now() + penalty);
     }
 }

@@ -52,16 +52,17 @@ impl<D: Disk> Incoming<D> {
     pub fn open(disk: &D, ledger: &LedgerReader<D>, base: TreeSize) -> Result<Self, StoreError> {
         disk.create_dir_all(FOLDER)?;
         disk.create_dir_all(NOTES)?;
+
         let archived = ledger.archived_size().0;
         if disk.stat(&adopted_path(TreeSize(archived)))?.is_some() {
-            if let Some(this) = Self::resume_adoption(disk, ledger)? {
-                return Ok(this);
+            if let Some(incoming) = Self::resume_adoption(disk, ledger)? {
+                return Ok(incoming);
             }
             clear(disk)?;
             return Self::open(disk, ledger, base);
         }
 
-        let first = match lines_file(disk)? {
+        let first = match first_staged_seq(disk)? {
             // Staged entries that the ledger has since archived are of no use.
             Some(first) if first <= base.0 && (first > archived || archived == 0) => first,
             Some(_) => {
@@ -70,7 +71,8 @@ impl<D: Disk> Incoming<D> {
             }
             None => base.0,
         };
-        let mut this = Self {
+
+        let mut incoming = Self {
             disk: disk.clone(),
             file: disk.open(&path(first), OpenMode::Create)?,
             bytes: 0,
@@ -79,14 +81,15 @@ impl<D: Disk> Incoming<D> {
             admin_entries: Vec::new(),
             has_adopted: false,
         };
-        this.track_stored()?;
-        if this.size() < base {
+        incoming.track_stored()?;
+
+        if incoming.size() < base {
             // The ledger has overtaken the staged entries by replaying the Raft log.
-            drop(this);
+            drop(incoming);
             clear(disk)?;
             return Self::open(disk, ledger, base);
         }
-        Ok(this)
+        Ok(incoming)
     }
 
     /// Resumes after the adopted files. Returns `None` if they are of no use, or one is damaged.
@@ -98,18 +101,20 @@ impl<D: Disk> Incoming<D> {
         let mut head = None;
         let mut admin_entries = Vec::new();
         while let Some(file) = adopted(disk, frontier.size())? {
-            admin_entries.extend(admin_entries_of(&file.resident_entries()?));
+            admin_entries.extend(parse_admin_entries(&file.resident_entries()?));
             head = Some(file.head);
             frontier.extend(file.leaves);
         }
 
         let end = frontier.size().0;
-        let lines_follow = lines_file(disk)?.is_none_or(|first| first == end);
-        let Some(head) = head.filter(|_| lines_follow) else {
+        if first_staged_seq(disk)?.is_some_and(|first| first != end) {
+            return Ok(None);
+        }
+        let Some(head) = head else {
             return Ok(None);
         };
 
-        let mut this = Self {
+        let mut incoming = Self {
             disk: disk.clone(),
             file: disk.open(&path(end), OpenMode::Create)?,
             bytes: 0,
@@ -118,8 +123,8 @@ impl<D: Disk> Incoming<D> {
             admin_entries,
             has_adopted: true,
         };
-        this.track_stored()?;
-        Ok(Some(this))
+        incoming.track_stored()?;
+        Ok(Some(incoming))
     }
 
     /// Returns the tree before the next file that can be adopted. Archived files are the ledger's
@@ -144,9 +149,12 @@ impl<D: Disk> Incoming<D> {
         self.disk
             .write_durable(&adopted_path(file.first), &file.encode(), MODE_PUBLIC)?;
         self.file = self.disk.open(&path(file.end().0), OpenMode::Create)?;
+
         self.admin_entries
-            .extend(admin_entries_of(&file.resident_entries()?));
-        (self.frontier, self.head, self.has_adopted) = (before, file.head, true);
+            .extend(parse_admin_entries(&file.resident_entries()?));
+        self.has_adopted = true;
+        self.head = file.head;
+        self.frontier = before;
         self.frontier.extend(file.leaves);
         Ok(())
     }
@@ -213,7 +221,7 @@ impl<D: Disk> Incoming<D> {
 
     /// Tracks the complete lines of the file, and removes what follows them.
     fn track_stored(&mut self) -> io::Result<()> {
-        for line in Lines::of(&self.disk, self.size().0)? {
+        for line in Lines::open(&self.disk, self.size().0)? {
             self.track(&[line?]);
         }
         self.file.set_len(self.bytes)
@@ -227,14 +235,16 @@ impl<D: Disk> Incoming<D> {
         for entry in entries.iter().map(AsRef::as_ref) {
             self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
         }
-        self.admin_entries.extend(admin_entries_of(entries));
+        self.admin_entries.extend(parse_admin_entries(entries));
     }
 }
 
-fn admin_entries_of(entries: &[impl AsRef<[u8]>]) -> impl Iterator<Item = Entry> {
-    let lines = entries.iter().map(AsRef::as_ref);
-    let admin = lines.filter(|line| memchr::memmem::find(line, ADMIN_OP_PREFIX).is_some());
-    admin.filter_map(|line| Entry::parse(line).ok())
+fn parse_admin_entries(entries: &[impl AsRef<[u8]>]) -> impl Iterator<Item = Entry> {
+    entries
+        .iter()
+        .map(AsRef::as_ref)
+        .filter(|line| memchr::memmem::find(line, ADMIN_OP_PREFIX).is_some())
+        .filter_map(|line| Entry::parse(line).ok())
 }
 
 /// Returns the tree before the first file that a ledger can adopt, if it has an archive.
@@ -278,10 +288,10 @@ pub(super) fn lines_from<D: Disk>(
     disk: &D,
     from: Seq,
 ) -> io::Result<Box<dyn Iterator<Item = io::Result<Vec<u8>>>>> {
-    match lines_file(disk)? {
+    match first_staged_seq(disk)? {
         Some(first) if first <= from.0 => {
             let skipped = usize::try_from(from.0 - first).unwrap_or(usize::MAX);
-            Ok(Box::new(Lines::of(disk, first)?.skip(skipped)))
+            Ok(Box::new(Lines::open(disk, first)?.skip(skipped)))
         }
         _ => Ok(Box::new(std::iter::empty())),
     }
@@ -305,13 +315,14 @@ fn path(first: u64) -> String {
 }
 
 /// Returns the sequence number of the first staged entry.
-fn lines_file<D: Disk>(disk: &D) -> io::Result<Option<u64>> {
+fn first_staged_seq<D: Disk>(disk: &D) -> io::Result<Option<u64>> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(None);
     }
-    let names = disk.list(FOLDER)?.into_iter();
-    let mut firsts = names.filter_map(|entry| entry.name.strip_suffix(".jsonl")?.parse().ok());
-    Ok(firsts.next())
+    Ok(disk
+        .list(FOLDER)?
+        .into_iter()
+        .find_map(|entry| entry.name.strip_suffix(".jsonl")?.parse().ok()))
 }
 
 /// An iterator over the complete lines of a file, without their LF.
@@ -323,7 +334,7 @@ struct Lines<F> {
 }
 
 impl<F: DiskFile> Lines<F> {
-    fn of<D: Disk<File = F>>(disk: &D, first: u64) -> io::Result<Self> {
+    fn open<D: Disk<File = F>>(disk: &D, first: u64) -> io::Result<Self> {
         Ok(Self {
             file: disk.open(&path(first), OpenMode::Read)?,
             offset: 0,
@@ -360,7 +371,7 @@ impl<F: DiskFile> Iterator for Lines<F> {
             match self.fill() {
                 Ok(true) => {}
                 Ok(false) => return None,
-                Err(e) => return Some(Err(e)),
+                Err(error) => return Some(Err(error)),
             }
         }
     }

@@ -7,7 +7,7 @@ use super::incoming;
 use super::values::WANTED;
 use crate::commit::consensus::begin_log_after;
 use crate::commit::manifest::{FILE, Manifest};
-use crate::data::store::{InstallError, Ledger, Opened, StoreError, Target};
+use crate::data::store::{InstallError, InstallTarget, Ledger, OpenedLedger, StoreError};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
@@ -24,8 +24,8 @@ pub use self::{apply_staged as grow, finish as settle};
 /// If the disk fails. Staged data that does not match the checkpoint is discarded without an error.
 pub fn apply_staged<D: Disk>(
     disk: &D,
-    opened: Opened<D>,
-) -> Result<(Opened<D>, Option<Manifest>), StoreError> {
+    opened: OpenedLedger<D>,
+) -> Result<(OpenedLedger<D>, Option<Manifest>), StoreError> {
     let Some(manifest) = Manifest::load(disk, incoming::INSTALL)? else {
         return Ok((opened, None));
     };
@@ -40,7 +40,8 @@ pub fn apply_staged<D: Disk>(
     // the marker is written, nothing would show that the Raft log must be reset.
     disk.sync_dir(incoming::FOLDER)?;
     disk.sync_dir("")?;
-    let target = Target {
+
+    let target = InstallTarget {
         at: manifest.at,
         membership: manifest.membership.clone(),
         size: manifest.size,
@@ -67,10 +68,10 @@ pub fn apply_staged<D: Disk>(
 /// Appends the adopted files and then the staged entries, and commits both.
 fn install<D: Disk>(
     disk: &D,
-    mut opened: Opened<D>,
+    mut opened: OpenedLedger<D>,
     manifest: &Manifest,
-    target: &Target<'_>,
-) -> Result<Opened<D>, InstallError> {
+    target: &InstallTarget<'_>,
+) -> Result<OpenedLedger<D>, InstallError> {
     let reader = opened.ledger.reader();
     let archived = reader.archived_size();
     while let Some(first) = reader.adoptable_from()
@@ -80,8 +81,7 @@ fn install<D: Disk>(
         opened.adopt(&file)?;
     }
 
-    let lines = incoming::lines_from(disk, Seq(reader.size().0));
-    let mut lines = lines.map_err(StoreError::from)?;
+    let mut lines = incoming::lines_from(disk, Seq(reader.size().0)).map_err(StoreError::from)?;
     let mut opened = opened.install(target, &mut lines, &|size| incoming::note(disk, size))?;
     if reader.archived_size() > archived {
         opened.finish_adoption(archived)?;
@@ -101,6 +101,7 @@ pub async fn finish<E: Env>(
     if Manifest::load(env.disk(), FILE)?.is_none_or(|stored| stored.at < manifest.at) {
         manifest.store(env.disk(), FILE)?;
     }
+
     begin_log_after(wal, recovered, manifest.at).await?;
     env.disk().write_durable(WANTED, b"", MODE_PUBLIC)?;
     incoming::clear(env.disk())

@@ -9,8 +9,8 @@
 //! stages and installs only the leaves and the index.
 //!
 //! ```text
-//! apply:  seal at j ........ checkpoint s            -> Shelf::sealed
-//! lane:   ........ two markers at or above j         -> Shelf::durable: (j, s) may be offered
+//! apply:  seal at j ........ checkpoint s            -> SnapshotRegistry::sealed
+//! lane:   ........ two markers at or above j         -> (j, s) may be offered
 //! purge:  the log has grown: `snapshot` file, then openraft purges up to an older j   (purge.rs)
 //! ```
 //!

@@ -30,39 +30,41 @@ pub struct Purger<E: Env> {
 #[derive(Debug)]
 pub struct Schedule {
     interval_bytes: u64,
-    at: u64,
-    before: Option<u64>,
+    /// The number of bytes written since startup at which the next purge is due.
+    due_at_bytes: u64,
+    /// The index of the snapshot that was newest at the previous purge.
+    previous_snapshot: Option<u64>,
 }
 
 impl Schedule {
     /// Creates a schedule for a log that holds `log_bytes` bytes at startup.
     pub fn new(interval_bytes: u64, log_bytes: u64) -> Self {
         // A log that is already this large contains entries old enough to purge.
-        let before = (log_bytes >= interval_bytes.saturating_mul(2)).then_some(u64::MAX);
-        let at = interval_bytes.saturating_sub(log_bytes);
+        let previous_snapshot = (log_bytes >= interval_bytes.saturating_mul(2)).then_some(u64::MAX);
+        let due_at_bytes = interval_bytes.saturating_sub(log_bytes);
         Self {
             interval_bytes,
-            at,
-            before,
+            due_at_bytes,
+            previous_snapshot,
         }
     }
 
     /// Returns the index to purge up to, if a purge is due. `written` counts the bytes since
     /// startup, and `newest` is the index of the newest snapshot.
     pub fn due(&mut self, written: u64, newest: u64) -> Option<u64> {
-        if written < self.at {
+        if written < self.due_at_bytes {
             return None;
         }
-        self.at = written.saturating_add(self.interval_bytes);
-        let upto = self.before.replace(newest);
-        upto.map(|upto| upto.min(newest))
+        self.due_at_bytes = written.saturating_add(self.interval_bytes);
+        let upto = self.previous_snapshot.replace(newest)?;
+        Some(upto.min(newest))
     }
 }
 
 impl<E: Env> Purger<E> {
     /// Runs on its own lane until the node drains.
     pub async fn run(mut self) {
-        let log_bytes = self.cluster.log.wal.kept_bytes().unwrap_or_default();
+        let log_bytes = self.cluster.log.wal.size_bytes().unwrap_or_default();
         let mut schedule = Schedule::new(self.limits.purge_bytes, log_bytes);
         let mut erased = ErasurePurge::default();
         loop {
@@ -78,17 +80,20 @@ impl<E: Env> Purger<E> {
             let Some(newest) = self.cluster.log.shelf.newest_manifest() else {
                 continue;
             };
+
             let written = self.cluster.log.wal.counters().bytes;
-            let damaged = self
+            // Segments that were retired, for damage or an erasure, go as soon as a snapshot
+            // covers them.
+            let retired = self
                 .cluster
                 .log
                 .wal
-                .left()
-                .filter(|left| *left <= newest.at.index);
+                .retired_index()
+                .filter(|last| *last <= newest.at.index);
             let due = schedule
                 .due(written, newest.at.index)
                 .map(|upto| self.limit_for_catch_up(upto));
-            let Some(upto) = damaged.max(due) else {
+            let Some(upto) = retired.max(due) else {
                 continue;
             };
 
@@ -102,33 +107,35 @@ impl<E: Env> Purger<E> {
                 return;
             }
             tracing::info!(upto, size = %newest.size, "the raft log may be purged");
-            self.remove_damaged().await;
+            self.remove_retired().await;
         }
     }
 
-    /// Deletes damaged segments whose entries are all purged, because Raft does not purge the same
+    /// Deletes retired segments whose entries are all purged, because Raft does not purge the same
     /// range twice.
-    async fn remove_damaged(&self) {
+    async fn remove_retired(&self) {
         let purged = self.cluster.consensus.status().purged.map(|at| at.index);
-        if let Some(left) = self
-            .cluster
-            .log
-            .wal
-            .left()
-            .filter(|left| Some(*left) <= purged)
+        if let Some(last) = self.cluster.log.wal.retired_index()
+            && purged.is_some_and(|purged| last <= purged)
         {
             // An error means that the log is closed because the node is stopping.
-            let _ = self.cluster.log.wal.purge(left).await;
+            let _ = self.cluster.log.wal.purge(last).await;
         }
     }
 
     /// Lowers the purge index to keep the entries that a member needs after the snapshot it is
     /// receiving, up to the retention limit.
     fn limit_for_catch_up(&self, upto: u64) -> u64 {
-        let Some(held) = self.cluster.log.shelf.held().filter(|held| *held < upto) else {
+        let Some(held) = self
+            .cluster
+            .log
+            .shelf
+            .retain_after()
+            .filter(|held| *held < upto)
+        else {
             return upto;
         };
-        if self.cluster.log.wal.kept_bytes().unwrap_or_default() > self.limits.hold_bytes {
+        if self.cluster.log.wal.size_bytes().unwrap_or_default() > self.limits.hold_bytes {
             tracing::warn!(
                 held,
                 "the Raft log exceeds `raft.catch_up_retention_bytes`; purging entries that \

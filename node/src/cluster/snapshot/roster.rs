@@ -57,8 +57,10 @@ impl Roster {
     /// Updates the roster with the members and keys in the node's state.
     #[must_use]
     pub fn with_state(mut self, members: &[Member], keys: Vec<Arc<KeySet>>) -> Self {
-        let named = members.iter().map(|member| (member.node, member.clone()));
-        self.members = named.collect();
+        self.members = members
+            .iter()
+            .map(|member| (member.node, member.clone()))
+            .collect();
         self.keys.extend(keys);
         self
     }
@@ -76,8 +78,9 @@ impl Roster {
                     self.members.remove(node);
                 }
                 Body::Keys(change) => {
-                    self.keys
-                        .extend(change.keys.key_set(&self.origin).ok().map(Arc::new));
+                    if let Ok(keys) = change.keys.key_set(&self.origin) {
+                        self.keys.push(Arc::new(keys));
+                    }
                 }
                 _ => {}
             }
@@ -88,15 +91,20 @@ impl Roster {
     /// Verifies a note's three log signatures and any member cosignatures. Returns the checkpoint
     /// and the number of cosigners.
     pub fn verify_signatures(&self, text: &str) -> Result<(Checkpoint, usize), NoteError> {
-        let bad = |error: &dyn std::fmt::Display| NoteError::Bad(error.to_string());
-        let note = Note::parse(text.as_bytes()).map_err(|e| bad(&e))?;
-        let claimed = Checkpoint::parse(&note.text).map_err(|e| bad(&e))?;
-        let keys = self.keys.iter().find(|keys| keys.id() == claimed.keyset);
-        let keys = keys.ok_or(NoteError::KeysUnknown)?;
+        let invalid = |error: &dyn std::fmt::Display| NoteError::Bad(error.to_string());
+        let note = Note::parse(text.as_bytes()).map_err(|error| invalid(&error))?;
+        let claimed = Checkpoint::parse(&note.text).map_err(|error| invalid(&error))?;
+        let keys = self
+            .keys
+            .iter()
+            .find(|keys| keys.id() == claimed.keyset)
+            .ok_or(NoteError::KeysUnknown)?;
+
         let public =
             |member: &Member| CosignerPublic::new(&self.origin, member.node, member.cosigner);
         let cosigners: Vec<CosignerPublic> = self.members.values().map(public).collect();
-        let verified = checkpoint::verify_note(&note, keys, &cosigners).map_err(|e| bad(&e))?;
+        let verified =
+            checkpoint::verify_note(&note, keys, &cosigners).map_err(|error| invalid(&error))?;
         Ok((verified.checkpoint, verified.vouched.len()))
     }
 

@@ -151,12 +151,12 @@ async fn the_log_is_retained_until_a_member_has_had_time_to_catch_up() {
     let fetching = Some(Receiving::Fetching { done: 0, total: 9 });
     shelf.sent(4, pos(30), fetching);
     shelf.sent(5, pos(20), fetching);
-    assert_eq!(shelf.held(), Some(20));
+    assert_eq!(shelf.retain_after(), Some(20));
     shelf.sent(5, pos(20), None);
     tokio::time::advance(GRACE / 2).await;
-    assert_eq!(shelf.held(), Some(20));
+    assert_eq!(shelf.retain_after(), Some(20));
     tokio::time::advance(GRACE).await;
-    assert_eq!(shelf.held(), Some(30));
+    assert_eq!(shelf.retain_after(), Some(30));
 }
 
 /// A node that restarts without notice is considered dead after a minute, however long the
@@ -168,7 +168,7 @@ async fn a_node_restarts_to_install_only_after_the_leader_knows_or_stops_polling
         let shelf = SnapshotRegistry::load(&disk, None, TreeSize(0)).unwrap();
         let offer = manifest(40);
         shelf.offered(1, offer.at, Some(Bytes::from(offer.encode())));
-        shelf.tell(|progress| progress.stage = Stage::Installing);
+        shelf.update_progress(|progress| progress.stage = Stage::Installing);
         let early = tokio::time::timeout(INSTALL_NOTICE_TIMEOUT / 2, shelf.ready()).await;
         assert!(
             early.is_err(),
@@ -208,7 +208,7 @@ fn a_receiver_reports_its_progress_on_the_polled_snapshot() {
     assert_eq!(poll(40, true), fetching);
 
     // Fetching notes after the entries counts as progress.
-    shelf.tell(|progress| progress.notes = 1);
+    shelf.update_progress(|progress| progress.notes = 1);
     assert_ne!(poll(40, true), fetching);
     assert_eq!(
         shelf.offers().borrow().as_ref().unwrap().manifest.size,

@@ -73,12 +73,14 @@ impl<E: Env> ValueFetcher<E> {
     fn erase(&self) -> Result<(), StoreError> {
         let mut after = None;
         loop {
-            let next = self.cluster.ledger.state.read();
-            let next = next.next(&Prefix::erased(), after.as_ref());
-            let next = next.map_err(|error| std::io::Error::other(error.to_string()))?;
+            let state = self.cluster.ledger.state.read();
+            let next = state
+                .next(&Prefix::erased(), after.as_ref())
+                .map_err(|error| std::io::Error::other(error.to_string()))?;
             let Some((Key::Erased { tenant, digest }, _)) = &next else {
                 return Ok(());
             };
+
             if self.cluster.ledger.reader.has_value(tenant, digest) {
                 self.repairer.erase_value(tenant, digest)?;
             }
@@ -93,8 +95,9 @@ impl<E: Env> ValueFetcher<E> {
         for prefix in [Prefix::deadlines(), Prefix::contents()] {
             let mut after = None;
             loop {
-                let page = self.page(&prefix, after.as_ref());
-                let (names, last) = page.map_err(|e| std::io::Error::other(e.to_string()))?;
+                let (names, last) = self
+                    .page(&prefix, after.as_ref())
+                    .map_err(|error| std::io::Error::other(error.to_string()))?;
                 missing += self.fetch(names, fetched).await?;
                 let Some(last) = last else {
                     break;
@@ -134,8 +137,11 @@ impl<E: Env> ValueFetcher<E> {
                 } => active_output(&*view, tenant, *fingerprint)?,
                 _ => None,
             };
-            let reader = &self.cluster.ledger.reader;
-            names.extend(needed.filter(|(tenant, hash)| !reader.has_value(tenant, hash)));
+            if let Some((tenant, hash)) = needed
+                && !self.cluster.ledger.reader.has_value(&tenant, &hash)
+            {
+                names.push((tenant, hash));
+            }
             last = Some(key);
         }
         Ok((names, last))
@@ -144,8 +150,13 @@ impl<E: Env> ValueFetcher<E> {
     /// Fetches values from the other members. Returns how many none of them had.
     async fn fetch(&self, names: Vec<ValueKey>, fetched: &mut u64) -> Result<usize, StoreError> {
         let status = self.cluster.consensus.status();
-        let members = status.peers.keys().copied();
-        let others: Vec<u64> = members.filter(|node| *node != status.node).collect();
+        let others: Vec<u64> = status
+            .peers
+            .keys()
+            .copied()
+            .filter(|node| *node != status.node)
+            .collect();
+
         let wanted = names.len();
         let missing = self
             .cluster
@@ -167,6 +178,8 @@ fn active_output<V: StateView>(
     let Some(Standing::Active(held)) = result.map(|result| result.standing) else {
         return Ok(None);
     };
-    let is_erased = view.is_erased(tenant, &held.output_hash)?;
-    Ok((!is_erased).then(|| (tenant.to_owned(), held.output_hash)))
+    if view.is_erased(tenant, &held.output_hash)? {
+        return Ok(None);
+    }
+    Ok(Some((tenant.to_owned(), held.output_hash)))
 }

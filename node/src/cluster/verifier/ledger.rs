@@ -6,7 +6,7 @@ use candor_ledger::tree::{NodeHash, verify_consistency};
 
 use super::{Pass, Verifier};
 use crate::cluster::peers::{FETCH_TIMEOUT, PAGE_BYTES, Source};
-use crate::data::store::{Repaired, StoreError, Walk};
+use crate::data::store::{Mismatch, ScanCursor, StoreError};
 use crate::env::Env;
 
 /// The file name reported for damage whose location is unknown.
@@ -36,8 +36,9 @@ impl<E: Env> Verifier<E> {
         let before = pass.repaired;
         let is_valid = self.walk(pass, EntrySource::Local).await?
             || self.config.heal && self.walk(pass, EntrySource::Peers).await?;
+
         if !is_valid {
-            pass.left += 1;
+            pass.unrepaired += 1;
         }
         if pass.repaired > before {
             self.rewrite_marker().await;
@@ -51,8 +52,8 @@ impl<E: Env> Verifier<E> {
         let mut first = TreeSize(0);
         while first < reader.archived_size() {
             match reader.archived_outputs(Seq(first.0)) {
-                Ok((outputs, _)) => pass.read(size_of_val(outputs.as_slice())).await,
-                Err(StoreError::Damaged { .. }) => pass.left += 1,
+                Ok((outputs, _)) => pass.throttle(size_of_val(outputs.as_slice())).await,
+                Err(StoreError::Damaged { .. }) => pass.unrepaired += 1,
                 Err(error) => return Err(error),
             }
             first = self.repairer.file_end(first);
@@ -65,8 +66,9 @@ impl<E: Env> Verifier<E> {
         let mut walk = match source {
             // The nodes that it resumes with are not trusted either: they must lead to the root.
             EntrySource::Local => self.repairer.cursor_near(pass.resumes_at),
-            EntrySource::Peers => Walk::default(),
+            EntrySource::Peers => ScanCursor::default(),
         };
+
         let env = &self.cluster.env;
         while walk.size() < pass.size {
             pass.bookmark
@@ -77,7 +79,7 @@ impl<E: Env> Verifier<E> {
             let is_archived = walk.size() < self.cluster.ledger.reader.archived_size();
             if is_archived && source == EntrySource::Local {
                 let until = until.min(TreeSize(walk.size().0 + LEAVES_PER_STEP));
-                pass.read(TREE_BYTES_PER_STEP).await;
+                pass.throttle(TREE_BYTES_PER_STEP).await;
                 if let Some(next) = self.repairer.skip_archived(&walk, until)? {
                     walk = next;
                     continue;
@@ -85,14 +87,17 @@ impl<E: Env> Verifier<E> {
             }
 
             let own = self.repairer.unchecked(walk.size(), until, PAGE_BYTES)?;
+            // The file was archived during the read, so take this step again.
             if !is_archived && walk.size() < self.cluster.ledger.reader.archived_size() {
                 continue;
             }
-            if let Some(entries) = own.as_ref().filter(|_| source == EntrySource::Local) {
-                let stretch = self.repairer.stretch(&walk, entries);
-                pass.read(entries.iter().map(Vec::len).sum()).await;
-                if self.repairer.agrees(&stretch)? {
-                    walk = stretch.to;
+            if source == EntrySource::Local
+                && let Some(entries) = &own
+            {
+                let chunk = self.repairer.chunk(&walk, entries);
+                pass.throttle(entries.iter().map(Vec::len).sum()).await;
+                if self.repairer.matches(&chunk)? {
+                    walk = chunk.to;
                     continue;
                 }
             }
@@ -109,12 +114,12 @@ impl<E: Env> Verifier<E> {
         if !matches_root {
             // Only a comparison with a peer can locate the bad entry. Until then, all entries are
             // suspect.
-            let place = Repaired {
+            let mismatch = Mismatch {
                 file: LEDGER.to_owned(),
                 offset: 0,
                 seq: Seq(0),
             };
-            pass.found.extend(self.repairer.note(&place));
+            pass.found.extend(self.repairer.report(&mismatch));
         }
         Ok(matches_root)
     }
@@ -124,9 +129,9 @@ impl<E: Env> Verifier<E> {
     async fn repair_from_peers(
         &self,
         pass: &mut Pass,
-        walk: &Walk,
+        walk: &ScanCursor,
         until: TreeSize,
-    ) -> Result<Option<Walk>, StoreError> {
+    ) -> Result<Option<ScanCursor>, StoreError> {
         if !self.config.heal {
             return Ok(None);
         }
@@ -146,31 +151,31 @@ impl<E: Env> Verifier<E> {
                     continue;
                 }
             };
+
             let entries: Vec<Vec<u8>> = page.entries.iter().map(|entry| entry.to_vec()).collect();
-            let stretch = self.repairer.stretch(walk, &entries);
-            if !is_consistent(pass, &stretch.to, until, &page.path)
-                || stretch.to.size() == walk.size()
+            let chunk = self.repairer.chunk(walk, &entries);
+            if !is_consistent(pass, &chunk.to, until, &page.path) || chunk.to.size() == walk.size()
             {
                 tracing::error!(node, from = %walk.size(), "a peer sent entries that do not match the signed checkpoint");
                 continue;
             }
 
-            for place in self.repairer.repair(&stretch)? {
-                pass.found.extend(self.repairer.note(&place));
-                let file = &place.file;
-                let offset = place.offset;
-                let seq = place.seq;
+            for mismatch in self.repairer.repair(&chunk)? {
+                pass.found.extend(self.repairer.report(&mismatch));
+                let file = &mismatch.file;
+                let offset = mismatch.offset;
+                let seq = mismatch.seq;
                 tracing::warn!(file, offset, %seq, node, "repaired from a peer");
-                self.repaired(pass);
+                self.count_repair(pass);
             }
-            return Ok(Some(stretch.to));
+            return Ok(Some(chunk.to));
         }
         Ok(None)
     }
 }
 
 /// Checks that the tree after a range is consistent with the signed tree.
-fn is_consistent(pass: &Pass, to: &Walk, until: TreeSize, path: &[NodeHash]) -> bool {
+fn is_consistent(pass: &Pass, to: &ScanCursor, until: TreeSize, path: &[NodeHash]) -> bool {
     to.size() <= until
         && verify_consistency(to.size(), &to.root(), pass.size, &pass.root, path).is_ok()
 }

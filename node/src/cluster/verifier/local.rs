@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::{Pass, Verifier};
 use crate::commit::markers::MarkerRequest;
 use crate::data::state::StoreScan;
-use crate::data::wal::{WalError, Walk};
+use crate::data::wal::{VerifyCursor, WalError};
 use crate::env::Env;
 
 /// The delay before a state store that startup did not read is verified. A node that has just
@@ -32,6 +32,7 @@ impl<E: Env> Verifier<E> {
 
         let pause = Duration::from_secs(self.config.pause_s);
         tokio::time::sleep(STATE_CHECK_DELAY.min(pause)).await;
+
         let rate = self.config.bytes_per_second.max(1);
         let mut scan = self.cluster.ledger.state.read().scan_store();
         while let Some(bytes) = self.scan_state(&mut scan).await.transpose() {
@@ -39,9 +40,10 @@ impl<E: Env> Verifier<E> {
                 self.cluster.metrics.verifier_repairs.inc();
                 return;
             };
+
             let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-            let due = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
-            tokio::time::sleep(due * STATE_CHECK_SHARE).await;
+            let read_time = Duration::from_micros(bytes.saturating_mul(1_000_000) / rate);
+            tokio::time::sleep(read_time * STATE_CHECK_SHARE).await;
         }
         tracing::info!("the state store matches its digest");
     }
@@ -60,10 +62,10 @@ impl<E: Env> Verifier<E> {
     /// everything before it, and stays registered until those segments are deleted.
     async fn verify_log(&self, pass: &mut Pass) {
         let wal = &self.cluster.log.wal;
-        let mut walk = Walk::default();
+        let mut walk = VerifyCursor::default();
         let (file, offset, problem) = loop {
             match wal.verify_next(&mut walk) {
-                Ok(Some(bytes)) => pass.read(bytes).await,
+                Ok(Some(bytes)) => pass.throttle(bytes).await,
                 Ok(None) => return,
                 Err(WalError::Corrupt {
                     file,
@@ -73,16 +75,16 @@ impl<E: Env> Verifier<E> {
                 Err(other) => break ("raft".to_owned(), 0, other.to_string()),
             }
         };
-        pass.left += 1;
+        pass.unrepaired += 1;
 
-        let new = self.repairer.report_log_damage(&file, offset, &problem);
-        let is_new = new.is_some();
-        pass.found.extend(new);
-        if self.config.heal && wal.leave(walk.segment()).await.is_ok() {
+        let new_damage = self.repairer.report_log_damage(&file, offset, &problem);
+        let is_new = new_damage.is_some();
+        pass.found.extend(new_damage);
+        if self.config.heal && wal.retire_segment(walk.segment()).await.is_ok() {
             if is_new {
-                self.repaired(pass);
+                self.count_repair(pass);
             }
-            let upto = wal.left();
+            let upto = wal.retired_index();
             tracing::warn!(
                 file,
                 upto,
@@ -104,7 +106,7 @@ impl<E: Env> Verifier<E> {
         };
         if !self.config.heal {
             tracing::error!(problem = %error, "the marker is damaged");
-            pass.left += 1;
+            pass.unrepaired += 1;
         } else if self.rewrite_marker().await {
             tracing::error!(problem = %error, "the marker was damaged");
             self.report_damaged_file(pass, "marker");
@@ -125,9 +127,9 @@ impl<E: Env> Verifier<E> {
         let mut scan = self.cluster.ledger.state.read().scan_store();
         loop {
             match self.scan_state(&mut scan).await {
-                Ok(Some(bytes)) => pass.read(bytes).await,
+                Ok(Some(bytes)) => pass.throttle(bytes).await,
                 Ok(None) => return,
-                Err(_) => return self.repaired(pass),
+                Err(_) => return self.count_repair(pass),
             }
         }
     }
@@ -148,10 +150,10 @@ impl<E: Env> Verifier<E> {
     fn report_damaged_file(&self, pass: &mut Pass, file: &str) {
         if self.config.heal {
             tracing::warn!(file, "rewrote a damaged file from memory");
-            self.repaired(pass);
+            self.count_repair(pass);
         } else {
             tracing::error!(file, "the file is damaged");
-            pass.left += 1;
+            pass.unrepaired += 1;
         }
     }
 }

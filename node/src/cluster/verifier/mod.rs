@@ -45,6 +45,8 @@ const BOOKMARK: &str = "verifier-position";
 
 /// Delay after a pass that left damage. It doubles with each further one.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// How far a pass may get ahead of its rate limit before it sleeps.
+const THROTTLE_SLACK: Duration = Duration::from_millis(20);
 
 /// Verifies and repairs one node's files.
 pub struct Verifier<E: Env> {
@@ -72,11 +74,11 @@ struct Pass {
     to_repair: Option<watch::Receiver<Vec<Damage>>>,
     started: Instant,
     /// Bytes read.
-    read: u64,
+    bytes_read: u64,
     /// The number of locations repaired.
     repaired: u64,
     /// The number of locations that could not be repaired.
-    left: u64,
+    unrepaired: u64,
     /// The damage that was registered when the pass began, plus what the pass itself registered.
     found: Vec<Damage>,
 }
@@ -102,12 +104,13 @@ impl<E: Env> Verifier<E> {
                 _ = damages.changed(), if !urgent && self.config.heal => {}
                 () = tokio::time::sleep(delay) => {}
             }
+
             let known = damages.borrow_and_update().clone();
             retry_delay = match self.pass(&known).await {
                 Ok(0) => RETRY_DELAY,
-                Ok(left) => {
+                Ok(unrepaired) => {
                     tracing::error!(
-                        left,
+                        left = unrepaired,
                         "some damage is not repaired; the next pass will retry"
                     );
                     retry_delay.saturating_mul(2)
@@ -135,14 +138,16 @@ impl<E: Env> Verifier<E> {
         self.verify_values(&mut pass).await?;
         self.verify_local_files(&mut pass).await;
         pass.bookmark.clear(self.cluster.env.disk())?;
+
         self.cluster.metrics.verifier_passes.inc();
         self.cluster.metrics.verifier_size.set(pass.size.0);
         let size = pass.size;
-        let read = pass.read;
+        let read = pass.bytes_read;
         let repaired = pass.repaired;
         let took = pass.started.elapsed();
-        tracing::info!(%size, read, repaired, left = pass.left, ?took, "verifier pass complete");
-        if pass.left == 0 {
+        tracing::info!(%size, read, repaired, left = pass.unrepaired, ?took, "verifier pass complete");
+
+        if pass.unrepaired == 0 {
             let healed: Vec<Damage> = self
                 .cluster
                 .ledger
@@ -156,9 +161,9 @@ impl<E: Env> Verifier<E> {
             for damage in &healed {
                 tracing::info!(file = damage.file, place = damage.place, "repaired");
             }
-            self.repairer.healed(&healed);
+            self.repairer.clear_damage(&healed);
         }
-        Ok(pass.left)
+        Ok(pass.unrepaired)
     }
 
     /// Starts a pass against the latest checkpoint. Returns `None` if there is none yet.
@@ -182,19 +187,23 @@ impl<E: Env> Verifier<E> {
         let bookmark = Bookmark::new(BOOKMARK, 0, env.monotonic());
 
         // Known damage may be anywhere, and is cleared only by a pass that has seen it.
-        let resumes_at = bookmark.load(env.disk(), size).filter(|_| known.is_empty());
+        let saved = bookmark.load(env.disk(), size);
+        let resumes_at = match saved {
+            Some(position) if known.is_empty() => position,
+            _ => TreeSize(0),
+        };
         let damages = self.cluster.ledger.reader.damages();
         Ok(checkpoint.map(|checkpoint| Pass {
             size,
             root: checkpoint.root,
             bookmark,
-            resumes_at: resumes_at.unwrap_or_default(),
+            resumes_at,
             rate_limit: self.config.bytes_per_second,
             to_repair: self.config.heal.then_some(damages),
             started: Instant::now(),
-            read: 0,
+            bytes_read: 0,
             repaired: 0,
-            left: 0,
+            unrepaired: 0,
             found: known.to_vec(),
         }))
     }
@@ -202,11 +211,11 @@ impl<E: Env> Verifier<E> {
     async fn verify_notes(&self, pass: &mut Pass) -> Result<(), StoreError> {
         for size in self.cluster.ledger.reader.checkpoints() {
             match self.cluster.ledger.reader.checkpoint(size) {
-                Ok(note) => pass.read(note.map_or(0, |note| note.len())).await,
+                Ok(note) => pass.throttle(note.map_or(0, |note| note.len())).await,
                 Err(StoreError::Damaged { .. }) if self.repair_note(size).await? => {
-                    self.repaired(pass);
+                    self.count_repair(pass);
                 }
-                Err(StoreError::Damaged { .. }) => pass.left += 1,
+                Err(StoreError::Damaged { .. }) => pass.unrepaired += 1,
                 Err(error) => return Err(error),
             }
         }
@@ -232,7 +241,7 @@ impl<E: Env> Verifier<E> {
         Ok(false)
     }
 
-    fn repaired(&self, pass: &mut Pass) {
+    fn count_repair(&self, pass: &mut Pass) {
         pass.repaired += 1;
         self.cluster.metrics.verifier_repairs.inc();
     }
@@ -242,29 +251,34 @@ impl<E: Env> Verifier<E> {
         let status = self.cluster.consensus.status();
         let members = status.voters.iter().chain(&status.learners).copied();
         let others = members.filter(|node| Some(*node) != status.leader);
-        let all = status.leader.into_iter().chain(others);
-        all.filter(|node| *node != self.cluster.own.node.0)
+        status
+            .leader
+            .into_iter()
+            .chain(others)
+            .filter(|node| *node != self.cluster.own.node.0)
             .collect()
     }
 }
 
 impl Pass {
     /// Counts bytes read, and sleeps as needed to stay within the rate limit.
-    async fn read(&mut self, bytes: usize) {
-        self.read = self
-            .read
+    async fn throttle(&mut self, bytes: usize) {
+        self.bytes_read = self
+            .bytes_read
             .saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX));
+
         let is_urgent = self
             .to_repair
             .as_ref()
-            .is_some_and(|it| !it.borrow().is_empty());
+            .is_some_and(|damages| !damages.borrow().is_empty());
         let due = if is_urgent {
             Duration::ZERO
         } else {
-            Duration::from_millis(self.read.saturating_mul(1_000) / self.rate_limit.max(1))
+            Duration::from_millis(self.bytes_read.saturating_mul(1_000) / self.rate_limit.max(1))
         };
+
         let ahead = due.saturating_sub(self.started.elapsed());
-        if ahead > Duration::from_millis(20) {
+        if ahead > THROTTLE_SLACK {
             tokio::time::sleep(ahead).await;
         } else {
             // Let other tasks on this thread run.

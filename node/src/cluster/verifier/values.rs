@@ -28,18 +28,19 @@ impl<E: Env> Verifier<E> {
             let (names, last) = match self.scan_page(prefix, after.as_ref()) {
                 Ok(page) => page,
                 Err(error) => {
-                    pass.left += 1;
+                    pass.unrepaired += 1;
                     tracing::error!(problem = %error, "cannot read the state");
                     return Ok(());
                 }
             };
+
             let mut missing = Vec::new();
-            for name in names {
-                match self.cluster.ledger.reader.value(&name.0, &name.1) {
-                    Ok(Some(value)) => pass.read(value.len()).await,
+            for (tenant, hash) in names {
+                match self.cluster.ledger.reader.value(&tenant, &hash) {
+                    Ok(Some(value)) => pass.throttle(value.len()).await,
                     // Its key is intact. The archiver verifies the object.
-                    Err(StoreError::Archive(_)) => pass.read(LOOKUP_BYTES).await,
-                    Ok(None) | Err(StoreError::ValueDamaged { .. }) => missing.push(name),
+                    Err(StoreError::Archive(_)) => pass.throttle(LOOKUP_BYTES).await,
+                    Ok(None) | Err(StoreError::ValueDamaged { .. }) => missing.push((tenant, hash)),
                     Err(error) => return Err(error),
                 }
             }
@@ -70,8 +71,9 @@ impl<E: Env> Verifier<E> {
 
             match (&key, &record) {
                 (Key::Result { tenant, .. }, Record::Result(result)) => {
-                    for held in result.results().filter(|it| Some(it.deadline) >= cutoff) {
-                        if !state.is_erased(tenant, &held.output_hash)? {
+                    for held in result.results() {
+                        let is_retained = cutoff.is_none_or(|cutoff| held.deadline >= cutoff);
+                        if is_retained && !state.is_erased(tenant, &held.output_hash)? {
                             names.push((tenant.clone(), held.output_hash));
                         }
                     }
@@ -93,20 +95,20 @@ impl<E: Env> Verifier<E> {
         let wanted = missing.len();
         let missing = if self.config.heal && wanted > 0 {
             let sources = self.sources();
-            let gathered =
-                self.cluster
-                    .peers
-                    .fetch_missing_values(&sources, missing, &self.repairer);
-            gathered.await?
+            self.cluster
+                .peers
+                .fetch_missing_values(&sources, missing, &self.repairer)
+                .await?
         } else {
             missing
         };
+
         for _ in missing.len()..wanted {
-            self.repaired(pass);
+            self.count_repair(pass);
         }
 
         for (tenant, hash) in &missing {
-            pass.left += 1;
+            pass.unrepaired += 1;
             let hash = hex::encode(hash);
             tracing::error!(tenant, hash, "no peer has the value of a result");
         }

@@ -49,7 +49,7 @@ async fn no_crash_during_a_rotation_loses_keys_that_are_still_needed() {
         assert!(holds(&old_id) || holds(&new_id), "{at:?}");
         store.install(disk, &new).unwrap();
         store.retire(disk, &new_id, &[old_id]).unwrap();
-        assert_eq!(names(disk).unwrap(), [""; 0], "{at:?}");
+        assert_eq!(list_key_files(disk).unwrap(), [""; 0], "{at:?}");
         assert_eq!(open(disk, [&old, &new]).ring.ids(), [new_id], "{at:?}");
     })
     .await;

@@ -58,11 +58,12 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 return Ok(Adoption::Continues);
             }
         };
+
         match self.reader.download_file(before.clone(), root).await {
             Ok(Some((file, bytes))) => {
                 incoming.adopt(before, file)?;
                 tracing::info!(until = %end, "adopted an archived entry file");
-                self.shelf.tell(|progress| {
+                self.shelf.update_progress(|progress| {
                     progress.done = end.0;
                     progress.bytes += bytes;
                 });

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use super::sources::{Behaviour, FakeSources, Log, NEW, receive};
 use super::*;
 use crate::cluster::snapshot::incoming;
-use crate::data::store::{Layout, Ledger, Mover, Opened};
+use crate::data::store::{Layout, Ledger, Mover, OpenedLedger};
 use crate::env::Disk as _;
 use crate::env::sim::MemoryObjects;
 use crate::env::sim::every_crash::{Pace, every_crash};
@@ -19,7 +19,7 @@ const ADOPTABLE: u64 = 32;
 
 type Files = BTreeMap<String, Vec<u8>>;
 
-fn open(disk: &SimDisk) -> Opened<SimDisk> {
+fn open(disk: &SimDisk) -> OpenedLedger<SimDisk> {
     let layout = Layout {
         entries_per_file: PER_FILE,
         ..Layout::default()
@@ -86,7 +86,7 @@ impl Cluster {
     }
 }
 
-fn start(disk: &SimDisk) -> Opened<SimDisk> {
+fn start(disk: &SimDisk) -> OpenedLedger<SimDisk> {
     install::apply_staged(disk, open(disk)).unwrap().0
 }
 

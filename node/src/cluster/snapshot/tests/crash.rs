@@ -7,7 +7,7 @@ use super::*;
 use crate::cluster::snapshot::incoming::{self, Incoming};
 use crate::cluster::snapshot::{install, values};
 use crate::commit::consensus::testing::LogOnDisk;
-use crate::data::store::{HashedValue, Ledger, Opened};
+use crate::data::store::{HashedValue, Ledger, OpenedLedger};
 use crate::data::wal::{Limits, Wal};
 use crate::env::Disk as _;
 use crate::env::sim::every_crash::{At, Pace, every_crash};
@@ -107,7 +107,7 @@ fn fetch(disk: &SimDisk, timeline: &mut Timeline) {
 }
 
 /// Runs a start up to the point where consensus opens the log.
-async fn start(disk: &SimDisk) -> (Opened<SimDisk>, LogOnDisk) {
+async fn start(disk: &SimDisk) -> (OpenedLedger<SimDisk>, LogOnDisk) {
     let env = SimEnv::new(disk.clone(), 1);
     let opened = Ledger::open(disk.clone()).unwrap();
     let (opened, received) = install::apply_staged(disk, opened).unwrap();
@@ -301,7 +301,7 @@ async fn corrupt_staged_data_is_discarded() {
     assert_eq!(disk.stat(incoming::FOLDER).unwrap(), None);
 }
 
-fn start_without_snapshot(disk: &SimDisk) -> Opened<SimDisk> {
+fn start_without_snapshot(disk: &SimDisk) -> OpenedLedger<SimDisk> {
     let opened = Ledger::open(disk.clone()).unwrap();
     let (opened, received) = install::apply_staged(disk, opened).unwrap();
     assert_eq!(received, None);

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::commit::consensus::testing::LogOnDisk;
-use crate::data::store::{Ledger, Opened, StoreError};
+use crate::data::store::{Ledger, OpenedLedger, StoreError};
 use crate::data::wal::{Limits, Wal};
 use crate::env::sim::every_crash::{At, Pace, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
@@ -35,7 +35,7 @@ async fn log_of(disk: &SimDisk) -> LogOnDisk {
 /// Runs the node once: applies the log entries that the ledger lacks, then appends commands and
 /// writes markers. After every second marker, purges the log as far as allowed.
 async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
-    let Opened {
+    let OpenedLedger {
         mut ledger,
         mut markers,
         marker,
@@ -62,8 +62,9 @@ async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
             shelf.durable(markers.purgeable(), markers.newest().size);
         }
 
-        let newest = shelf.newest_manifest().filter(|_| index % 4 == 0);
-        if let Some(newest) = newest {
+        if index % 4 == 0
+            && let Some(newest) = shelf.newest_manifest()
+        {
             // The same order as in `purge.rs`.
             newest.store(disk, FILE).unwrap();
             log.purge(newest.at).await;

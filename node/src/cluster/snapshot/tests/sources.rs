@@ -21,7 +21,7 @@ use crate::cluster::snapshot::roster::Roster;
 use crate::cluster::snapshot::{incoming, install};
 use crate::commit::consensus::membership_of;
 use crate::commit::snapshots::Progress;
-use crate::data::store::{Ledger, Opened};
+use crate::data::store::{Ledger, OpenedLedger};
 use crate::env::Disk as _;
 use crate::env::sim::{SimDisk, SimEnv};
 
@@ -219,7 +219,7 @@ impl Sources for Arc<FakeSources> {
     }
 }
 
-fn old_ledger(disk: &SimDisk) -> Opened<SimDisk> {
+fn old_ledger(disk: &SimDisk) -> OpenedLedger<SimDisk> {
     let mut opened = Ledger::open(disk.clone()).unwrap();
     if opened.marker.size.0 == 0 {
         opened.ledger.append(&entries(0..OLD)).unwrap();
@@ -238,7 +238,7 @@ async fn fetch(disk: &SimDisk, log: &Log, offer: &Manifest, fakes: &Arc<FakeSour
 
 pub(super) async fn receive(
     disk: &SimDisk,
-    opened: &Opened<SimDisk>,
+    opened: &OpenedLedger<SimDisk>,
     log: &Log,
     offer: &Manifest,
     fakes: &Arc<FakeSources>,
@@ -267,7 +267,7 @@ pub(super) async fn receive(
     shelf.progress()
 }
 
-fn installed(disk: &SimDisk) -> Opened<SimDisk> {
+fn installed(disk: &SimDisk) -> OpenedLedger<SimDisk> {
     let opened = Ledger::open(disk.clone()).unwrap();
     install::apply_staged(disk, opened).unwrap().0
 }
