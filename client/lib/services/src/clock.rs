@@ -3,9 +3,8 @@
 //! Ledger time never decreases. After the nodes' clocks were ahead, it stands still until real time
 //! catches up, and meanwhile nothing seems to grow older.
 
-use std::time::SystemTime;
-
 use candor_ledger::time::Micros;
+pub(crate) use candor_runtime::now;
 
 /// The lead that differing clocks explain. Nodes and auditors tolerate the same.
 const LEAD_MAX_MS: u64 = 60_000;
@@ -20,12 +19,6 @@ pub(crate) struct TimeAhead {
     sealed: Micros,
     clock: &'static str,
     time: Micros,
-}
-
-/// Returns the local time.
-pub(crate) fn now() -> Micros {
-    let elapsed = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    Micros(u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX))
 }
 
 /// Fails if a ledger time is in the future by the local clock.

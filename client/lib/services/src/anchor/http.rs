@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use candor_ledger::escape::escaped;
 use candor_runtime::client;
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::CONTENT_TYPE;
 use reqwest::{StatusCode, Url};
 
 /// Enough for a token with its chain, or for many post-quantum cosignatures.
@@ -48,15 +48,14 @@ impl Http {
             .await
             .map_err(reqwest::Error::without_url)?;
 
-        let retry_after = response.headers().get(RETRY_AFTER);
-        let retry_after = retry_after.and_then(|value| value.to_str().ok()?.parse().ok());
+        let retry_after = client::retry_after(response.headers());
         let status = response.status();
         let body = client::read_body(response, RESPONSE_LEN_MAX)
             .await?
             .with_context(|| format!("the response has more than {RESPONSE_LEN_MAX} bytes"))?;
         Ok(Response {
             status,
-            retry_after: retry_after.map(Duration::from_secs),
+            retry_after,
             body,
         })
     }

@@ -24,8 +24,8 @@ const BUSY_MAX: Duration = Duration::from_mins(10);
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {
     #[error(
-        "it has cosigned {cosigned_size} entries, but the ledger has {size}: unless a second `candor \
-         anchor` was faster, the ledger was rolled back or the head key was stolen"
+        "it has cosigned {cosigned_size} entries, but the ledger has {size}: unless a second \
+         `candor anchor` was faster, the ledger was rolled back or the head key was stolen"
     )]
     Ahead {
         cosigned_size: TreeSize,

@@ -202,7 +202,7 @@ impl<'a> FeedRunner<'a> {
                 Err(error)
                     if error
                         .downcast_ref()
-                        .is_some_and(candor_client::Follower::is_transient) =>
+                        .is_some_and(candor_client::Error::is_transient) =>
                 {
                     backoff.wait(&format!("{error:#}"), Duration::ZERO).await?;
                 }

@@ -10,6 +10,7 @@ use candor_ledger::entry::reserved;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
 use candor_ledger::replay::ReadEntry;
+use candor_proto::ErrorCode;
 use candor_storage::index::Directory;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -217,7 +218,9 @@ impl Indexer {
             .add_reserved(subject, reserved::INDEX, fields, Vec::new());
         let record = match added.await {
             // Only rules 4 refuse this subject. A builder of 0.1.0 may have read past their start.
-            Err(error) if is_before_rules_4 && error.code() == "INVALID_FIELD" => {
+            Err(error)
+                if is_before_rules_4 && error.error_code() == Some(ErrorCode::InvalidField) =>
+            {
                 let reason = format!("it may lack the names of rules 4: {error}");
                 return Err(IndexError::Corrupt(reason).into());
             }

@@ -18,6 +18,7 @@ use candor_ledger::index::{
     By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedRegister, is_indexed,
 };
 use candor_ledger::verify::quoted;
+use candor_proto::ErrorCode;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::codegen::http;
 use tonic::metadata::MetadataMap;
@@ -271,7 +272,9 @@ async fn any_entry(cover: &Cover, tenant: &str) -> anyhow::Result<Option<Seq>> {
 async fn authorize(indexer: &Indexer, seq: Seq, tenant: &str, token: &str) -> Result<(), Status> {
     match indexer.client.tenant_of_entry_as(token, seq).await {
         Ok(found) if found == tenant => Ok(()),
-        Err(error) if error.code() != "ENTRY_NOT_FOUND" => Err(token_status(&error)),
+        Err(error) if error.error_code() != Some(ErrorCode::EntryNotFound) => {
+            Err(token_status(&error))
+        }
         _ => Err(Status::permission_denied(format!(
             "the token may not read the entries of tenant {}",
             quoted(tenant)
@@ -281,11 +284,11 @@ async fn authorize(indexer: &Indexer, seq: Seq, tenant: &str, token: &str) -> Re
 
 /// Passes on a node's verdict on the caller's token.
 fn token_status(error: &Error) -> Status {
-    match error {
-        Error::Rejected { code, message, .. } if code == "UNAUTHENTICATED" => {
+    match (error, error.error_code()) {
+        (Error::Rejected { message, .. }, Some(ErrorCode::Unauthenticated)) => {
             Status::unauthenticated(message)
         }
-        Error::Rejected { code, message, .. } if code == "PERMISSION_DENIED" => {
+        (Error::Rejected { message, .. }, Some(ErrorCode::PermissionDenied)) => {
             Status::permission_denied(message)
         }
         _ => Status::unavailable(format!("cannot check the token with a node: {error}")),

@@ -86,7 +86,8 @@ impl Run<'_> {
         let stored_entries = self.manifest.size;
         ensure!(
             size >= stored_entries,
-            "the backup has {stored_entries} entries, but the cluster's newest checkpoint covers {size}"
+            "the backup has {stored_entries} entries, but the cluster's newest checkpoint \
+             covers {size}"
         );
 
         for (tier, (file, _)) in pending {

@@ -1,13 +1,14 @@
 //! Interprets a receiver's response by the rules of OTLP/HTTP.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::bail;
+use candor_runtime::client;
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceResponse,
 };
 use prost::Message as _;
-use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
+use reqwest::header::CONTENT_TYPE;
 use serde::Deserialize;
 
 use crate::feed::outcome::Outcome;
@@ -21,7 +22,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 pub(super) struct OtlpResponse {
     status: u16,
     content_type: String,
-    retry_after: String,
+    retry_after: Option<Duration>,
     /// At most about [`BODY_LEN_MAX`] bytes. A cut acknowledgement does not parse.
     body: Vec<u8>,
 }
@@ -60,15 +61,15 @@ impl OtlpResponse {
             body.extend_from_slice(&chunk);
         }
 
-        let header = |name| {
-            let value = response.headers().get(name);
-            let value = value.and_then(|value| value.to_str().ok());
-            value.unwrap_or_default().to_owned()
-        };
+        let headers = response.headers();
+        let content_type = headers
+            .get(CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default();
         Ok(Self {
             status: response.status().as_u16(),
-            content_type: header(CONTENT_TYPE).to_ascii_lowercase(),
-            retry_after: header(RETRY_AFTER),
+            content_type: content_type.to_ascii_lowercase(),
+            retry_after: client::retry_after(headers),
             body,
         })
     }
@@ -101,7 +102,7 @@ impl OtlpResponse {
             }
             429 | 502..=504 => Outcome::Unavailable {
                 reason: reason(),
-                retry_after: self.retry_after().min(RETRY_AFTER_MAX),
+                retry_after: self.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX),
             },
             413 => Outcome::TooLarge(reason()),
             400 | 422 => Outcome::Rejected(reason()),
@@ -147,16 +148,6 @@ impl OtlpResponse {
             _ => String::from_utf8_lossy(&self.body).into_owned(),
         }
     }
-
-    /// Parses `Retry-After`, which is a number of seconds or a date.
-    fn retry_after(&self) -> Duration {
-        let until_date = || {
-            let date = httpdate::parse_http_date(&self.retry_after).ok()?;
-            date.duration_since(SystemTime::now()).ok()
-        };
-        let seconds = self.retry_after.parse().ok().map(Duration::from_secs);
-        seconds.or_else(until_date).unwrap_or_default()
-    }
 }
 
 /// Returns the start of a receiver's message after a colon, or nothing if it is empty.
@@ -173,13 +164,17 @@ fn excerpt(message: &str, secrets: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use std::time::SystemTime;
+
+    use reqwest::header::{HeaderMap, RETRY_AFTER};
+
     use super::*;
 
     fn response(status: u16, content_type: &str, body: &str) -> OtlpResponse {
         OtlpResponse {
             status,
             content_type: content_type.to_owned(),
-            retry_after: String::new(),
+            retry_after: None,
             body: body.into(),
         }
     }
@@ -227,7 +222,8 @@ mod tests {
             ("18446744073709551615", 3_600..=3_600),
         ] {
             let mut response = response(503, "", "");
-            response.retry_after = header.to_owned();
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, header.parse().unwrap())]);
+            response.retry_after = client::retry_after(&headers);
             let outcome = response.outcome("url", &[]).unwrap();
             let Outcome::Unavailable { retry_after, .. } = outcome else {
                 panic!("{outcome:?}");
