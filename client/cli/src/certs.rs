@@ -2,34 +2,21 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
+use candor_admin::certs::{
+    Authority, CA_DAYS, CA_NAME, CLIENT_CA_NAME, DAYS, ca_params, certificate_params, load_ca,
+};
 use candor_ledger::escape::escaped;
 use candor_storage::file::{self, AtomicWrite};
 use clap::Subcommand;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
-};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
 
-use crate::common::secrets::{read_secret, write_secret};
+use crate::common::secrets::write_secret;
 use crate::common::session::read_text;
 
 const CA_CERTIFICATE: &str = "ca.crt";
 const CLIENT_CA_CERTIFICATE: &str = "client-ca.crt";
-pub(crate) const CA_NAME: &str = "Candor cluster authority";
-pub(crate) const CLIENT_CA_NAME: &str = "Candor client authority";
-/// Default lifetime of a certificate.
-pub(crate) const DAYS: u64 = 365;
-/// Lifetime of a CA: longer than any cluster should run without a review of its certificates.
-const CA_DAYS: u64 = 3_650;
-const DAY: Duration = Duration::from_hours(24);
-/// Certificates are backdated by this much, so that a machine with a slow clock accepts them.
-const BACKDATE: Duration = Duration::from_hours(1);
-
-/// A CA with its key.
-pub(crate) type Authority = Issuer<'static, KeyPair>;
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -120,13 +107,20 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
                 CA_CERTIFICATE
             };
             let authority = load_ca_in(folder, file)?;
+
             let mut certificate_params =
                 certificate_params(&[], name, *days, &[ExtendedKeyUsagePurpose::ClientAuth])?;
-
             // A client's name is not a host name.
             certificate_params.subject_alt_names.clear();
-            let to = folder.join(file_name(name)?);
-            issue(&authority, folder, &to, "client", &certificate_params)?;
+
+            let destination = folder.join(file_name(name)?);
+            issue(
+                &authority,
+                folder,
+                &destination,
+                "client",
+                &certificate_params,
+            )?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -138,21 +132,24 @@ fn parse_node(text: &str) -> Result<NodeHosts, String> {
         .split(',')
         .map(|host| host.trim().to_owned())
         .collect();
+
     let is_host = |host: &String| {
-        let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b".-:*_".contains(&b);
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-:*_".contains(&byte);
         !host.is_empty() && host.bytes().all(is_allowed)
     };
     if name.is_empty() || !hosts.iter().all(is_host) {
         return Err("expected a host name or an IP address, without a port".to_owned());
     }
 
-    let is_port = |host: &String| {
+    // An IPv6 address has more than one colon.
+    let has_port = |host: &String| {
         host.rsplit_once(':')
             .is_some_and(|(rest, _)| !rest.contains(':'))
     };
-    if hosts.iter().any(is_port) {
+    if hosts.iter().any(has_port) {
         return Err("remove the port: a certificate covers all ports of a host".to_owned());
     }
+
     let name = name.to_owned();
     Ok(NodeHosts { name, hosts })
 }
@@ -183,25 +180,8 @@ fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Authority>
     Ok(Issuer::new(params, key))
 }
 
-pub(crate) fn ca_params(name: &str) -> anyhow::Result<CertificateParams> {
-    let mut params = CertificateParams::new(Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    params.distinguished_name.push(DnType::CommonName, name);
-    set_validity(&mut params, CA_DAYS);
-    Ok(params)
-}
-
 fn load_ca_in(folder: &Path, file: &str) -> anyhow::Result<Authority> {
     load_ca(&folder.join(file)).context("cannot load the CA (create one with `candor certs init`)")
-}
-
-/// Loads a CA from its certificate and the key next to it.
-pub(crate) fn load_ca(certificate: &Path) -> anyhow::Result<Authority> {
-    let key = certificate.with_extension("key");
-    let pair = KeyPair::from_pem(&read_secret(&key)?).with_context(|| cannot("use", &key))?;
-    Issuer::from_ca_cert_pem(&read_text(certificate)?, pair)
-        .with_context(|| cannot("use", certificate))
 }
 
 fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::Result<()> {
@@ -223,50 +203,29 @@ fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::
     Ok(())
 }
 
-pub(crate) fn certificate_params(
-    hosts: &[String],
-    name: &str,
-    days: u64,
-    usages: &[ExtendedKeyUsagePurpose],
-) -> anyhow::Result<CertificateParams> {
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name.push(DnType::CommonName, name);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = usages.to_vec();
-    params.use_authority_key_identifier_extension = true;
-    set_validity(&mut params, days);
-    Ok(params)
-}
-
-fn set_validity(params: &mut CertificateParams, days: u64) {
-    let now = SystemTime::now();
-    let days = u32::try_from(days).unwrap_or(u32::MAX);
-    params.not_before = (now - BACKDATE).into();
-    params.not_after = (now + DAY.saturating_mul(days)).into();
-}
-
 /// Writes a new key and certificate. A node that reloads in between finds a mismatched pair and
 /// keeps its previous one.
 fn issue(
     authority: &Authority,
     folder: &Path,
-    to: &Path,
+    destination: &Path,
     stem: &str,
     params: &CertificateParams,
 ) -> anyhow::Result<()> {
-    std::fs::create_dir_all(to).with_context(|| cannot("make", to))?;
+    std::fs::create_dir_all(destination).with_context(|| cannot("make", destination))?;
     let key = KeyPair::generate()?;
     let certificate = params.signed_by(&key, authority)?;
-    let key_file = to.join(format!("{stem}.key"));
+
+    let key_file = destination.join(format!("{stem}.key"));
     let written = AtomicWrite::new(&key_file)
         .private()
         .write(key.serialize_pem());
     written.with_context(|| cannot("write", &key_file))?;
-    write(&to.join(format!("{stem}.crt")), &certificate.pem())?;
+    write(&destination.join(format!("{stem}.crt")), &certificate.pem())?;
 
-    let authority = read_text(&folder.join(CA_CERTIFICATE))?;
-    write(&to.join(CA_CERTIFICATE), &authority)?;
-    eprintln!("wrote `{}`", to.display());
+    let ca_certificate = read_text(&folder.join(CA_CERTIFICATE))?;
+    write(&destination.join(CA_CERTIFICATE), &ca_certificate)?;
+    eprintln!("wrote `{}`", destination.display());
     Ok(())
 }
 

@@ -68,6 +68,7 @@ pub(super) fn template(root: &Command) -> String {
     let literal = styles.get_literal();
     let names = root.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
+
     let row = |name: &&str| {
         let about = root.find_subcommand(name)?.get_about()?;
         Some(format!("  {literal}{name:width$}{literal:#}  {about}\n"))
@@ -76,6 +77,7 @@ pub(super) fn template(root: &Command) -> String {
         let rows: String = names.iter().filter_map(row).collect();
         format!("{heading}{task}:{heading:#}\n{rows}\n")
     });
+
     format!(
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}\
          Run `candor help COMMAND` for the options of a command.\n\n\

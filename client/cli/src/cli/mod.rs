@@ -145,15 +145,18 @@ pub(crate) fn parse() -> Arguments {
         Ok(arguments) => return arguments,
         Err(error) => error,
     };
-    let rewritten = rewrite_output_flag(&argv);
-    match rewritten.map(|(file, argv)| (file, Arguments::try_parse_from(argv))) {
-        Some((file, Ok(arguments))) if is_path(&file) => arguments,
-        Some((file, Ok(_))) => {
+
+    let Some((file, rewritten)) = rewrite_output_flag(&argv) else {
+        error.exit()
+    };
+    match Arguments::try_parse_from(rewritten) {
+        Ok(arguments) if is_path(&file) => arguments,
+        Ok(_) => {
             drop(error.print());
             eprintln!("\n  tip: to write to a file: `--out {}`", escaped(&file));
             std::process::exit(error.exit_code())
         }
-        _ => error.exit(),
+        Err(_) => error.exit(),
     }
 }
 
@@ -164,16 +167,18 @@ fn rewrite_output_flag(argv: &[OsString]) -> Option<(String, Vec<OsString>)> {
     let mut argv = argv.to_vec();
     for index in 1..argv.len() {
         let argument = argv.get(index)?.to_str()?.to_owned();
-        if let Some(file) = argument
-            .strip_prefix("--output=")
-            .filter(|file| is_file(file))
+        if let Some(file) = argument.strip_prefix("--output=")
+            && is_file(file)
         {
             *argv.get_mut(index)? = format!("--out={file}").into();
             return Some((file.to_owned(), argv));
         }
 
         let next = argv.get(index + 1).and_then(|next| next.to_str());
-        if let Some(file) = next.filter(|next| argument == "--output" && is_file(next)) {
+        if argument == "--output"
+            && let Some(file) = next
+            && is_file(file)
+        {
             let file = file.to_owned();
             *argv.get_mut(index)? = "--out".into();
             return Some((file, argv));
@@ -219,7 +224,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         #[cfg(feature = "server")]
         Command::Health(args) => node::health::run(&args),
         #[cfg(feature = "server")]
-        Command::Init(args) => init::run(&args, output),
+        Command::Init(args) => init::run(args, output),
         Command::Keys(command) => keys::run(command, output),
         Command::Mandate(command) => crate::mandate::run(&command, output),
         Command::ManPages(args) => man_pages(&args),

@@ -4,30 +4,32 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use candor_client::{Error, Operator};
+use candor_client::{Error, ErrorCode, Operator};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::escape::escaped;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Cluster, POLL_INTERVAL, PROBE_TIMEOUT, member_of};
+use super::{Cluster, POLL_INTERVAL, PROBE_TIMEOUT, member_from_identity};
 use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// The size up to which a cluster is probably still growing from one node.
 const USUAL_VOTERS: usize = 3;
 
-/// Returns whether the same request may succeed if it is retried later.
-fn is_transient(error: &Error) -> bool {
+/// Returns whether a promotion that failed may succeed later, as once the node has caught up.
+fn may_promote_later(error: &Error) -> bool {
     match error {
         Error::Unavailable { .. } => true,
-        Error::Rejected { code, .. } => {
-            matches!(
-                code.as_str(),
-                "MEMBERSHIP_BUSY" | "MEMBERSHIP_REFUSED" | "NO_LEADER" | "NOT_SEALED"
+        _ => matches!(
+            error.error_code(),
+            Some(
+                ErrorCode::MembershipBusy
+                    | ErrorCode::MembershipRefused
+                    | ErrorCode::NoLeader
+                    | ErrorCode::NotSealed
             )
-        }
-        _ => false,
+        ),
     }
 }
 
@@ -49,29 +51,30 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
         );
     }
 
-    let (genesis, agreed) = agreed_genesis(cluster, &leader).await?;
+    let (genesis, agreed_digest) = agreed_genesis(cluster, &leader).await?;
     let members = leader.status().await?.members.into_iter();
     let members = members.filter_map(|member| member.node).collect();
-    let stored = joining.prepare_to_join(genesis, members).await?;
-    if stored != agreed {
+    let stored_digest = joining.prepare_to_join(genesis, members).await?;
+    if stored_digest != agreed_digest {
         bail!(
             "the new node stored a different genesis, with digest {}",
-            escaped(&stored)
+            escaped(&stored_digest)
         );
     }
 
-    let node = member_of(&identity)?;
+    let node = member_from_identity(&identity)?;
     let node_id = node.node_id;
     let seq = leader.add_node(node).await?;
     eprintln!("added node {node_id} as a learner (entry {seq}); waiting for it to catch up");
+
     let deadline = Instant::now() + cluster.timeout;
-    let mut reported = Instant::now();
+    let mut last_report = Instant::now();
     let voters = loop {
         match leader.promote_node(node_id).await {
             Ok(voters) => break voters,
-            Err(error) if is_transient(&error) && Instant::now() < deadline => {
-                if reported.elapsed() >= REPORT_EVERY {
-                    reported = Instant::now();
+            Err(error) if may_promote_later(&error) && Instant::now() < deadline => {
+                if last_report.elapsed() >= REPORT_EVERY {
+                    last_report = Instant::now();
                     report_progress(&leader, &joining).await;
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -102,6 +105,7 @@ async fn report_progress(leader: &Operator, joining: &Operator) {
     let (Ok(leader), Ok(joining)) = (leader.status().await, joining.status().await) else {
         return;
     };
+
     let fetched = joining.catch_up.map_or(0, |catch_up| catch_up.entries_done);
     let done = joining.ledger_size.max(fetched);
     let total = leader.ledger_size;
@@ -117,12 +121,10 @@ async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<
     let genesis = leader.identity().await?.genesis;
     let digest = TaggedDigest::sha3(sha3_256(&genesis)).to_string();
     let members = leader.status().await?.members;
+
     let mut agreeing = 0;
     for node in members.iter().filter_map(|member| member.node.as_ref()) {
-        let quick = Cluster {
-            timeout: cluster.timeout.min(PROBE_TIMEOUT),
-            ..cluster.clone()
-        };
+        let quick = cluster.with_timeout_at_most(PROBE_TIMEOUT);
         match quick.to(&node.client_address)?.identity().await {
             Ok(identity) if identity.genesis_digest == digest => agreeing += 1,
             Ok(identity)

@@ -15,14 +15,15 @@ pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<
     let mut fields = Vec::new();
     let mut text = Lines::default();
     let mut code = ExitCode::SUCCESS;
+
     for node in members.into_iter().filter_map(|member| member.node) {
         let id = node.node_id;
         let accepted = cluster.to(&node.client_address)?.accept_clock().await;
         let accepted = accepted.map_err(|error| error.to_string());
         match &accepted {
-            Ok(Some(ms)) => text.push(format_args!(
+            Ok(Some(step_ms)) => text.push(format_args!(
                 "node {id}: accepted a clock step of {:+} s",
-                ms / 1_000
+                step_ms / 1_000
             )),
             Ok(None) => text.push(format_args!("node {id}: no clock step to accept")),
             Err(error) => {
@@ -35,6 +36,7 @@ pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<
         let error = accepted.err();
         fields.push(json!({ "node_id": id, "step_ms": step_ms, "error": error }));
     }
+
     output.print(json!({ "nodes": fields }), || text.into_text())?;
     Ok(code)
 }

@@ -9,7 +9,7 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{ClusterId, Former};
 use candor_ledger::note::Note;
 use candor_ledger::signature::{KeySet, SUITE_1};
-use candor_local::{bootstrap_replacing, node_of};
+use candor_local::{bootstrap_replacing, member_from_identity};
 use tokio::time::Instant;
 
 use super::{Cluster, POLL_INTERVAL};
@@ -24,13 +24,14 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
     let mut identities = Vec::new();
     for address in &cluster.nodes {
         let operator = cluster.to(address)?;
-        identities.push(identity(&operator, address, deadline).await?);
+        identities.push(fetch_identity(&operator, address, deadline).await?);
         operators.push(operator);
     }
 
     let mut id = [0; 16];
     fill_random(&mut id);
     let id = ClusterId(id);
+
     let keys = common_keys(&identities)?;
     if former
         .as_ref()
@@ -44,6 +45,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
 
     bootstrap_replacing(&operators, &keys, id, former).await?;
     eprintln!("initialized cluster {id} with {} nodes", operators.len());
+
     let first = operators
         .first()
         .context("a cluster needs at least one node")?;
@@ -52,7 +54,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
 }
 
 /// Reads the last checkpoint of a previous ledger, for the new genesis to refer to.
-pub(super) fn former(note: &Path, cause: String) -> anyhow::Result<Former> {
+pub(super) fn read_former(note: &Path, cause: String) -> anyhow::Result<Former> {
     let invalid = || format!("`{}` is not a checkpoint", note.display());
     let signed = Note::parse(read_text(note)?.as_bytes()).with_context(invalid)?;
     let checkpoint = Checkpoint::parse(&signed.text).with_context(invalid)?;
@@ -65,7 +67,7 @@ pub(super) fn former(note: &Path, cause: String) -> anyhow::Result<Former> {
 }
 
 /// Fetches a node's identity, retrying while the node is still starting.
-async fn identity(
+async fn fetch_identity(
     operator: &Operator,
     address: &str,
     deadline: Instant,
@@ -103,7 +105,7 @@ fn common_keys(identities: &[GetIdentityResponse]) -> anyhow::Result<KeySet> {
         .first()
         .context("a cluster needs at least one node")?;
     for identity in identities {
-        let node = node_of(identity.clone())?;
+        let node = member_from_identity(identity.clone())?;
         if identity.keyset_id != first.keyset_id {
             bail!(
                 "node {} has different log keys than the first node",
@@ -112,8 +114,12 @@ fn common_keys(identities: &[GetIdentityResponse]) -> anyhow::Result<KeySet> {
         }
     }
 
-    let [a, b, c] = first.log_keys.as_slice() else {
+    let [first_key, second_key, third_key] = first.log_keys.as_slice() else {
         bail!("expected three keys in the log's key set")
     };
-    Ok(KeySet::from_vkeys(&first.origin, SUITE_1, [a, b, c])?)
+    Ok(KeySet::from_vkeys(
+        &first.origin,
+        SUITE_1,
+        [first_key, second_key, third_key],
+    )?)
 }

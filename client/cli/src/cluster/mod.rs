@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
-use candor_client::operator::messages::{GetIdentityResponse, GetStatusResponse, Node};
-use candor_client::{Client, Environment, Operator, TlsFiles};
-use candor_ledger::policy::Policy;
+use anyhow::Context as _;
+pub(crate) use candor_admin::Cluster;
+use candor_admin::cluster::{POLL_INTERVAL, PROBE_TIMEOUT};
+use candor_client::operator::messages::{GetIdentityResponse, Node};
 use clap::{Args, Subcommand};
 use serde_json::json;
-use tokio::time::Instant;
 
 use crate::common::duration;
 use crate::common::output::{Output, write_data, write_file};
@@ -24,13 +23,6 @@ mod recovery;
 mod revoke_token;
 mod status;
 mod third_parties;
-
-/// Timeout for probing a node that may be down.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Timeout of one request. It is below the longest deadline that nodes accept by default, 60 s.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Polling interval while waiting for an election, initialization or catch-up.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -157,6 +149,7 @@ Example:
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let cluster = arguments.cluster.resolve()?;
     let command = arguments.command;
+
     session::block_on(async {
         match command {
             Command::AcceptClock => clock::accept(&cluster, output).await,
@@ -166,10 +159,11 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 previous_checkpoint,
                 cause,
             } => {
-                let former = previous_checkpoint
-                    .zip(cause)
-                    .map(|(note, cause)| init::former(&note, cause));
-                let policy = init::init(&cluster, former.transpose()?).await?;
+                let former = match previous_checkpoint.zip(cause) {
+                    Some((note, cause)) => Some(init::read_former(&note, cause)?),
+                    None => None,
+                };
+                let policy = init::init(&cluster, former).await?;
                 write_policy(&policy, policy_out.as_deref())
             }
             Command::Move { to } => move_node(&cluster, &to, output).await,
@@ -239,16 +233,20 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
 
 async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
-    let node = member_of(&cluster.to(to)?.identity().await?)?;
+    let node = member_from_identity(&cluster.to(to)?.identity().await?)?;
     leader.move_node(node.clone()).await?;
+
     let Node {
         node_id,
         peer_address,
         client_address,
         ..
     } = node;
-    let fields = json!({ "node_id": node_id, "peer_address": peer_address,
-                                     "client_address": client_address });
+    let fields = json!({
+        "node_id": node_id,
+        "peer_address": peer_address,
+        "client_address": client_address,
+    });
     output.print(fields, || {
         format!("node {node_id} is at {peer_address} (peers) and {client_address} (clients)")
     })
@@ -275,15 +273,18 @@ async fn policy(
         policy::warn_if_one_node_suffices(&reported);
         return outside.apply(reported);
     };
+
     let trusted = session::read_text(path)?;
-    let updated = policy::update(cluster, (path, &trusted), current_only, accepted).await?;
+    let updated = policy::update(cluster, path, &trusted, current_only, accepted).await?;
     Ok(policy::with_comments(&outside.apply(updated)?, &trusted))
 }
 
 fn recovery_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 2 * recovery::ID_BYTES && hex::decode(text).is_ok();
-    let id = is_id.then(|| text.to_ascii_lowercase());
-    id.ok_or("expected 32 hex digits: run the command without this flag to see the ID")
+    if !is_id {
+        return Err("expected 32 hex digits: run the command without this flag to see the ID");
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 impl ClusterFlags {
@@ -292,7 +293,7 @@ impl ClusterFlags {
     pub(crate) fn connection(&self) -> Connection {
         Connection {
             config: self.config.clone(),
-            timeout: Some(self.timeout.min(CALL_TIMEOUT)),
+            timeout: Some(self.timeout.min(candor_admin::cluster::CALL_TIMEOUT)),
             tls: self.tls.clone(),
         }
     }
@@ -311,6 +312,7 @@ impl ClusterFlags {
             }
             nodes => nodes,
         };
+
         let token_file = match self.token_file {
             Some(file) => file,
             None => connection
@@ -324,6 +326,7 @@ impl ClusterFlags {
             session::read_text(&token_file)?
         };
         let token = token.trim().to_owned();
+
         let config = connection.file().ok();
         Ok(Cluster {
             nodes,
@@ -342,6 +345,7 @@ fn address(text: &str) -> Result<String, String> {
         .find_map(|scheme| text.strip_prefix(scheme));
     let rest = rest.unwrap_or(text);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
+
     let (host, port) = rest.rsplit_once(':').unwrap_or_default();
     let is_host = !host.is_empty() && !host.contains(['/', '@']);
     match port.parse::<u16>() {
@@ -350,145 +354,8 @@ fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// The addresses and credentials with which an operator reaches a cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Cluster {
-    /// Client addresses.
-    pub(crate) nodes: Vec<String>,
-    /// An operator's token.
-    pub(crate) token: String,
-    /// TLS files, if the nodes use TLS.
-    pub(crate) tls: Option<TlsFiles>,
-    /// Timeout for one command, including all its requests.
-    pub(crate) timeout: Duration,
-}
-
-impl Cluster {
-    /// Connects to one node.
-    pub(crate) fn to(&self, address: &str) -> anyhow::Result<Operator> {
-        Ok(Operator::with_environment(
-            self.environment()?,
-            &self.uri(address),
-            Some(&self.token),
-            self.timeout.min(CALL_TIMEOUT),
-        )?)
-    }
-
-    /// Connects to nodes with the operator's token, and verifies their responses under a policy.
-    pub(crate) fn client(
-        &self,
-        addresses: &[String],
-        policy: &Policy,
-        origin: &str,
-    ) -> anyhow::Result<Client> {
-        let endpoints = addresses.iter().map(|address| self.uri(address));
-        let builder = endpoints
-            .fold(Client::builder(), candor_client::ClientBuilder::endpoint)
-            .environment(self.environment()?)
-            .token(&self.token)
-            .timeout(self.timeout.min(CALL_TIMEOUT))
-            .policy(policy.to_text())
-            .origin(origin)
-            // The client reads no entry of a tenant of its own, so the token's does not matter.
-            .tenant("operator");
-        Ok(builder.build()?)
-    }
-
-    /// Connects to the nodes with the operator's token, for reads that are not verified.
-    #[cfg(feature = "server")]
-    pub(crate) fn source(&self) -> anyhow::Result<candor_client::Source> {
-        let uris: Vec<_> = self.nodes.iter().map(|node| self.uri(node)).collect();
-        let token = Some(self.token.as_str());
-        let timeout = self.timeout.min(CALL_TIMEOUT);
-        let source =
-            candor_client::Source::with_endpoints(self.environment()?, &uris, token, timeout);
-        Ok(source?)
-    }
-
-    fn uri(&self, address: &str) -> String {
-        let has_scheme = address.contains("://");
-        // Either all nodes of a cluster use TLS or none does.
-        let is_secured =
-            self.tls.is_some() || self.nodes.iter().any(|node| node.starts_with("https://"));
-        match (has_scheme, is_secured) {
-            (true, _) => address.to_owned(),
-            (false, true) => format!("https://{address}"),
-            (false, false) => format!("http://{address}"),
-        }
-    }
-
-    fn environment(&self) -> anyhow::Result<Environment> {
-        Ok(match &self.tls {
-            Some(files) => Environment::real().with_tls(files.clone())?,
-            None => Environment::real(),
-        })
-    }
-
-    /// Returns the status from the first reachable node.
-    pub(crate) async fn status(&self) -> anyhow::Result<GetStatusResponse> {
-        let mut last_error = anyhow::anyhow!("no node address was given");
-        for address in &self.nodes {
-            match self.to(address)?.status().await {
-                Ok(status) => return Ok(status),
-                Err(error) => last_error = error.into(),
-            }
-        }
-        Err(last_error)
-    }
-
-    /// Connects to the leader, waiting for an election if necessary.
-    pub(crate) async fn leader(&self) -> anyhow::Result<Operator> {
-        Ok(self.find_leader().await?.1)
-    }
-
-    /// Like [`Cluster::leader`], and also returns the leader's address.
-    async fn find_leader(&self) -> anyhow::Result<(String, Operator)> {
-        let deadline = Instant::now() + self.timeout;
-        loop {
-            let mut last_error = "no node knows of a leader".to_owned();
-            for address in &self.nodes {
-                match self.leader_according_to(address).await {
-                    Ok(Some(address)) => {
-                        let leader = self.to(&address)?;
-                        return Ok((address, leader));
-                    }
-                    Ok(None) => {}
-                    Err(error) => last_error = error.to_string(),
-                }
-            }
-
-            if Instant::now() + POLL_INTERVAL >= deadline {
-                bail!(
-                    "no leader within {} s: {last_error}",
-                    self.timeout.as_secs()
-                );
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
-    /// Returns the address of the node that `address` reports as the leader, if that node confirms it.
-    async fn leader_according_to(&self, address: &str) -> anyhow::Result<Option<String>> {
-        let quick = Self {
-            timeout: self.timeout.min(PROBE_TIMEOUT),
-            ..self.clone()
-        };
-        let status = quick.to(address)?.status().await?;
-        if status.leader_id == Some(status.node_id) {
-            return Ok(Some(address.to_owned()));
-        }
-        if status.leader_address.is_empty() {
-            return Ok(None);
-        }
-
-        let leader_status = quick.to(&status.leader_address)?.status().await?;
-        let agrees = leader_status.leader_id == Some(leader_status.node_id);
-        Ok(agrees.then_some(status.leader_address))
-    }
-}
-
 /// Extracts the member description from a node's identity.
-fn member_of(identity: &GetIdentityResponse) -> anyhow::Result<Node> {
+fn member_from_identity(identity: &GetIdentityResponse) -> anyhow::Result<Node> {
     let node = identity.node.clone().filter(|node| node.node_id > 0);
     node.context("the node did not report its ID")
 }

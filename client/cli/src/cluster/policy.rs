@@ -13,13 +13,14 @@ use super::{Cluster, recovery};
 /// Returns the policy that follows from `text`, which is the contents of the file `path`.
 pub(super) async fn update(
     cluster: &Cluster,
-    (path, text): (&Path, &str),
+    path: &Path,
+    text: &str,
     current_only: bool,
     accepted: &[String],
 ) -> anyhow::Result<String> {
     let path = path.display();
     let trusted = Policy::parse(text).with_context(|| format!("cannot use `{path}`"))?;
-    let refused = || {
+    let refusal = || {
         let changes = match trusted.retired_algorithms().next() {
             Some(_) => "changes whose signatures still count under its `retire` lines",
             None => "signed changes",
@@ -33,8 +34,9 @@ pub(super) async fn update(
     // The leader is asked, because a lagging node may lack a change.
     let (address, leader) = cluster.find_leader().await?;
     let reported = Policy::parse(&leader.policy().await?)?;
-    let origin = shared_origin(&trusted, &reported).with_context(refused)?;
+    let origin = shared_origin(&trusted, &reported).with_context(refusal)?;
     let connect = |policy: &Policy| cluster.client(std::slice::from_ref(&address), policy, origin);
+
     let mut changes = Vec::new();
     if trusted.members().is_some() && trusted.members() != reported.members() {
         let client = connect(&reported)?;
@@ -56,28 +58,29 @@ pub(super) async fn update(
     } else {
         &trusted
     })?;
+
     let mut audit = AuditOptions::default();
     audit.timestamps = Some(candor_audit::timestamp::verify);
-
     let anchors = AnchorOptions::default().wait(cluster.timeout);
     let update = match client.update_policy(&anchors, &audit).await {
-        Err(Error::Unproven { problem, .. }) => return Err(anyhow!(problem).context(refused())),
+        Err(Error::Unproven { problem, .. }) => return Err(anyhow!(problem).context(refusal())),
         Err(error @ Error::NotWitnessed { .. }) => {
             let context = format!("the witnesses of `{path}` do not cover the update");
             return Err(anyhow!(error).context(context));
         }
         update => update?,
     };
+
     for recovery in &followed.recoveries {
         eprintln!("accepted {recovery}");
     }
 
-    let apart = if is_recovered {
+    let exception = if is_recovered {
         ", apart from what you accepted"
     } else {
         ""
     };
-    eprintln!("verified: the current policy follows from `{path}`{apart}");
+    eprintln!("verified: the current policy follows from `{path}`{exception}");
     if update.pinned_genesis {
         eprintln!(
             "pinned the genesis entry: evidence that lacks it needs `candor evidence renew`, or the \
@@ -90,7 +93,7 @@ pub(super) async fn update(
     } else {
         update.with_former
     };
-    if let Some(name) = trusted.witnessed().filter(|_| is_recovered) {
+    if is_recovered && let Some(name) = trusted.witnessed() {
         policy = policy.with_lines(&format!("witnessed {name}"))?;
     }
     Ok(policy.to_text())
@@ -99,7 +102,12 @@ pub(super) async fn update(
 /// Returns the log of the reported policy, unless the trusted one is for other logs.
 fn shared_origin<'a>(trusted: &Policy, reported: &'a Policy) -> Option<&'a str> {
     let mut origins = reported.keysets().iter().map(KeySet::origin);
-    origins.find(|origin| trusted.keysets().iter().any(|it| it.origin() == *origin))
+    origins.find(|origin| {
+        trusted
+            .keysets()
+            .iter()
+            .any(|keyset| keyset.origin() == *origin)
+    })
 }
 
 /// Warns about a policy that one compromised machine can meet.
@@ -121,23 +129,24 @@ pub(super) fn with_comments(new: &str, old: &str) -> String {
         if line.trim_start().starts_with('#') {
             block.push(line);
         } else {
-            blocks.push((identity(line), std::mem::take(&mut block)));
+            blocks.push((line_key(line), std::mem::take(&mut block)));
         }
     }
 
     let mut lines = Vec::new();
     for line in new.lines() {
-        if let Some((_, comments)) = blocks.iter_mut().find(|(of, _)| *of == identity(line)) {
+        if let Some((_, comments)) = blocks.iter_mut().find(|(key, _)| *key == line_key(line)) {
             lines.append(comments);
         }
         lines.push(line);
     }
+
     lines.extend(blocks.into_iter().flat_map(|(_, rest)| rest).chain(block));
     lines.join("\n") + "\n"
 }
 
 /// Returns the items of a line that stay the same when a policy is updated.
-fn identity(line: &str) -> Vec<&str> {
+fn line_key(line: &str) -> Vec<&str> {
     let count = match line.split_whitespace().next() {
         Some("keyset") => 6,
         Some("pin") => 3,

@@ -27,7 +27,7 @@ pub(super) struct Recovery {
 }
 
 /// A policy after all of a ledger's changes, if its owner accepts the recoveries among them.
-pub(super) struct Followed {
+pub(super) struct FollowedPolicy {
     pub(super) recoveries: Vec<Recovery>,
     /// It has `former` lines for the earlier members, and no `witnessed` line.
     pub(super) policy: Policy,
@@ -35,32 +35,39 @@ pub(super) struct Followed {
 
 impl std::fmt::Display for Recovery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ids: Vec<_> = self.before.iter().map(|it| it.node.to_string()).collect();
-        let id = &self.id;
-        let seq = self.seq;
-        let ids = ids.join(", ");
+        let members: Vec<_> = self
+            .before
+            .iter()
+            .map(|member| member.node.to_string())
+            .collect();
         write!(
             f,
-            "recovery {id} at entry {seq}, which replaced the members [{ids}]"
+            "recovery {} at entry {}, which replaced the members [{}]",
+            self.id,
+            self.seq,
+            members.join(", ")
         )
     }
 }
 
 /// Follows the receipts of all changes, which need not be verified.
-pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Followed> {
+pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<FollowedPolicy> {
     let mut follower = PolicyFollower::new(&trusted.without_witnessed());
     let mut recoveries = Vec::<Recovery>::new();
     // The changes since the policy last had the ledger's members. A recovery may span checkpoints.
     let mut before = follower.clone();
-    let mut open = Vec::new();
+    let mut pending = Vec::new();
+
     for batch in changes.chunk_by(|a, b| a.note().text == b.note().text) {
-        open.extend_from_slice(batch);
+        pending.extend_from_slice(batch);
         follow_all(&mut follower, batch);
-        let after = members_after(before.policy(), &open);
+        let after = members_after(before.policy(), &pending);
 
         // A change from before the policy is not followed either, but a later one undoes it.
-        if let Some(after) = after.filter(|it| follower.policy().members().as_ref() != Some(it)) {
-            let Some(recovery) = Recovery::find(before.policy(), &open, after) else {
+        if let Some(after) = after
+            && follower.policy().members().as_ref() != Some(&after)
+        {
+            let Some(recovery) = Recovery::find(before.policy(), &pending, after) else {
                 continue;
             };
             follower = PolicyFollower::new(&recovery.apply(&before.policy_with_former())?);
@@ -70,7 +77,9 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
         } else if let Some(recovery) = recoveries.last_mut() {
             recovery.include_second_member(follower.policy(), batch);
         }
-        (before, open) = (follower.clone(), Vec::new());
+
+        before = follower.clone();
+        pending.clear();
     }
 
     let policy = follower.policy_with_former();
@@ -79,7 +88,7 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
     } else {
         policy
     };
-    Ok(Followed { recoveries, policy })
+    Ok(FollowedPolicy { recoveries, policy })
 }
 
 /// Skips what cannot be followed. The caller compares the members afterwards.
@@ -95,12 +104,13 @@ fn members_after(policy: &Policy, changes: &[Receipt]) -> Option<Vec<CosignerPub
     let origin = Checkpoint::parse(&changes.first()?.note().text)
         .ok()?
         .origin;
+
     for receipt in changes {
         match Entry::parse(&receipt.entry).ok()?.body {
             Body::Member(MemberChange::Join(new)) => {
                 members.push(CosignerPublic::new(&origin, new.node, new.cosigner));
             }
-            Body::Member(MemberChange::Leave(node)) => members.retain(|it| it.node != node),
+            Body::Member(MemberChange::Leave(node)) => members.retain(|member| member.node != node),
             _ => {}
         }
     }
@@ -110,12 +120,12 @@ fn members_after(policy: &Policy, changes: &[Receipt]) -> Option<Vec<CosignerPub
     Some(members)
 }
 
-fn id_of(changes: &[Receipt], members: &[CosignerPublic]) -> Option<String> {
-    let mut named = changes.last()?.note().text.clone().into_bytes();
+fn recovery_id(changes: &[Receipt], members: &[CosignerPublic]) -> Option<String> {
+    let mut preimage = changes.last()?.note().text.clone().into_bytes();
     for member in members {
-        named.extend(member.node.0.to_be_bytes().iter().chain(&member.key));
+        preimage.extend(member.node.0.to_be_bytes().iter().chain(&member.key));
     }
-    Some(hex::encode(sha3_256(&named).get(..ID_BYTES)?))
+    Some(hex::encode(sha3_256(&preimage).get(..ID_BYTES)?))
 }
 
 impl Recovery {
@@ -124,10 +134,16 @@ impl Recovery {
     fn find(policy: &Policy, changes: &[Receipt], after: Vec<CosignerPublic>) -> Option<Self> {
         let before = policy.members()?;
         let recovered = policy.with_members(&after)?;
-        let is_signed = changes.iter().all(|it| it.verify(&recovered).is_ok());
-        let removes_one = before.iter().any(|member| !after.contains(member));
-        (is_signed && removes_one).then_some(Self {
-            id: id_of(changes, &after)?,
+        let is_signed = changes
+            .iter()
+            .all(|change| change.verify(&recovered).is_ok());
+        let removes_member = before.iter().any(|member| !after.contains(member));
+        if !is_signed || !removes_member {
+            return None;
+        }
+
+        Some(Self {
+            id: recovery_id(changes, &after)?,
             seq: changes.first()?.proof.index,
             before,
             after,
@@ -140,16 +156,18 @@ impl Recovery {
         let members = policy.members().unwrap_or_default();
         if self.after.len() == 1
             && members.len() > 1
-            && let Some(id) = id_of(batch, &members)
+            && let Some(id) = recovery_id(batch, &members)
         {
-            (self.id, self.after) = (id, members);
+            self.id = id;
+            self.after = members;
         }
     }
 
     /// Returns the policy with the new members as its quorum, and the earlier ones as former.
     fn apply(&self, policy: &Policy) -> anyhow::Result<Policy> {
-        let key =
-            |it: &CosignerPublic| Ok(VerifierKey::for_cosigner(&it.name, &it.key)?.to_string());
+        let key = |member: &CosignerPublic| {
+            Ok(VerifierKey::for_cosigner(&member.name, &member.key)?.to_string())
+        };
         let keys: Vec<_> = self.before.iter().map(key).collect::<anyhow::Result<_>>()?;
         let former = format!("former {} {}", self.seq, keys.join(" "));
         let policy = policy.with_members(&self.after);
@@ -164,7 +182,7 @@ impl Recovery {
     }
 }
 
-impl Followed {
+impl FollowedPolicy {
     /// Fails unless the owner of `trusted` named each recovery, and gives up no safety by it.
     pub(super) fn require_accepted(&self, trusted: &Policy, ids: &[String]) -> anyhow::Result<()> {
         ensure!(
@@ -172,15 +190,20 @@ impl Followed {
             "the recovered cluster has one node, whose cosignature alone would be enough: add \
              nodes with `candor cluster add`, then write the policy"
         );
-        let unknown = |id: &&String| self.recoveries.iter().all(|it| it.id != **id);
-        if let Some(id) = ids.iter().find(unknown) {
+
+        let is_unknown = |id: &&String| self.recoveries.iter().all(|recovery| recovery.id != **id);
+        if let Some(id) = ids.iter().find(is_unknown) {
             return Err(anyhow!(
                 "this cluster has no recovery `{id}` that the policy lacks: check the ID, and that \
                  you reach the cluster whose operator gave it to you"
             ));
         }
 
-        match self.recoveries.iter().find(|it| !ids.contains(&it.id)) {
+        match self
+            .recoveries
+            .iter()
+            .find(|recovery| !ids.contains(&recovery.id))
+        {
             Some(recovery) => Err(anyhow!(
                 "the members that the policy trusts did not sign {recovery}. A thief of one \
                  node's keys could claim the same: confirm the ID with the cluster's operator, then \
@@ -203,12 +226,12 @@ pub(super) fn without_new_former_lines(
 ) -> anyhow::Result<Policy> {
     let text = policy.to_text();
     let trusted = trusted.to_text();
-    let is_kept = |line: &&str| match line.strip_prefix("former ") {
+    let should_retain = |line: &&str| match line.strip_prefix("former ") {
         Some(rest) if is_unwanted(rest.split(' ').skip(1).count()) => {
             trusted.lines().any(|known| known == *line)
         }
         _ => true,
     };
-    let lines: Vec<_> = text.lines().filter(is_kept).collect();
+    let lines: Vec<_> = text.lines().filter(should_retain).collect();
     Ok(Policy::parse(&(lines.join("\n") + "\n"))?)
 }

@@ -36,6 +36,7 @@ pub(super) async fn revoke(
         tenant: args.tenant.unwrap_or_default(),
     };
     let response = cluster.leader().await?.revoke_token(request).await?;
+
     let ids = &response.token_ids;
     let unconfirmed = &response.unconfirmed_nodes;
     let fields = json!({ "token_ids": ids, "unconfirmed_nodes": unconfirmed });

@@ -22,6 +22,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
     } else {
         &status.origin
     };
+
     let mut text = Lines::default();
     text.push(format_args!("ledger   {}", escaped(origin)));
     text.push(format_args!(
@@ -43,10 +44,10 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
         "raft log {} bytes; purged up to {}",
         status.raft_log_bytes, status.purged_index,
     ));
+
     if let Some(storage) = &status.storage {
         push_storage(&mut text, storage);
     }
-
     if let Some(catch_up) = &status.catch_up {
         text.push(format_args!("catch-up {}", catch_up_text(catch_up)));
     }
@@ -59,6 +60,7 @@ pub(crate) fn status_text(status: &GetStatusResponse) -> String {
     for alarm in &status.trouble {
         text.push(format_args!("alarm    {}", escaped(alarm)));
     }
+
     let mut table = Table::new();
     table.load_style(NOTHING);
     table.set_header([
@@ -100,6 +102,7 @@ pub(crate) fn status_json(status: &GetStatusResponse) -> Value {
             "clock_offset_ms": member.clock_offset_ms,
         })
     });
+
     json!({
         "origin": status.origin,
         "node_id": status.node_id,
@@ -141,6 +144,7 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
         })
     });
     let fields = json!({ "settled": settled, "nodes": positions.collect::<Vec<_>>() });
+
     output.print(fields, || {
         let mut text = Lines::default();
         for node in nodes {
@@ -163,6 +167,7 @@ pub(crate) fn print_settled(nodes: &[SettledNode], output: Output) -> anyhow::Re
         });
         text.into_text()
     })?;
+
     Ok(if settled {
         ExitCode::SUCCESS
     } else {
@@ -178,6 +183,7 @@ fn push_storage(text: &mut Lines, storage: &StorageStatus) {
         DecimalBytes(storage.tree_bytes),
         DecimalBytes(storage.value_bytes),
     ));
+
     let Some(archive) = &storage.archive else {
         return text.push("cold     no archive");
     };
@@ -192,6 +198,7 @@ fn push_storage(text: &mut Lines, storage: &StorageStatus) {
         Some(false) => "; not locked",
         None => "",
     };
+
     text.push(format_args!(
         "cold     {} entries in {}{until}; {} objects in {}{lock}",
         archive.entries,
@@ -204,7 +211,7 @@ fn push_storage(text: &mut Lines, storage: &StorageStatus) {
 fn storage_json(storage: &StorageStatus) -> Value {
     let archive = storage.archive.as_ref().map(|archive| {
         json!({
-            "location": Some(&archive.location).filter(|it| !it.is_empty()),
+            "location": Some(&archive.location).filter(|location| !location.is_empty()),
             "after_s": archive.after_s,
             "entries": archive.entries,
             "objects": archive.objects,
@@ -212,7 +219,7 @@ fn storage_json(storage: &StorageStatus) -> Value {
             "index_bytes": archive.index_bytes,
             "last_time": last_time(archive).map(|time| time.to_string()),
             "locked": archive.locked,
-            "unavailable": Some(&archive.unavailable).filter(|it| !it.is_empty()),
+            "unavailable": Some(&archive.unavailable).filter(|reason| !reason.is_empty()),
             "damaged": archive.damaged,
         })
     });
@@ -243,6 +250,7 @@ fn catch_up_text(catch_up: &CatchUp) -> String {
     } else {
         ""
     };
+
     format!(
         "{done} of {total} entries, {} bytes, from {source}, since {since} (Unix time); {} \
              sources rejected{stage}",
@@ -271,12 +279,11 @@ fn role(status: &GetStatusResponse) -> String {
 
 fn member_role(status: &GetStatusResponse, member: &MemberStatus) -> &'static str {
     let id = member.node.as_ref().map(|node| node.node_id);
-    match (
-        status.leader_id.is_some() && status.leader_id == id,
-        member.voter,
-    ) {
-        (true, _) => "leader",
-        (false, true) => "voter",
-        (false, false) => "learner",
+    if status.leader_id.is_some() && status.leader_id == id {
+        "leader"
+    } else if member.voter {
+        "voter"
+    } else {
+        "learner"
     }
 }

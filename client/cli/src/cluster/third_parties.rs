@@ -60,11 +60,20 @@ impl OutsideArgs {
     fn lines(&self) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         lines.extend(self.head_key.iter().map(|key| format!("head {key}")));
-        lines.extend(self.witnesses.iter().map(|it| format!("witness {it}")));
-        lines.extend(self.checkers.iter().map(|it| format!("checker {it}")));
+        lines.extend(
+            self.witnesses
+                .iter()
+                .map(|witness| format!("witness {witness}")),
+        );
+        lines.extend(
+            self.checkers
+                .iter()
+                .map(|checker| format!("checker {checker}")),
+        );
+
         let parties = self.witnesses.iter().chain(&self.checkers);
         let names: Vec<_> = parties
-            .filter_map(|it| it.split_whitespace().next())
+            .filter_map(|party| party.split_whitespace().next())
             .collect();
         let majority = (names.len() / 2 + 1).to_string();
         match self.witnessed.as_deref() {

@@ -1,7 +1,7 @@
 //! The flags and the output that `candor tenant` and `candor token` share.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use candor_client::{Client, Config};
 use candor_ledger::escape::escaped;
@@ -40,8 +40,7 @@ impl AdminFlags {
 
 /// Returns the time after a duration from now.
 pub(crate) fn time_after(duration: Duration) -> Micros {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let end = now.unwrap_or_default().saturating_add(duration);
+    let end = Duration::from_micros(candor_runtime::now().0).saturating_add(duration);
     Micros(u64::try_from(end.as_micros()).unwrap_or(u64::MAX)).min(Micros::MAX)
 }
 
@@ -56,6 +55,7 @@ pub(crate) fn table<const N: usize>(
     for row in rows {
         table.add_row(row.map(|cell| escaped(&cell).to_string()));
     }
+
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }

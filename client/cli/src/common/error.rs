@@ -27,6 +27,7 @@ pub(crate) fn report(error: &anyhow::Error, output: Output, reports_misses: bool
         (code, CACHE_MISS) if reports_misses => (code, FAILED),
         classified => classified,
     };
+
     let text = format!("{error:#}");
     let text = escaped(&text);
     match output {
@@ -39,6 +40,7 @@ pub(crate) fn report(error: &anyhow::Error, output: Output, reports_misses: bool
         }
         Output::Table => eprintln!("candor: {text}"),
     }
+
     print_details(error);
     ExitCode::from(status)
 }

@@ -63,6 +63,7 @@ impl Output {
         if self == Self::Json {
             return self.print(fields, String::new);
         }
+
         if file.is_none() {
             let line_feed = io::stdout().is_terminal() && !data.ends_with(b"\n");
             write_data(data, line_feed)?;
@@ -85,6 +86,7 @@ pub(crate) fn write_data(bytes: &[u8], line_feed: bool) -> anyhow::Result<()> {
         .write_all(bytes)
         .and_then(|()| stdout.write_all(end))
         .and_then(|()| stdout.flush());
+
     match written {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.context("cannot write to standard output"),
@@ -96,7 +98,9 @@ fn with_version(fields: Value) -> Value {
     object.insert("schema_version".to_owned(), SCHEMA_VERSION.into());
     match fields {
         Value::Object(fields) => object.extend(fields),
-        other => drop(object.insert("result".to_owned(), other)),
+        other => {
+            object.insert("result".to_owned(), other);
+        }
     }
     Value::Object(object)
 }

@@ -36,8 +36,11 @@ pub(crate) fn print(
     if let PastOutcome::Value(value) = lookup.outcome() {
         return output.print_data(&value.bytes, out, fields, || lookup_text(lookup));
     }
+
     match output {
-        Output::Json => drop(output.print(fields, String::new)?),
+        Output::Json => {
+            output.print(fields, String::new)?;
+        }
         Output::Table => eprint!("{}", lookup_text(lookup)),
     }
     Ok(ExitCode::from(CACHE_MISS))
@@ -57,6 +60,7 @@ fn lookup_text(lookup: &PastLookup) -> String {
         "as of {} (size {size}): {state}{outcome}",
         past.time
     ));
+
     if let PastOutcome::Value(value) = lookup.outcome()
         && let Some(reason) = finish_reason(&value.media_type, &value.bytes)
     {
@@ -79,7 +83,8 @@ fn lookup_json(lookup: &PastLookup, out: Option<&Path>) -> Value {
         PastOutcome::NotKept(_) => ("not_kept", None),
         PastOutcome::Nothing(_) => ("miss", None),
     };
-    let inline = value.filter(|_| out.is_none());
+    let inline = if out.is_none() { value } else { None };
+
     json!({
         "outcome": format!("historical_{outcome}"),
         "fingerprint": lookup.fingerprint().to_string(),
@@ -122,11 +127,12 @@ pub(crate) fn text(past: &PastTrail) -> String {
 /// Renders the point-in-time state as JSON.
 pub(crate) fn json(past: &PastTrail) -> Value {
     let state = past.past.as_ref().map(|past| &past.state);
-    let held = state.and_then(held);
+    let held = state.and_then(stored_result);
     let successor = match state {
         Some(Effective::Superseded(successor)) => Some(successor.to_string()),
         _ => None,
     };
+
     json!({
         "time": past.time.to_string(),
         "state": state.map(|state| state.state().as_str()),
@@ -164,7 +170,7 @@ fn describe_state(past: &PastTrail) -> String {
     }
 }
 
-fn held(state: &Effective) -> Option<&Held> {
+fn stored_result(state: &Effective) -> Option<&Held> {
     match state {
         Effective::Active(held) | Effective::Erased(held) | Effective::Expired(held) => Some(held),
         Effective::Absent | Effective::Revoked | Effective::Superseded(_) => None,

@@ -76,11 +76,11 @@ impl LostKeys {
 impl TlsFlags {
     /// Returns the TLS files from the flags, or else from the configuration.
     pub(crate) fn files(&self, config: Option<&Path>) -> anyhow::Result<Option<TlsFiles>> {
-        let given =
+        let from_flags =
             TlsFiles::from_optional(self.ca.clone(), self.certificate.clone(), self.key.clone())?;
-        match (given, config) {
+        match (from_flags, config) {
             (None, Some(config)) => Ok(candor_client::Connection::read(config)?.tls),
-            (given, _) => Ok(given),
+            (from_flags, _) => Ok(from_flags),
         }
     }
 }

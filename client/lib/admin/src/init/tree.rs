@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zeroize::Zeroizing;
 
-use crate::common::secrets::write_secret;
-use crate::common::session::read_text;
+use candor_services::files::read_text;
+use candor_services::secrets::write_secret;
 
 /// Lists each file, with its digest, before a run writes it. Without that, the run after an
 /// interrupted one would take its files for edits, and would not say where to copy them.
@@ -24,7 +24,7 @@ const NO_DIGEST: &str = "-";
 /// What earlier runs wrote, by path within the deployment.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Written {
+pub(super) struct Manifest {
     /// The files that cannot be created a second time.
     pub(super) originals: BTreeSet<String>,
     /// The hashes of the tokens that each token file has held.
@@ -36,9 +36,9 @@ pub(super) struct Written {
 }
 
 /// The directory of a deployment. Only its owner can read what is written there.
-pub(super) struct Tree<'a> {
+pub(super) struct FileTree<'a> {
     pub(super) root: &'a Path,
-    pub(super) written: Written,
+    pub(super) written: Manifest,
     /// The files that this run, or an interrupted one before it, has created or updated.
     pub(super) changed: BTreeSet<String>,
     /// The edited files for which `proposed/` has a newer version.
@@ -49,9 +49,9 @@ pub(super) struct Tree<'a> {
     pub(super) retired: Option<String>,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> FileTree<'a> {
     /// Opens the directory, and takes over the files of an interrupted run.
-    pub(super) fn open(root: &'a Path, written: Written) -> anyhow::Result<Self> {
+    pub(super) fn open(root: &'a Path, written: Manifest) -> anyhow::Result<Self> {
         let mut tree = Self {
             root,
             written,
@@ -60,11 +60,12 @@ impl<'a> Tree<'a> {
             not_renewed: BTreeSet::new(),
             retired: None,
         };
+
         if tree.has(JOURNAL)? {
             let journal = tree.text(JOURNAL)?;
             for (digest, name) in journal.lines().filter_map(|line| line.split_once(' ')) {
                 tree.changed.insert(name.to_owned());
-                if tree.digest_of(name)?.as_deref() == Some(digest) {
+                if tree.file_digest(name)?.as_deref() == Some(digest) {
                     tree.written.digests.insert(name.into(), digest.into());
                 }
             }
@@ -100,8 +101,8 @@ impl<'a> Tree<'a> {
 
     /// Writes a secret to a new file.
     pub(super) fn create(&mut self, name: &str, text: &str) -> anyhow::Result<()> {
-        self.announce(name, NO_DIGEST)?;
-        write_secret(&self.prepare(name)?, text)?;
+        self.append_to_journal(name, NO_DIGEST)?;
+        write_secret(&self.create_parent(name)?, text)?;
         self.changed.insert(name.to_owned());
         Ok(())
     }
@@ -109,24 +110,27 @@ impl<'a> Tree<'a> {
     /// Creates or updates a derived file. If it has been edited, it stays, and a new version goes to
     /// `proposed/`.
     pub(super) fn put(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-        let wanted = digest(bytes.as_ref());
-        let found = self.digest_of(name)?;
+        let new_digest = digest(bytes.as_ref());
+        let on_disk = self.file_digest(name)?;
         let recorded = self.written.digests.get(name);
         let proposal = format!("proposed/{name}");
-        if found.as_ref() == Some(&wanted) {
+
+        if on_disk.as_ref() == Some(&new_digest) {
             // It is up to date.
-        } else if found.is_none() || found.as_ref() == recorded {
-            self.announce(name, &wanted)?;
+        } else if on_disk.is_none() || on_disk.as_ref() == recorded {
+            self.append_to_journal(name, &new_digest)?;
             self.replace(name, bytes)?;
         } else {
-            if recorded != Some(&wanted) {
+            // A proposal that the operator has merged and deleted is not made again.
+            if recorded != Some(&new_digest) {
                 self.replace(&proposal, bytes)?;
             }
             if self.has(&proposal)? {
                 self.conflicts.insert(name.to_owned());
             }
         }
-        self.written.digests.insert(name.to_owned(), wanted);
+
+        self.written.digests.insert(name.to_owned(), new_digest);
         Ok(())
     }
 
@@ -137,7 +141,7 @@ impl<'a> Tree<'a> {
 
     /// Like [`Self::copy`], but retires an earlier copy, which may be the last one of its key.
     pub(super) fn copy_key(&mut self, from: &str, to: &str) -> anyhow::Result<()> {
-        if self.digest_of(to)? != self.digest_of(from)? && !self.is_edited(to)? {
+        if self.file_digest(to)? != self.file_digest(from)? && !self.is_edited(to)? {
             self.retire(to)?;
         }
         self.copy(from, to)
@@ -145,13 +149,13 @@ impl<'a> Tree<'a> {
 
     /// Whether a file exists, and is not as a run has left it.
     pub(super) fn is_edited(&self, name: &str) -> anyhow::Result<bool> {
-        let found = self.digest_of(name)?;
-        Ok(found.is_some() && found.as_ref() != self.written.digests.get(name))
+        let on_disk = self.file_digest(name)?;
+        Ok(on_disk.is_some() && on_disk.as_ref() != self.written.digests.get(name))
     }
 
     /// Writes a file whatever it contains now.
     pub(super) fn replace(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-        let written = AtomicWrite::new(&self.prepare(name)?)
+        let written = AtomicWrite::new(&self.create_parent(name)?)
             .private()
             .write(bytes);
         written.with_context(|| self.cannot("write", name))?;
@@ -163,31 +167,36 @@ impl<'a> Tree<'a> {
     pub(super) fn retire(&mut self, name: &str) -> anyhow::Result<()> {
         if self.has(name)? {
             let directory = self.retired_directory()?;
-            let to = self.prepare(&format!("{directory}/{name}"))?;
+            let to = self.create_parent(&format!("{directory}/{name}"))?;
             fs::rename(self.path(name), to).with_context(|| self.cannot("move", name))?;
             self.retired = Some(directory);
         }
 
-        let stays = |path: &String| !Path::new(path).starts_with(name);
-        self.written.tokens.retain(|path, _| stays(path));
-        self.written.certificates.retain(|path, _| stays(path));
-        self.written.digests.retain(|path, _| stays(path));
+        let is_elsewhere = |path: &String| !Path::new(path).starts_with(name);
+        self.written.tokens.retain(|path, _| is_elsewhere(path));
+        self.written
+            .certificates
+            .retain(|path, _| is_elsewhere(path));
+        self.written.digests.retain(|path, _| is_elsewhere(path));
         Ok(())
     }
 
-    fn announce(&self, name: &str, digest: &str) -> anyhow::Result<()> {
-        let mut options = fs::OpenOptions::new();
-        let opened = options.create(true).append(true).mode(0o600);
-        let appended = opened.open(self.path(JOURNAL)).and_then(|mut journal| {
-            // The line feed comes first, in case a full disk has cut the last line short.
-            journal.write_all(format!("\n{digest} {name}").as_bytes())?;
-            journal.sync_data()
-        });
+    fn append_to_journal(&self, name: &str, digest: &str) -> anyhow::Result<()> {
+        let appended = fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(self.path(JOURNAL))
+            .and_then(|mut journal| {
+                // The line feed comes first, in case a full disk has cut the last line short.
+                journal.write_all(format!("\n{digest} {name}").as_bytes())?;
+                journal.sync_data()
+            });
         appended.with_context(|| self.cannot("write", JOURNAL))
     }
 
     /// Creates the directory of a file, and returns the file's path.
-    fn prepare(&self, name: &str) -> anyhow::Result<PathBuf> {
+    fn create_parent(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.path(name);
         let created = file::create_private_directory(file::parent(&path));
         created.with_context(|| self.cannot("write", name))?;
@@ -198,6 +207,7 @@ impl<'a> Tree<'a> {
         if let Some(directory) = &self.retired {
             return Ok(directory.clone());
         }
+
         let mut number = 1;
         while self.has(&format!("retired/{number}"))? {
             number += 1;
@@ -205,12 +215,11 @@ impl<'a> Tree<'a> {
         Ok(format!("retired/{number}"))
     }
 
-    fn digest_of(&self, name: &str) -> anyhow::Result<Option<String>> {
+    fn file_digest(&self, name: &str) -> anyhow::Result<Option<String>> {
         match fs::read(self.path(name)).map(Zeroizing::new) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            read => Ok(Some(digest(
-                &read.with_context(|| self.cannot("read", name))?,
-            ))),
+            Err(error) => Err(error).with_context(|| self.cannot("read", name)),
+            Ok(bytes) => Ok(Some(digest(&bytes))),
         }
     }
 

@@ -8,23 +8,27 @@ use anyhow::Context as _;
 use super::configs;
 use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TENANT_KEY, TOKENS, UPSTREAM_KEY};
 use super::plan::{Host, Plan, Platform, Role};
-use super::tree::Tree;
+use super::tree::FileTree;
 
 /// The name and the text of a file in `deploy/systemd`.
 macro_rules! shipped {
     ($name:literal) => {
         (
             $name,
-            include_str!(concat!("../../../../deploy/systemd/", $name)),
+            include_str!(concat!("../../../../../deploy/systemd/", $name)),
         )
     };
 }
 
-pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> anyhow::Result<()> {
+pub(super) fn write(
+    tree: &mut FileTree<'_>,
+    plan: &Plan,
+    policy: Option<&str>,
+) -> anyhow::Result<()> {
     let has_units = plan.platform == Platform::Systemd;
     for (host, role) in plan.processes() {
         match role.grant(plan) {
-            Some((tenant, _)) => write_client(tree, plan, (host, role), tenant, policy)?,
+            Some(grant) => write_client(tree, plan, host, role, grant.tenant, policy)?,
             None => write_node(tree, plan, host)?,
         }
         if has_units {
@@ -32,13 +36,15 @@ pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> a
         }
     }
 
-    for host in plan.hosts.iter().filter(|_| has_units) {
-        write_installer(tree, plan, host)?;
+    if has_units {
+        for host in &plan.hosts {
+            write_installer(tree, plan, host)?;
+        }
     }
     Ok(())
 }
 
-fn write_node(tree: &mut Tree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {
+fn write_node(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {
     let file = |name| host.file(Role::Node, name);
     let id = host.node_id.context("the plan has a node without an ID")?;
     tree.put(&file("node.toml"), configs::node(plan, host, id))?;
@@ -49,9 +55,10 @@ fn write_node(tree: &mut Tree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<(
 }
 
 fn write_client(
-    tree: &mut Tree<'_>,
+    tree: &mut FileTree<'_>,
     plan: &Plan,
-    (host, role): (&Host, Role),
+    host: &Host,
+    role: Role,
     tenant: &str,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
@@ -63,21 +70,29 @@ fn write_client(
     let config = configs::client(plan, tenant, "token", &checkpoint);
     tree.put(&file("client.toml"), config)?;
     tree.copy(CA, &file("ca.crt"))?;
+
     if role.needs_tenant_key() {
         tree.copy_key(TENANT_KEY, &file("tenant.key"))?;
     }
-
     if role == Role::Gateway && tree.has(UPSTREAM_KEY)? {
         tree.copy(UPSTREAM_KEY, &file("upstream.key"))?;
     }
     if role == Role::Anchor {
         tree.copy(METRICS_TOKEN, &file("prometheus.token"))?;
     }
-    policy.map_or(Ok(()), |policy| tree.put(&file("policy"), policy))
+    if let Some(policy) = policy {
+        tree.put(&file("policy"), policy)?;
+    }
+    Ok(())
 }
 
 /// Writes a role's units, and the settings that only they use.
-fn write_service(tree: &mut Tree<'_>, plan: &Plan, host: &Host, role: Role) -> anyhow::Result<()> {
+fn write_service(
+    tree: &mut FileTree<'_>,
+    plan: &Plan,
+    host: &Host,
+    role: Role,
+) -> anyhow::Result<()> {
     let file = |name| host.file(role, name);
     let units: &[(&str, &str)] = match role {
         Role::Node => &[shipped!("candor.service")],
@@ -101,11 +116,13 @@ fn write_service(tree: &mut Tree<'_>, plan: &Plan, host: &Host, role: Role) -> a
     if role == Role::Anchor {
         tree.put(&file("anchor.toml"), configs::anchor(plan, host))?;
     }
-    let environment = configs::environment(plan, host, role);
-    environment.map_or(Ok(()), |text| tree.put(&file("environment"), text))
+    if let Some(variables) = configs::environment(plan, host, role) {
+        tree.put(&file("environment"), variables)?;
+    }
+    Ok(())
 }
 
-fn write_installer(tree: &mut Tree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {
+fn write_installer(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {
     let directory = host.directory();
     let identity = format!("{} in deployment {}\n", host.name, plan.id);
     for (name, text) in [
@@ -117,6 +134,6 @@ fn write_installer(tree: &mut Tree<'_>, plan: &Plan, host: &Host) -> anyhow::Res
     }
 
     let script = tree.path(&format!("{directory}/install"));
-    let set = fs::set_permissions(&script, Permissions::from_mode(0o700));
-    set.with_context(|| format!("cannot make `{}` executable", script.display()))
+    fs::set_permissions(&script, Permissions::from_mode(0o700))
+        .with_context(|| format!("cannot make `{}` executable", script.display()))
 }

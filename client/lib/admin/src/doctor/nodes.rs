@@ -8,9 +8,10 @@ use candor_ledger::time::Micros;
 use futures::future::join_all;
 use indicatif::DecimalBytes;
 
+use super::certificates::{self, Validity};
+use super::now;
 use super::report::{Check, Finding, Status};
-use super::{certificates, now};
-use crate::cluster::Cluster;
+use crate::Cluster;
 
 /// The time that a node gets to respond.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -78,73 +79,93 @@ pub(super) struct Nodes(Vec<Probe>);
 struct Probe {
     address: String,
     /// This machine's time before the request and after the response.
-    during: (Micros, Micros),
+    round_trip: (Micros, Micros),
     response: Result<GetStatusResponse, String>,
 }
 
 impl Nodes {
     /// Asks the given nodes for the members, and then each member for its status.
     pub(super) async fn query(cluster: &Cluster) -> Self {
-        let quick = &Cluster {
-            timeout: cluster.timeout.min(PROBE_TIMEOUT),
-            ..cluster.clone()
+        let quick = &cluster.with_timeout_at_most(PROBE_TIMEOUT);
+        let seeds = Self(
+            join_all(
+                cluster
+                    .nodes
+                    .iter()
+                    .map(|address| Probe::send(quick, address)),
+            )
+            .await,
+        );
+
+        let members: Vec<_> = match seeds.newest_status() {
+            Some(view) => view
+                .members
+                .iter()
+                .filter_map(|member| member.node.clone())
+                .collect(),
+            None => Vec::new(),
         };
-        let given = Self(join_all(cluster.nodes.iter().map(|it| Probe::of(quick, it))).await);
-        let members = given.view().map(|view| view.members.clone());
-        let members = members
-            .unwrap_or_default()
-            .into_iter()
-            .filter_map(|it| it.node);
-        let members: Vec<_> = members.collect();
         if members.is_empty() {
-            return given;
+            return seeds;
         }
 
         // The given addresses may lead elsewhere than the advertised ones, as through a tunnel.
-        let mut probes: Vec<_> = given.0.into_iter().filter(|it| it.id().is_some()).collect();
+        let mut probes: Vec<_> = seeds
+            .0
+            .into_iter()
+            .filter(|probe| probe.id().is_some())
+            .collect();
         probes.sort_by_key(Probe::id);
-        probes.dedup_by_key(|it| it.id());
-        let is_missing = |id| probes.iter().all(|it| it.id() != Some(id));
-        let missing = members.iter().filter(|it| is_missing(it.node_id));
+        probes.dedup_by_key(|probe| probe.id());
+
+        let is_missing = |id| probes.iter().all(|probe| probe.id() != Some(id));
+        let missing = members.iter().filter(|member| is_missing(member.node_id));
         let others = missing.map(|member| async {
-            let mut probe = Probe::of(quick, &member.client_address).await;
-            if let Some(id) = probe.id().filter(|id| *id != member.node_id) {
+            let mut probe = Probe::send(quick, &member.client_address).await;
+            if let Some(id) = probe.id()
+                && id != member.node_id
+            {
                 probe.response = Err(format!("node {id} responds at its address"));
             }
             probe.address = format!("node {} at {}", member.node_id, probe.address);
             probe
         });
+
         let others = join_all(others.collect::<Vec<_>>()).await;
         probes.extend(others);
         Self(probes)
     }
 
     fn statuses(&self) -> impl Iterator<Item = &GetStatusResponse> {
-        self.0.iter().filter_map(|it| it.response.as_ref().ok())
+        self.0
+            .iter()
+            .filter_map(|probe| probe.response.as_ref().ok())
     }
 
     /// Returns the status of the node that knows most.
-    pub(super) fn view(&self) -> Option<&GetStatusResponse> {
-        self.statuses().max_by_key(|it| (it.term, it.applied_index))
+    pub(super) fn newest_status(&self) -> Option<&GetStatusResponse> {
+        self.statuses()
+            .max_by_key(|status| (status.term, status.applied_index))
     }
 
     pub(super) fn health(&self) -> impl Iterator<Item = &NodeHealth> {
-        self.statuses().filter_map(|it| it.health.as_ref())
+        self.statuses().filter_map(|status| status.health.as_ref())
     }
 
     pub(super) fn findings(&self) -> Vec<Finding> {
         let mut findings: Vec<_> = self.0.iter().flat_map(Probe::findings).collect();
-        if let Some(view) = self.view() {
+        if let Some(view) = self.newest_status() {
             findings.extend([self.membership(view), self.rules(view)]);
         }
         findings
     }
 
     fn membership(&self, view: &GetStatusResponse) -> Finding {
-        let voters = view.members.iter().filter(|it| it.voter).count();
+        let voters = view.members.iter().filter(|member| member.voter).count();
         let responding = self.statuses().count();
         let members = view.members.len();
         let state = format!("{responding} of {members} members respond, {voters} may vote");
+
         match view.leader_id {
             None => Check::Nodes.failed(
                 format!("there is no leader; {state}"),
@@ -163,20 +184,26 @@ impl Nodes {
     }
 
     fn rules(&self, view: &GetStatusResponse) -> Finding {
-        let versions: BTreeSet<_> = self.statuses().map(|it| &*it.software_version).collect();
+        let versions: BTreeSet<_> = self
+            .statuses()
+            .map(|status| &*status.software_version)
+            .collect();
         let versions = Vec::from_iter(versions);
         let state = format!(
             "rules version {}, release {}",
             view.rules,
             versions.join(" and ")
         );
-        let newest: BTreeSet<_> = self.health().map(|it| it.rules_newest).collect();
+
+        let newest: BTreeSet<_> = self.health().map(|health| health.rules_newest).collect();
         if versions.len() > 1 || newest.len() > 1 {
             Check::Rules.warning(state, "finish the upgrade: docs/operate/upgrades.md")
         } else if self.health().count() < self.0.len() {
             let message = format!("{state}; not every node says which rules it supports");
             Check::Rules.unknown(message, "start or upgrade those nodes")
-        } else if let Some(newest) = newest.first().filter(|it| **it > view.rules) {
+        } else if let Some(&newest) = newest.first()
+            && newest > view.rules
+        {
             let message = format!("{state}; the nodes support version {newest}");
             let action = "upgrade auditors and watchers, then run `candor cluster upgrade`";
             Check::Rules.warning(message, action)
@@ -187,7 +214,7 @@ impl Nodes {
 }
 
 impl Probe {
-    async fn of(cluster: &Cluster, address: &str) -> Self {
+    async fn send(cluster: &Cluster, address: &str) -> Self {
         let timed = async {
             let operator = cluster.to(address)?;
             // The first request includes the handshake, which would blur the clock's offset.
@@ -196,13 +223,14 @@ impl Probe {
             let status = operator.status().await?;
             anyhow::Ok(((before, now()), status))
         };
-        let (during, response) = match timed.await {
-            Ok((during, status)) => (during, Ok(status)),
+
+        let (round_trip, response) = match timed.await {
+            Ok((round_trip, status)) => (round_trip, Ok(status)),
             Err(error) => ((now(), now()), Err(format!("{error:#}"))),
         };
         Self {
             address: address.to_owned(),
-            during,
+            round_trip,
             response,
         }
     }
@@ -236,10 +264,11 @@ impl Probe {
         };
         let alarms = status.trouble.iter().filter(|alarm| !is_measured(alarm));
         let mut findings: Vec<_> = alarms.filter_map(|it| alarm(&node, it)).collect();
+
         findings.extend(match &status.health {
             Some(health) => [
                 certificate(&node, health),
-                clock(&node, Micros(health.time_us), self.during),
+                clock(&node, Micros(health.time_us), self.round_trip),
                 disk(&node, health),
             ],
             None => unknown(
@@ -261,7 +290,13 @@ fn certificate(node: &str, health: &NodeHealth) -> Finding {
         .certificate_not_before_s
         .zip(health.certificate_not_after_s)
     {
-        Some(validity) => certificates::judge(node, validity),
+        Some((not_before, not_after)) => certificates::check_validity(
+            node,
+            Validity {
+                not_before,
+                not_after,
+            },
+        ),
         None => Check::Certificates.warning(
             format!("{node} does not use TLS"),
             "that suits a trial on one machine; for production, see docs/operate/deploy.md",
@@ -274,23 +309,26 @@ fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding
     let time = time.as_millis();
     let before = before.as_millis();
     let after = after.as_millis();
-    let (least, direction) = match time.saturating_sub(after) {
+
+    // The node read its clock at some point of the round trip, so the offset is a range.
+    let (offset_min, direction) = match time.saturating_sub(after) {
         0 => (before.saturating_sub(time), "behind"),
         ahead => (ahead, "ahead of"),
     };
-    let most = time.abs_diff(before).max(time.abs_diff(after));
-    let differs = format!("{node} is {least} ms {direction} this machine");
-    if least >= SKEW_MAX_MS {
-        Check::Clocks.failed(differs, CLOCKS)
-    } else if least >= SKEW_WARNING_MS {
-        Check::Clocks.warning(differs, CLOCKS)
-    } else if most >= SKEW_MAX_MS {
+    let offset_max = time.abs_diff(before).max(time.abs_diff(after));
+
+    let message = format!("{node} is {offset_min} ms {direction} this machine");
+    if offset_min >= SKEW_MAX_MS {
+        Check::Clocks.failed(message, CLOCKS)
+    } else if offset_min >= SKEW_WARNING_MS {
+        Check::Clocks.warning(message, CLOCKS)
+    } else if offset_max >= SKEW_MAX_MS {
         let message = format!("{node} responded too slowly to compare the clocks");
         Check::Clocks.unknown(message, "run the command again")
     } else {
         Check::Clocks.ok(format!(
             "{node} is within {} ms of this machine",
-            most.max(1)
+            offset_max.max(1)
         ))
     }
 }
@@ -299,16 +337,17 @@ fn disk(node: &str, health: &NodeHealth) -> Finding {
     let free = health.disk_free_bytes;
     let reserve = health.disk_reserve_bytes;
     let state = format!("{node} has {} free", DecimalBytes(free));
-    let stops = format!(
+    let low_space = format!(
         "{state}, and records nothing below {}",
         DecimalBytes(reserve)
     );
+
     if free == 0 && !health.disk_full {
         Check::Disk.unknown(format!("{node} has not measured its disk"), "read its log")
     } else if health.disk_full || free < reserve {
-        Check::Disk.failed(stops, DISKS)
+        Check::Disk.failed(low_space, DISKS)
     } else if free < reserve.saturating_mul(2) {
-        Check::Disk.warning(stops, DISKS)
+        Check::Disk.warning(low_space, DISKS)
     } else {
         Check::Disk.ok(state)
     }
@@ -328,7 +367,9 @@ mod tests {
             (0, 10_010, Status::Failed),
             (10_005, 15_000, Status::Unknown),
         ] {
-            let [time, before, after] = [time_ms, 10_000, after_ms].map(Micros::from_millis);
+            let time = Micros::from_millis(time_ms);
+            let before = Micros::from_millis(10_000);
+            let after = Micros::from_millis(after_ms);
             assert_eq!(
                 clock("", time, (before, after)).status,
                 expected,
@@ -341,11 +382,15 @@ mod tests {
     fn a_node_of_an_older_release_is_not_called_ok() {
         let probe = Probe {
             address: String::new(),
-            during: (now(), now()),
+            round_trip: (now(), now()),
             response: Ok(GetStatusResponse::default()),
         };
         let findings = Nodes(vec![probe]).findings();
         assert_eq!(findings.len(), 5);
-        assert!(findings.iter().all(|it| it.status >= Status::Unknown));
+        assert!(
+            findings
+                .iter()
+                .all(|finding| finding.status >= Status::Unknown)
+        );
     }
 }

@@ -2,13 +2,10 @@
 
 use std::path::Path;
 
-use serde_json::{Value, json};
-
 use super::configs::{CLIENT_PORT, POLICY};
 use super::credentials::{CA_KEY, CLIENT_CA_KEY, LOG_KEY, TENANT_KEY};
 use super::plan::{Host, Plan, Platform, Role};
-use super::tree::Tree;
-use crate::common::output::Lines;
+use super::tree::FileTree;
 
 const RECOVERY: &str = "docs/operate/recovery.md";
 /// What must not stay on the operator's machine, and why.
@@ -23,77 +20,52 @@ const OFFLINE: [(&str, &str); 5] = [
     ("hosts", "has each host's keys and tokens"),
 ];
 
-pub(super) struct Report<'a> {
-    pub(super) plan: &'a Plan,
-    pub(super) tree: &'a Tree<'a>,
-    pub(super) has_policy: bool,
+/// The result of a run.
+pub struct Report<'a> {
+    pub plan: &'a Plan,
+    pub(super) tree: &'a FileTree<'a>,
+    /// Whether the trust policy exists, which means that the cluster is initialized.
+    pub has_policy: bool,
 }
 
 impl Report<'_> {
-    pub(super) fn json(&self) -> Value {
-        let hosts = self.plan.hosts.iter().map(|host| {
-            json!({
-                "name": host.name, "node_id": host.node_id, "roles": host.roles,
-                "directory": self.path(&host.directory()), "changed": self.is_changed(host),
-            })
-        });
-        let offline = self.offline().map(|(path, _)| path);
-        json!({
-            "origin": self.plan.origin,
-            "hosts": hosts.collect::<Vec<_>>(),
-            "has_policy": self.has_policy,
-            "removed_nodes": self.plan.leaving,
-            "offline": offline.collect::<Vec<_>>(),
-            "next_steps": self.steps(),
-            "warnings": self.warnings(),
-        })
+    /// Returns the number of files that were created or updated.
+    pub fn changed_file_count(&self) -> usize {
+        self.tree.changed.len()
     }
 
-    pub(super) fn text(&self) -> String {
-        let mut text = Lines::default();
-        let folder = self.tree.root.display();
-        match self.tree.changed.len() {
-            0 => text.push(format_args!("`{folder}` is up to date\n")),
-            1 => text.push(format_args!("wrote 1 file to `{folder}`\n")),
-            count => text.push(format_args!("wrote {count} files to `{folder}`\n")),
+    /// Returns each path that must not stay on the operator's machine, with the reason.
+    pub fn offline_paths(&self) -> impl Iterator<Item = (String, String)> {
+        let mut paths = OFFLINE.to_vec();
+        if self.plan.platform == Platform::Kubernetes {
+            paths.push(("kubernetes", "has copies of the keys and tokens"));
+        }
+        if let Some(retired) = &self.tree.retired {
+            paths.push((retired, "has what this run replaced; delete it in time"));
         }
 
-        let hosts = self.plan.hosts.iter();
-        table(&mut text, hosts.map(|it| (it.name.clone(), roles(it))));
-        let steps = self.steps();
-        if !steps.is_empty() {
-            text.push("\nNext:");
-        }
-
-        for (number, step) in (1..).zip(steps) {
-            text.push(format_args!("  {number}. {step}"));
-        }
-        text.push("\nThen take these offline. A later `candor init` needs them back:");
-        table(&mut text, self.offline());
-        for (at, warning) in self.warnings().iter().enumerate() {
-            let gap = if at == 0 { "\n" } else { "" };
-            text.push(format_args!("{gap}warning: {warning}"));
-        }
-        text.into_text()
+        paths
+            .into_iter()
+            .map(|(name, reason)| (self.path(name), reason.to_owned()))
     }
 
-    fn offline(&self) -> impl Iterator<Item = (String, String)> {
-        let is_chart = self.plan.platform == Platform::Kubernetes;
-        let manifests = is_chart.then_some(("kubernetes", "has copies of the keys and tokens"));
-        let retired = self.tree.retired.as_deref();
-        let retired = retired.map(|it| (it, "has what this run replaced; delete it in time"));
-        let paths = OFFLINE.into_iter().chain(manifests).chain(retired);
-        paths.map(|(name, reason)| (self.path(name), reason.to_owned()))
-    }
-
-    fn steps(&self) -> Vec<String> {
-        let [config, policy] = ["operator/client.toml", POLICY].map(|it| self.argument(it));
-        if self.has_policy && self.plan.platform != Platform::Kubernetes && self.staying() == 0 {
+    /// Returns what the operator has to do next, in order.
+    pub fn next_steps(&self) -> Vec<String> {
+        if self.has_policy
+            && self.plan.platform != Platform::Kubernetes
+            && self.existing_node_count() == 0
+        {
             let step = format!("no earlier node is left, so restore a backup: see {RECOVERY}");
             return vec![step];
         }
 
-        let mut steps = Vec::from_iter(self.distribution());
+        let config = self.quoted_path("operator/client.toml");
+        let policy = self.quoted_path(POLICY);
+        let mut steps = Vec::new();
+        if let Some(step) = self.distribution_step() {
+            steps.push(step);
+        }
+
         if !self.has_policy {
             let folder = quoted(&self.tree.root.display().to_string());
             steps.extend([
@@ -110,7 +82,7 @@ impl Report<'_> {
         } else if self.plan.platform != Platform::Kubernetes {
             let removed = self.plan.leaving.iter();
             steps.extend(removed.map(|id| format!("candor cluster remove {id} --config {config}")));
-            for host in self.plan.hosts.iter().filter(|it| self.is_joining(it)) {
+            for host in self.plan.hosts.iter().filter(|host| self.is_joining(host)) {
                 let address = quoted(&host.address(CLIENT_PORT));
                 steps.push(format!("candor cluster add {address} --config {config}"));
             }
@@ -122,18 +94,22 @@ impl Report<'_> {
     }
 
     /// Returns the step that brings the files to where they are used.
-    fn distribution(&self) -> Option<String> {
+    fn distribution_step(&self) -> Option<String> {
         if self.plan.platform == Platform::Kubernetes {
-            let [secrets, certificates, values] = ["secrets", "certificates", "values"]
-                .map(|name| self.argument(&format!("kubernetes/{name}.json")));
-            return (!self.tree.changed.is_empty()).then(|| {
-                format!(
-                    "kubectl apply --server-side -f {secrets} -f {certificates}\n     \
-                     and install or upgrade the chart with --values {values}"
-                )
-            });
+            if self.tree.changed.is_empty() {
+                return None;
+            }
+
+            let secrets = self.quoted_path("kubernetes/secrets.json");
+            let certificates = self.quoted_path("kubernetes/certificates.json");
+            let values = self.quoted_path("kubernetes/values.json");
+            return Some(format!(
+                "kubectl apply --server-side -f {secrets} -f {certificates}\n     \
+                 and install or upgrade the chart with --values {values}"
+            ));
         }
 
+        // Only the nodes can start before there is a policy.
         let is_due = |host: &&Host| {
             if self.has_policy {
                 self.is_changed(host)
@@ -141,19 +117,29 @@ impl Report<'_> {
                 host.node_id.is_some()
             }
         };
-        let hosts = self.plan.hosts.iter().filter(is_due);
-        let names: Vec<_> = hosts.map(|host| host.name.as_str()).collect();
+        let names: Vec<_> = self
+            .plan
+            .hosts
+            .iter()
+            .filter(is_due)
+            .map(|host| host.name.as_str())
+            .collect();
+        if names.is_empty() {
+            return None;
+        }
+
         let action = match self.plan.platform {
             Platform::Systemd => "run its `install` there as root",
             _ => "start its container",
         };
         let directory = self.path("hosts/HOST");
         let list = names.join(" ");
-        let step = format!("copy `{directory}` to each of these hosts, and {action}:\n     {list}");
-        (!names.is_empty()).then_some(step)
+        Some(format!(
+            "copy `{directory}` to each of these hosts, and {action}:\n     {list}"
+        ))
     }
 
-    fn warnings(&self) -> Vec<String> {
+    pub fn warnings(&self) -> Vec<String> {
         let plan = self.plan;
         let mut warnings = Vec::new();
         for name in &self.tree.conflicts {
@@ -171,13 +157,13 @@ impl Report<'_> {
             ));
         }
 
-        if self.has_policy && (1..=plan.leaving.len()).contains(&self.staying()) {
+        if self.has_policy && (1..=plan.leaving.len()).contains(&self.existing_node_count()) {
             warnings.push(format!(
                 "without the nodes that leave, the cluster has no majority: if they are lost, see {RECOVERY}"
             ));
         }
 
-        match plan.hosts_of(Role::Node).count() {
+        match plan.hosts_with(Role::Node).count() {
             1 | 2 => warnings.push("with fewer than three nodes, none may fail".to_owned()),
             count if count % 2 == 0 => warnings.push(format!(
                 "{count} nodes survive no more failures than {}",
@@ -186,7 +172,7 @@ impl Report<'_> {
             _ => {}
         }
 
-        for host in plan.hosts_of(Role::Node) {
+        for host in plan.hosts_with(Role::Node) {
             if host.roles.iter().any(|role| role.needs_tenant_key()) {
                 let name = &host.name;
                 warnings.push(format!(
@@ -200,7 +186,7 @@ impl Report<'_> {
             (Role::Anchor, &plan.anchors_to, "--anchors-to"),
         ] {
             let name = role.name();
-            if plan.hosts_of(role).next().is_none() {
+            if plan.hosts_with(role).next().is_none() {
                 warnings.push(format!("there is no {name}: add it with `--{name} HOST`"));
             } else if destination.is_none() && plan.platform != Platform::Compose {
                 warnings.push(format!(
@@ -217,40 +203,26 @@ impl Report<'_> {
     }
 
     /// Returns the number of nodes that the deployment already had.
-    fn staying(&self) -> usize {
-        let nodes = self.plan.hosts_of(Role::Node);
+    fn existing_node_count(&self) -> usize {
+        let nodes = self.plan.hosts_with(Role::Node);
         nodes.filter(|host| !self.is_joining(host)).count()
     }
 
-    fn is_changed(&self, host: &Host) -> bool {
-        let mut changed = self.tree.changed.iter();
+    /// Whether a file in the host's directory was created or updated.
+    pub fn is_changed(&self, host: &Host) -> bool {
         let directory = host.directory();
-        changed.any(|name| Path::new(name).starts_with(&directory))
+        self.tree
+            .changed
+            .iter()
+            .any(|name| Path::new(name).starts_with(&directory))
     }
 
-    fn path(&self, name: &str) -> String {
+    pub fn path(&self, name: &str) -> String {
         self.tree.path(name).display().to_string()
     }
 
-    fn argument(&self, name: &str) -> String {
+    fn quoted_path(&self, name: &str) -> String {
         quoted(&self.path(name))
-    }
-}
-
-fn roles(host: &Host) -> String {
-    let describe = |role: &Role| match (role, host.node_id) {
-        (Role::Node, Some(id)) => format!("node {id}"),
-        _ => role.name().to_owned(),
-    };
-    let roles: Vec<_> = host.roles.iter().map(describe).collect();
-    roles.join(", ")
-}
-
-fn table(text: &mut Lines, rows: impl Iterator<Item = (String, String)>) {
-    let rows: Vec<_> = rows.collect();
-    let width = rows.iter().map(|(left, _)| left.len()).max().unwrap_or(0);
-    for (left, right) in rows {
-        text.push(format_args!("  {left:width$}  {right}"));
     }
 }
 

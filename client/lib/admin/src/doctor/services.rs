@@ -34,10 +34,14 @@ pub(super) async fn check(
             ]);
         }
     };
+
     let mut findings = Vec::new();
     let tls = response.extensions().get::<TlsInfo>();
     if let Some(der) = tls.and_then(TlsInfo::peer_certificate) {
-        findings.push(certificates::judge(&name, certificates::validity(der)?));
+        findings.push(certificates::check_validity(
+            &name,
+            certificates::validity(der)?,
+        ));
     }
 
     let status = response.status();

@@ -13,7 +13,7 @@ use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
 use super::report::{Check, Finding};
-use super::{Installation, age, now, roughly};
+use super::{Installation, age, format_roughly, now};
 
 /// The stored heads that are searched for a witness's cosignature.
 const HEADS_MAX: usize = 256;
@@ -36,10 +36,11 @@ struct Ledger<'a> {
 pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
     let ledger = Ledger::open(installation).await?;
     let mut findings = Vec::new();
+
     if let Some(newest) = ledger.client.stored_heads(1).await?.first() {
         let message = format!(
             "the newest head was stored {} ago",
-            roughly(age(newest.time))
+            format_roughly(age(newest.time))
         );
         findings.push(if ledger.is_current(newest, installation).await? {
             Check::Anchor.ok(message)
@@ -49,7 +50,7 @@ pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Ve
     }
 
     if let (_, Some(stamp)) = ledger.client.last_timestamp().await? {
-        let since = roughly(age(stamp.recorded.entry.time));
+        let since = format_roughly(age(stamp.recorded.entry.time));
         let message = format!("the newest time stamp was stored {since} ago");
         findings.push(if ledger.is_overdue(stamp.size, HOURLY_WITHIN).await? {
             Check::Anchor.failed(format!("{message}, and a newer one is overdue"), READ_LOG)
@@ -63,7 +64,7 @@ pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Ve
         findings.push(Check::Anchor.failed(message, READ_LOG));
     }
 
-    if findings.is_empty() && installation.args.anchors.is_none() {
+    if findings.is_empty() && installation.options.anchors.is_none() {
         findings.push(Check::Anchor.unknown(
             "the ledger has no witnessed head and no time stamp",
             "pass --anchors if the anchor only writes daily anchors; otherwise see \
@@ -80,6 +81,7 @@ pub(super) async fn daily(
 ) -> anyhow::Result<Vec<Finding>> {
     let ledger = Ledger::open(installation).await?;
     let storage = Storage::open(location, false)?;
+
     let days = [now().0, now().0.saturating_sub(DAILY_GRACE_US)];
     for day in days.map(|time| Day::of(Micros(time))) {
         let name = format!("{day}.{CHECKPOINT_EXTENSION}");
@@ -87,7 +89,7 @@ pub(super) async fn daily(
             continue;
         };
 
-        let place = storage.describe(&name);
+        let object = storage.describe(&name);
         let newest = ledger.tree();
         let linked = match Head::parse_prefix(&String::from_utf8_lossy(&note)) {
             Ok(head) => match ledger.client.link_trees(&newest, &head).await {
@@ -98,14 +100,16 @@ pub(super) async fn daily(
             },
             Err(error) => Err(error.to_string()),
         };
+
         return Ok(vec![match linked {
-            Ok(()) => Check::Anchor.ok(format!("the ledger extends the daily anchor {place}")),
+            Ok(()) => Check::Anchor.ok(format!("the ledger extends the daily anchor {object}")),
             Err(error) => Check::Anchor.failed(
-                format!("the ledger does not extend the daily anchor {place}: {error}"),
+                format!("the ledger does not extend the daily anchor {object}: {error}"),
                 "run `candor audit ledger --anchors`; after a restore, see docs/operate/recovery.md",
             ),
         }]);
     }
+
     let message = format!("`{location}` has no anchor for today");
     Ok(vec![Check::Anchor.failed(message, READ_LOG)])
 }
@@ -129,7 +133,11 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
     for witness in policy.witnesses() {
         let is_cosigned = |stored: &&StoredHead| {
             let verified = policy.check_head(&stored.note);
-            verified.is_ok_and(|it| it.cosignatures.iter().any(|by| by.name == witness.name))
+            verified.is_ok_and(|head| {
+                head.cosignatures
+                    .iter()
+                    .any(|cosignature| cosignature.name == witness.name)
+            })
         };
         let name = format!("`{}`", witness.name);
         let Some(newest) = heads.iter().find(is_cosigned) else {
@@ -140,7 +148,7 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
         };
 
         let size = newest.head.size;
-        let since = roughly(age(newest.time));
+        let since = format_roughly(age(newest.time));
         let message = format!("{name} cosigned {size} entries {since} ago");
         findings.push(if ledger.is_current(newest, installation).await? {
             Check::Witnesses.ok(message)
@@ -152,7 +160,7 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
     if policy.witnessed().is_some() {
         findings.extend(
             ledger
-                .check_quorum(installation.args.witness_within)
+                .check_quorum(installation.options.witness_within)
                 .await?,
         );
     }
@@ -161,13 +169,14 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
 
 impl<'a> Ledger<'a> {
     async fn open(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
-        let policy = installation.policy.as_ref();
+        let policy = installation.options.policy.as_ref();
         let policy = policy.map_err(|error| anyhow!("there is no trust policy: {error:#}"))?;
         let origin = &installation
             .nodes
-            .view()
+            .newest_status()
             .context("no node responded")?
             .origin;
+
         let cluster = &installation.cluster;
         let client = cluster.client(&cluster.nodes, policy, origin)?;
         let checkpoint = client.checkpoint(None).await;
@@ -188,7 +197,7 @@ impl<'a> Ledger<'a> {
         stored: &StoredHead,
         installation: &Installation<'_>,
     ) -> anyhow::Result<bool> {
-        let within = installation.args.witness_within;
+        let within = installation.options.witness_within;
         Ok(age(stored.time) <= HOURLY_WITHIN.max(within)
             && !self.is_overdue(stored.head.size, within).await?)
     }
@@ -202,11 +211,15 @@ impl<'a> Ledger<'a> {
             .witnessed_heads(&tree, last, &options)
             .await?
             .witnessed;
+
+        if !self.is_overdue(size, within).await? {
+            return Ok(None);
+        }
+
         let message = format!(
             "the witnesses that the policy requires cover only {size} entries, so audits of later ones fail"
         );
-        let is_overdue = self.is_overdue(size, within).await?;
-        Ok(is_overdue.then(|| Check::Witnesses.failed(message, READ_LOG)))
+        Ok(Some(Check::Witnesses.failed(message, READ_LOG)))
     }
 
     /// Returns whether an entry beyond `covered` has waited for longer than `within`.
@@ -222,6 +235,7 @@ impl<'a> Ledger<'a> {
                 high = middle;
             }
         }
+
         Ok(self.client.has_activity(Seq(covered.0)..Seq(low)).await?)
     }
 }

@@ -8,11 +8,11 @@ use candor_ledger::signature::SigningKeys;
 use candor_node::principal::{Right, Tokens, new_token, token_line};
 use rcgen::{ExtendedKeyUsagePurpose, KeyPair};
 
-use super::plan::{Host, OFFICER, OPERATORS, Plan, Platform, Role};
-use super::tree::Tree;
+use super::plan::{Grant, Host, OFFICER, OPERATORS, Plan, Platform, Role};
+use super::tree::FileTree;
 use crate::certs::{self, Authority};
-use crate::common::secrets::fill_random;
-use crate::common::session::read_text;
+use candor_services::files::read_text;
+use candor_services::secrets::fill_random;
 
 pub(super) const CA: &str = "offline/ca.crt";
 pub(super) const CA_KEY: &str = "offline/ca.key";
@@ -26,12 +26,14 @@ pub(super) const METRICS_TOKEN: &str = "monitoring/prometheus.token";
 
 /// Creates the keys from which all else derives. Those that exist are used as they are.
 pub(super) fn create_keys(
-    tree: &mut Tree<'_>,
+    tree: &mut FileTree<'_>,
     plan: &Plan,
     upstream_key: Option<&Path>,
 ) -> anyhow::Result<()> {
-    let is_replaced = |name: &&String| *name == UPSTREAM_KEY && upstream_key.is_some();
-    for name in tree.written.originals.iter().filter(|it| !is_replaced(it)) {
+    for name in &tree.written.originals {
+        if name == UPSTREAM_KEY && upstream_key.is_some() {
+            continue;
+        }
         ensure!(
             tree.has(name)?,
             "`{}` is missing, and a new one would not fit the cluster: bring it back for this run",
@@ -65,6 +67,7 @@ pub(super) fn create_keys(
     if !tree.has(TOKENS)? {
         tree.create(TOKENS, "")?;
     }
+
     let originals = [CA, CLIENT_CA, LOG_KEY, TENANT_KEY, TOKENS].map(str::to_owned);
     tree.written.originals.extend(originals);
     if tree.has(UPSTREAM_KEY)? {
@@ -74,42 +77,52 @@ pub(super) fn create_keys(
 }
 
 /// Refuses the keys of another ledger or tenant. Keys that a KMS has wrapped cannot be checked.
-fn check_keys(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<()> {
+fn check_keys(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
     let text = |name| tree.text(name).unwrap_or_default();
     let keys = SigningKeys::parse_secret_text(&text(LOG_KEY)).ok();
     let ring = KeyRing::parse_secret_text(&text(TENANT_KEY)).ok();
     let origin = keys.as_ref().map(|keys| keys.key_set().origin());
     let tenant = ring.as_ref().map(KeyRing::tenant);
+
     for (name, found, wanted) in [
         (LOG_KEY, origin, &plan.origin),
         (TENANT_KEY, tenant, &plan.tenant),
     ] {
-        let path = tree.path(name);
-        let found = found.unwrap_or(wanted);
-        let path = path.display();
-        ensure!(found == wanted, "`{path}` is for `{found}`, not `{wanted}`");
+        if let Some(found) = found {
+            ensure!(
+                found == wanted,
+                "`{}` is for `{found}`, not `{wanted}`",
+                tree.path(name).display()
+            );
+        }
     }
     Ok(())
 }
 
-fn store_upstream_key(tree: &mut Tree<'_>, path: &Path) -> anyhow::Result<()> {
+fn store_upstream_key(tree: &mut FileTree<'_>, path: &Path) -> anyhow::Result<()> {
     let key = zeroize::Zeroizing::new(read_text(path)?);
     ensure!(!key.trim().is_empty(), "`{}` is empty", path.display());
     if tree.has(UPSTREAM_KEY)? && tree.text(UPSTREAM_KEY)? == key {
         return Ok(());
     }
+
     tree.retire(UPSTREAM_KEY)?;
     tree.create(UPSTREAM_KEY, &key)
 }
 
 /// Takes the tokens in a directory out of the token file, and retires the directory.
-pub(super) fn retire(tree: &mut Tree<'_>, directory: &str) -> anyhow::Result<()> {
-    let tokens = tree.written.tokens.iter();
-    let inside = tokens.filter(|(path, _)| Path::new(path).starts_with(directory));
-    let hashes: Vec<_> = inside.flat_map(|(_, hashes)| hashes).collect();
-    let stays = |line: &&str| !hashes.iter().any(|hash| *hash == first_word(line));
+pub(super) fn retire(tree: &mut FileTree<'_>, directory: &str) -> anyhow::Result<()> {
+    let hashes: Vec<_> = tree
+        .written
+        .tokens
+        .iter()
+        .filter(|(path, _)| Path::new(path).starts_with(directory))
+        .flat_map(|(_, hashes)| hashes)
+        .collect();
+    let is_other_token = |line: &&str| !hashes.iter().any(|hash| *hash == first_word(line));
+
     let text = tree.text(TOKENS)?;
-    let remaining: String = text.split_inclusive('\n').filter(stays).collect();
+    let remaining: String = text.split_inclusive('\n').filter(is_other_token).collect();
     if remaining != *text {
         tree.replace(TOKENS, remaining)?;
     }
@@ -117,19 +130,22 @@ pub(super) fn retire(tree: &mut Tree<'_>, directory: &str) -> anyhow::Result<()>
 }
 
 /// Creates the missing tokens. One that exists stays as it is, even if it has been revoked.
-pub(super) fn issue_tokens(tree: &mut Tree<'_>, plan: &Plan) -> anyhow::Result<()> {
+pub(super) fn issue_tokens(tree: &mut FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
     let invalid = format!("`{}`", tree.path(TOKENS).display());
     Tokens::parse(&tree.text(TOKENS)?).context(invalid)?;
-    let operator = (OPERATORS, "operate,admin,audit-all");
+
+    let operator = Grant::new(OPERATORS, "operate,admin,audit-all");
     issue_token(tree, "operator/operator.token", "operator", operator)?;
-    let officer = (plan.tenant.as_str(), "read,write,audit");
+    let officer = Grant::new(&plan.tenant, "read,write,audit");
     issue_token(tree, "tenant/token", OFFICER, officer)?;
-    issue_token(tree, METRICS_TOKEN, "prometheus", (OPERATORS, "metrics"))?;
+    let metrics = Grant::new(OPERATORS, "metrics");
+    issue_token(tree, METRICS_TOKEN, "prometheus", metrics)?;
+
     for name in &plan.applications {
         let file = format!("applications/{name}.token");
         // Its file may be deleted once the application has it.
         if !tree.written.tokens.contains_key(&file) {
-            issue_token(tree, &file, name, (&plan.tenant, "gateway"))?;
+            issue_token(tree, &file, name, Grant::new(&plan.tenant, "gateway"))?;
         }
     }
 
@@ -142,18 +158,24 @@ pub(super) fn issue_tokens(tree: &mut Tree<'_>, plan: &Plan) -> anyhow::Result<(
 }
 
 fn issue_token(
-    tree: &mut Tree<'_>,
+    tree: &mut FileTree<'_>,
     file: &str,
     actor: &str,
-    (tenant, rights): (&str, &str),
+    grant: Grant<'_>,
 ) -> anyhow::Result<()> {
-    let rights: Option<Vec<_>> = rights.split(',').map(Right::parse).collect();
-    let rights = rights.expect("invariant: the rights are constants");
-    let line = |token: &str| token_line(token, tenant, actor, &rights);
+    let rights = grant
+        .rights
+        .split(',')
+        .map(Right::parse)
+        .collect::<Option<Vec<_>>>()
+        .expect("invariant: the rights are constants");
+    let line = |token: &str| token_line(token, grant.tenant, actor, &rights);
+
     if !tree.has(file)? {
         let mut random = [0; 32];
         fill_random(&mut random);
         let token = new_token(random);
+
         let text = tree.text(TOKENS)?;
         let lines: String = text.lines().flat_map(|line| [line, "\n"]).collect();
         // The hash comes first: without its token it is harmless, and the next run starts over.
@@ -174,17 +196,22 @@ fn first_word(line: &str) -> &str {
 /// Issues the certificates that are missing or lack a name, and with `renew` all others too. One
 /// that the operator has put in place stays.
 pub(super) fn issue_certificates(
-    tree: &mut Tree<'_>,
+    tree: &mut FileTree<'_>,
     plan: &Plan,
     renew: bool,
 ) -> anyhow::Result<()> {
-    for (host, role) in plan.processes().filter(|(_, role)| role.serves()) {
+    for (host, role) in plan
+        .processes()
+        .filter(|(_, role)| role.accepts_connections())
+    {
         let (certificate, key) = role.tls_files();
         let certificate = host.file(role, certificate);
         let key = host.file(role, key);
         let names = certificate_names(plan, host, role);
         if tree.is_edited(&certificate)? {
-            tree.not_renewed.extend(renew.then_some(certificate));
+            if renew {
+                tree.not_renewed.insert(certificate);
+            }
             continue;
         }
 
@@ -195,9 +222,8 @@ pub(super) fn issue_certificates(
             continue;
         }
 
-        let needed =
-            "new certificates need the CA's key: bring it back, and run `candor init` again";
-        let authority = certs::load_ca(&tree.path(CA)).context(needed)?;
+        let hint = "new certificates need the CA's key: bring it back, and run `candor init` again";
+        let authority = certs::load_ca(&tree.path(CA)).context(hint)?;
         let key = key_pair(tree, &key)?;
         tree.put(&certificate, sign(&authority, &key, &names, role)?)?;
         tree.written.certificates.insert(certificate, names);
@@ -206,7 +232,7 @@ pub(super) fn issue_certificates(
 }
 
 /// Reads a TLS key, which is created if it is missing.
-fn key_pair(tree: &mut Tree<'_>, name: &str) -> anyhow::Result<KeyPair> {
+fn key_pair(tree: &mut FileTree<'_>, name: &str) -> anyhow::Result<KeyPair> {
     if !tree.has(name)? {
         tree.create(name, &KeyPair::generate()?.serialize_pem())?;
     }
@@ -215,15 +241,18 @@ fn key_pair(tree: &mut Tree<'_>, name: &str) -> anyhow::Result<KeyPair> {
 }
 
 fn certificate_names(plan: &Plan, host: &Host, role: Role) -> Vec<String> {
-    let usual = match (plan.platform, role) {
-        (Platform::Systemd, _) => None,
-        (Platform::Kubernetes, Role::Node) => Some(plan.service_name("")),
+    let mut names = vec![host.name.clone()];
+    match (plan.platform, role) {
+        (Platform::Systemd, _) => {}
+        (Platform::Kubernetes, Role::Node) => names.push(plan.service_name("")),
         // For published and forwarded ports.
-        _ => Some("localhost".to_owned()),
-    };
-    let aliases = plan.aliases.get(&role).into_iter().flatten().cloned();
-    let own = [host.name.clone()].into_iter();
-    own.chain(usual).chain(aliases).collect()
+        _ => names.push("localhost".to_owned()),
+    }
+
+    if let Some(aliases) = plan.aliases.get(&role) {
+        names.extend(aliases.iter().cloned());
+    }
+    names
 }
 
 fn sign(
@@ -237,6 +266,7 @@ fn sign(
     if role == Role::Node {
         usages.push(ExtendedKeyUsagePurpose::ClientAuth);
     }
+
     let subject = format!("Candor {}", role.name());
     let params = certs::certificate_params(names, &subject, certs::DAYS, &usages)?;
     Ok(params.signed_by(key, authority)?.pem())

@@ -5,17 +5,20 @@ use serde_json::json;
 
 use super::credentials::CA;
 use super::plan::{Host, OPERATORS, Plan, Platform, Role};
-use super::tree::Tree;
-use crate::common::output::Lines;
+use super::tree::FileTree;
 
 pub(super) const POLICY: &str = "operator/policy";
 const TENANT_POLICY: &str = "tenant/policy";
 pub(super) const CLIENT_PORT: u16 = 7401;
 const PEER_PORT: u16 = 7402;
+const HTTP_PORT: u16 = 7403;
+const ANCHOR_PORT: u16 = 7390;
 const INDEX_PORT: u16 = 7392;
+const GATEWAY_PORT: u16 = 7480;
+const CONSOLE_PORT: u16 = 7490;
 
 /// Reads the trust policy, which exists once the cluster is initialized.
-pub(super) fn read_policy(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Option<String>> {
+pub(super) fn read_policy(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Option<String>> {
     if !tree.has(POLICY)? {
         // Without it, the chart's values would turn the services off.
         ensure!(
@@ -38,42 +41,50 @@ pub(super) fn read_policy(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Option
 }
 
 pub(super) fn write_for_people(
-    tree: &mut Tree<'_>,
+    tree: &mut FileTree<'_>,
     plan: &Plan,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
     for directory in ["operator", "tenant", "applications", "monitoring"] {
         tree.copy(CA, &format!("{directory}/ca.crt"))?;
     }
+
     let operator = client(plan, OPERATORS, "operator.token", "checkpoint.note");
     tree.put("operator/client.toml", operator)?;
+
     let officer = client(plan, &plan.tenant, "token", "checkpoint.note");
     tree.put("tenant/client.toml", officer)?;
-    policy.map_or(Ok(()), |policy| tree.put(TENANT_POLICY, policy))
+    if let Some(policy) = policy {
+        tree.put(TENANT_POLICY, policy)?;
+    }
+    Ok(())
 }
 
 /// Returns a `client.toml`. Only the clients of the deployment's tenant have its key.
 pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -> String {
     let url = |host: &Host, port| format!("https://{}", host.address(port));
-    let endpoints = plan.hosts_of(Role::Node).map(|it| url(it, CLIENT_PORT));
-    let mut text = Lines::default();
+    let endpoints = plan
+        .hosts_with(Role::Node)
+        .map(|host| url(host, CLIENT_PORT));
+    let mut lines = Vec::new();
 
     // JSON's strings and lists are also TOML's.
-    let mut set = |key: &str, value| text.push(format_args!("{key} = {value}"));
+    let mut set = |key: &str, value| lines.push(format!("{key} = {value}\n"));
     set("endpoints", json!(endpoints.collect::<Vec<_>>()));
     set("tenant", json!(tenant));
     set("token_file", json!(token));
     set("policy_file", json!("policy"));
     set("ca_file", json!("ca.crt"));
     set("checkpoint_file", json!(checkpoint));
+
     if tenant == plan.tenant {
         set("tenant_key_file", json!("tenant.key"));
         set("permanent_fields", json!(plan.permanent_fields));
-        if let Some(anchor) = plan.hosts_of(Role::Anchor).next() {
+        if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
             set("index", json!(url(anchor, INDEX_PORT)));
         }
     }
-    format!("{}\n", text.into_text().trim_end())
+    lines.concat()
 }
 
 pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
@@ -82,8 +93,12 @@ pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
         Platform::Systemd => ("/var/lib/candor", false),
         _ => ("/data/node", true),
     };
-    let [client, peer, http] = [CLIENT_PORT, PEER_PORT, 7403].map(|port| host.listen(port));
-    let [as_client, as_peer] = [CLIENT_PORT, PEER_PORT].map(|port| host.address(port));
+    let client = host.listen(CLIENT_PORT);
+    let peer = host.listen(PEER_PORT);
+    let http = host.listen(HTTP_PORT);
+    let advertised_client = host.address(CLIENT_PORT);
+    let advertised_peer = host.address(PEER_PORT);
+
     format!(
         r#"# `candor config example` explains every key.
 [node]
@@ -96,8 +111,8 @@ peer = "{peer}"
 http = "{http}"
 
 [advertise]
-client = "{as_client}"
-peer = "{as_peer}"
+client = "{advertised_client}"
+peer = "{advertised_peer}"
 
 [tls]
 certificate = "tls/node.crt"
@@ -114,7 +129,7 @@ copy = {copy}
 }
 
 pub(super) fn gateway(plan: &Plan, host: &Host, has_key: bool) -> String {
-    let listen = host.listen(7480);
+    let listen = host.listen(GATEWAY_PORT);
     let routes = gateway_routes(plan, has_key);
     format!(
         r#"# `candor gateway example` explains every key.
@@ -153,7 +168,8 @@ upstream = {upstream}
 }
 
 pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
-    let [listen, index] = [7390, INDEX_PORT].map(|port| host.listen(port));
+    let listen = host.listen(ANCHOR_PORT);
+    let index = host.listen(INDEX_PORT);
     let name = &host.name;
     let daily = daily(plan, "/var/lib/candor-anchor/anchors");
     format!(
@@ -190,13 +206,13 @@ pub(super) fn environment(plan: &Plan, host: &Host, role: Role) -> Option<String
         Role::Console => Some(format!(
             "OPTIONS=--listen {} --tls-certificate /etc/candor/console/tls.crt \
              --tls-key /etc/candor/console/tls.key\n",
-            host.listen(7490)
+            host.listen(CONSOLE_PORT)
         )),
         Role::Backup => plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n")),
-        Role::Feed => {
-            let url = plan.feed_to.as_ref();
-            url.map(|url| format!("DESTINATION=--otlp {url}\n"))
-        }
+        Role::Feed => plan
+            .feed_to
+            .as_ref()
+            .map(|url| format!("DESTINATION=--otlp {url}\n")),
         Role::Node | Role::Gateway | Role::Anchor => None,
     }
 }

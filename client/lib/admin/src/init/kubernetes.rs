@@ -6,11 +6,16 @@ use serde_json::{Map, Value, json};
 use super::configs;
 use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TENANT_KEY, TOKENS, UPSTREAM_KEY};
 use super::plan::{Plan, Role};
-use super::tree::Tree;
+use super::tree::FileTree;
 
-pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> anyhow::Result<()> {
+pub(super) fn write(
+    tree: &mut FileTree<'_>,
+    plan: &Plan,
+    policy: Option<&str>,
+) -> anyhow::Result<()> {
     let has_key = tree.has(UPSTREAM_KEY)?;
     let list = |items| json!({ "apiVersion": "v1", "kind": "List", "items": items });
+
     for (name, document) in [
         ("secrets", list(secrets(tree, plan, has_key)?)),
         // A file of their own, because cert-manager can take its place.
@@ -23,7 +28,7 @@ pub(super) fn write(tree: &mut Tree<'_>, plan: &Plan, policy: Option<&str>) -> a
     Ok(())
 }
 
-fn secrets(tree: &Tree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Value>> {
+fn secrets(tree: &FileTree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Value>> {
     let mut items = Vec::new();
     for (suffix, key, file) in [
         ("log-key", "log.key", LOG_KEY),
@@ -46,9 +51,12 @@ fn secrets(tree: &Tree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Va
     Ok(items)
 }
 
-fn certificates(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
+fn certificates(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
     let mut items = vec![secret(tree, plan, "tls", &[("ca.crt", CA)])?];
-    for (host, role) in plan.processes().filter(|(_, role)| role.serves()) {
+    for (host, role) in plan
+        .processes()
+        .filter(|(_, role)| role.accepts_connections())
+    {
         let pod = host.node_id.map(|pod| pod.to_string());
         let suffix = format!("{}-tls", pod.as_deref().unwrap_or(role.name()));
         let (certificate, key) = role.tls_files();
@@ -61,7 +69,7 @@ fn certificates(tree: &Tree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
 }
 
 fn secret(
-    tree: &Tree<'_>,
+    tree: &FileTree<'_>,
     plan: &Plan,
     suffix: &str,
     files: &[(&str, &str)],
@@ -71,16 +79,18 @@ fn secret(
         let encoded = BASE64_STANDARD.encode(&*tree.bytes(file)?);
         data.insert((*key).to_owned(), encoded.into());
     }
-    let metadata = json!({ "name": name(plan, suffix), "namespace": plan.namespace });
+
+    let metadata = json!({ "name": secret_name(plan, suffix), "namespace": plan.namespace });
     Ok(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data }))
 }
 
 fn values(plan: &Plan, policy: Option<&str>, has_key: bool) -> Value {
-    let name = |suffix| name(plan, suffix);
+    let name = |suffix| secret_name(plan, suffix);
     // The clients of the cluster cannot start before there is a policy.
     let enabled = policy.is_some();
+
     json!({
-        "replicas": plan.hosts_of(Role::Node).count(),
+        "replicas": plan.hosts_with(Role::Node).count(),
         "secrets": {
             "logKey": name("log-key"), "tokens": name("tokens"), "tls": name("tls"),
             "clientCa": name("client-ca"), "tenantKey": name("tenant-key"),
@@ -106,6 +116,6 @@ fn values(plan: &Plan, policy: Option<&str>, has_key: bool) -> Value {
     })
 }
 
-fn name(plan: &Plan, suffix: &str) -> String {
+fn secret_name(plan: &Plan, suffix: &str) -> String {
     format!("{}-{suffix}", plan.release)
 }

@@ -5,19 +5,24 @@ use candor_client::{Fault, KeyRing};
 use candor_ledger::checkpoint::majority;
 use candor_ledger::entry::tenant::Register;
 
+use super::ClientConfig;
 use super::nodes::Nodes;
 use super::report::{Check, Finding};
-use crate::common::session::Connection;
 
-pub(super) async fn policy(connection: &Connection, nodes: &Nodes) -> anyhow::Result<Vec<Finding>> {
-    let name = format!("the policy of `{}`", connection.file()?.display());
-    let members = &nodes.view().context("no node responded")?.members;
-    let members = members.iter().filter(|it| it.cosigner).count();
-    let client = connection.client()?;
+pub(super) async fn policy(
+    config: &dyn ClientConfig,
+    nodes: &Nodes,
+) -> anyhow::Result<Vec<Finding>> {
+    let name = format!("the policy of `{}`", config.file()?.display());
+    let members = &nodes.newest_status().context("no node responded")?.members;
+    let members = members.iter().filter(|member| member.cosigner).count();
+
+    let client = config.client()?;
     if let Err(error) = client.checkpoint(None).await {
         if !matches!(error.fault(), Fault::Endpoint | Fault::Log) {
             return Err(error).context(name);
         }
+
         let action = "after a recovery, write a new policy: docs/operate/recovery.md; otherwise \
                       the ledger may be forged, so audit it";
         let message = format!("{name} rejects the ledger: {error}");
@@ -28,6 +33,7 @@ pub(super) async fn policy(connection: &Connection, nodes: &Nodes) -> anyhow::Re
     let message =
         format!("{name} accepts the ledger, with {required} of {members} nodes cosigning");
     let action = "distribute the output of `candor cluster policy --trust POLICY`";
+
     Ok(vec![if required >= majority(members) {
         Check::Policy.ok(message)
     } else if required < 2 {
@@ -40,16 +46,17 @@ pub(super) async fn policy(connection: &Connection, nodes: &Nodes) -> anyhow::Re
     }])
 }
 
-pub(super) async fn key_ring(connection: &Connection) -> anyhow::Result<Vec<Finding>> {
-    let client = connection.client()?;
+pub(super) async fn key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
+    let client = config.client()?;
     let name = format!(
         "`{}` (tenant `{}`)",
-        connection.file()?.display(),
+        config.file()?.display(),
         client.tenant()
     );
+
     let caller = client.caller().await.with_context(|| name.clone())?;
-    let uses_contents = ["read", "write", "append", "audit"];
-    if caller.is_some_and(|caller| !uses_contents.iter().any(|right| caller.may(right))) {
+    let content_rights = ["read", "write", "append", "audit"];
+    if caller.is_some_and(|caller| !content_rights.iter().any(|right| caller.may(right))) {
         let message = format!("the token of {name} has no access to contents, and needs no key");
         let action = "pass an application's configuration to --client";
         return Ok(vec![Check::KeyRing.skipped(message, action)]);

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_storage::file::AtomicWrite;
-use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
+use strum::{EnumString, IntoStaticStr};
 
-use super::tree::{Tree, Written};
-use crate::common::session::read_text;
+use super::tree::{FileTree, Manifest};
+use candor_services::files::read_text;
 
 const FILE: &str = "plan.json";
 /// The tenant of the tokens that are about the whole cluster.
@@ -19,18 +19,18 @@ pub(super) const OFFICER: &str = "officer";
 
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Plan {
+pub struct Plan {
     /// Random. A host refuses the files of another deployment.
     pub(super) id: String,
     pub(super) platform: Platform,
-    pub(super) origin: String,
+    pub origin: String,
     pub(super) tenant: String,
-    pub(super) hosts: Vec<Host>,
+    pub hosts: Vec<Host>,
     /// The highest ID that a node has ever had.
     pub(super) last_node_id: u64,
     /// The IDs of the nodes whose `candor cluster add` or `remove` no run has printed yet.
     pub(super) joining: BTreeSet<u64>,
-    pub(super) leaving: BTreeSet<u64>,
+    pub leaving: BTreeSet<u64>,
     pub(super) aliases: BTreeMap<Role, BTreeSet<String>>,
     pub(super) applications: BTreeSet<String>,
     pub(super) permanent_fields: Vec<String>,
@@ -41,12 +41,12 @@ pub(super) struct Plan {
     /// The prefix of the chart's objects, and their namespace.
     pub(super) release: String,
     pub(super) namespace: String,
-    pub(super) written: Written,
+    pub(super) written: Manifest,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, ValueEnum)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Platform {
+pub enum Platform {
     /// Machines with systemd.
     #[default]
     Systemd,
@@ -58,22 +58,39 @@ pub(super) enum Platform {
 
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Host {
-    pub(super) name: String,
+pub struct Host {
+    pub name: String,
     /// Set if the roles include a node.
-    pub(super) node_id: Option<u64>,
-    pub(super) roles: BTreeSet<Role>,
+    pub node_id: Option<u64>,
+    pub roles: BTreeSet<Role>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, ValueEnum)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, EnumString, IntoStaticStr,
+)]
+#[strum(serialize_all = "lowercase")]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Role {
+pub enum Role {
     Node,
     Gateway,
     Console,
     Anchor,
     Backup,
     Feed,
+}
+
+/// The tenant and the rights of a token.
+#[derive(Clone, Copy)]
+pub(super) struct Grant<'a> {
+    pub(super) tenant: &'a str,
+    /// Separated by commas.
+    pub(super) rights: &'static str,
+}
+
+impl<'a> Grant<'a> {
+    pub(super) fn new(tenant: &'a str, rights: &'static str) -> Self {
+        Self { tenant, rights }
+    }
 }
 
 impl Plan {
@@ -89,7 +106,7 @@ impl Plan {
     }
 
     /// Stores the plan, with what the tree has written so far.
-    pub(super) fn save(&mut self, tree: &Tree<'_>) -> anyhow::Result<()> {
+    pub(super) fn save(&mut self, tree: &FileTree<'_>) -> anyhow::Result<()> {
         self.written.clone_from(&tree.written);
         let path = tree.path(FILE);
         let text = serde_json::to_string_pretty(self)? + "\n";
@@ -101,8 +118,10 @@ impl Plan {
         self.hosts.iter().find(|host| host.name == name)
     }
 
-    pub(super) fn hosts_of(&self, role: Role) -> impl Iterator<Item = &Host> {
-        self.hosts.iter().filter(move |it| it.roles.contains(&role))
+    pub(super) fn hosts_with(&self, role: Role) -> impl Iterator<Item = &Host> {
+        self.hosts
+            .iter()
+            .filter(move |host| host.roles.contains(&role))
     }
 
     /// Returns every process of the deployment.
@@ -136,9 +155,12 @@ impl Plan {
     }
 
     /// Adds the nodes that have come or gone since an earlier plan to those that a run reports.
-    pub(super) fn note_membership_since(&mut self, before: &Self) {
-        let ids = |plan: &Self| plan.hosts.iter().filter_map(|it| it.node_id).collect();
-        let (old, new): (BTreeSet<_>, BTreeSet<_>) = (ids(before), ids(self));
+    pub(super) fn track_membership_since(&mut self, before: &Self) {
+        let ids = |plan: &Self| plan.hosts.iter().filter_map(|host| host.node_id).collect();
+        let old: BTreeSet<_> = ids(before);
+        let new: BTreeSet<_> = ids(self);
+
+        // A node that the operator was never told to add needs no `candor cluster remove`.
         let gone = old.difference(&new).filter(|id| !self.joining.contains(id));
         self.leaving.extend(gone);
         self.joining.extend(new.difference(&old));
@@ -151,7 +173,7 @@ impl Plan {
 }
 
 impl Host {
-    pub(super) fn directory(&self) -> String {
+    pub fn directory(&self) -> String {
         format!("hosts/{}", self.name)
     }
 
@@ -179,19 +201,12 @@ impl Role {
     pub(super) const SERVICES: [Self; 4] =
         [Self::Gateway, Self::Console, Self::Anchor, Self::Backup];
 
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Node => "node",
-            Self::Gateway => "gateway",
-            Self::Console => "console",
-            Self::Anchor => "anchor",
-            Self::Backup => "backup",
-            Self::Feed => "feed",
-        }
+    pub fn name(self) -> &'static str {
+        self.into()
     }
 
     /// Whether the process accepts connections, and so needs a certificate.
-    pub(super) fn serves(self) -> bool {
+    pub(super) fn accepts_connections(self) -> bool {
         !matches!(self, Self::Backup | Self::Feed)
     }
 
@@ -200,14 +215,14 @@ impl Role {
     }
 
     /// Returns the tenant and the rights of the process's token. A node has none.
-    pub(super) fn grant(self, plan: &Plan) -> Option<(&str, &'static str)> {
+    pub(super) fn grant(self, plan: &Plan) -> Option<Grant<'_>> {
         Some(match self {
             Self::Node => return None,
-            Self::Gateway => (&plan.tenant, "read,append"),
-            Self::Console => (&plan.tenant, "audit"),
-            Self::Anchor => ("_anchor", "anchor,audit-all"),
-            Self::Backup => (OPERATORS, "backup"),
-            Self::Feed => (OPERATORS, "audit-all"),
+            Self::Gateway => Grant::new(&plan.tenant, "read,append"),
+            Self::Console => Grant::new(&plan.tenant, "audit"),
+            Self::Anchor => Grant::new("_anchor", "anchor,audit-all"),
+            Self::Backup => Grant::new(OPERATORS, "backup"),
+            Self::Feed => Grant::new(OPERATORS, "audit-all"),
         })
     }
 

@@ -2,17 +2,20 @@
 
 use std::net::IpAddr;
 
-use clap::ValueEnum as _;
-
 use super::plan::{OFFICER, OPERATORS, Role};
 
+/// The limits of DNS (RFC 1035).
+const HOST_LEN_MAX: usize = 253;
+const LABEL_LEN_MAX: usize = 63;
+const WORD_LEN_MAX: usize = 64;
+
 /// Parses a host name or an IP address into its canonical spelling.
-pub(super) fn host(text: &str) -> Result<String, String> {
+pub fn host(text: &str) -> Result<String, String> {
     if let Ok(address) = text.parse::<IpAddr>() {
         let address = address.to_canonical();
         let is_valid = !address.is_unspecified() && !address.is_multicast();
         let expected = "the address at which other hosts reach this one";
-        return checked(&address.to_string(), is_valid, expected);
+        return accept_if(&address.to_string(), is_valid, expected);
     }
 
     let name = text.to_ascii_lowercase();
@@ -21,60 +24,66 @@ pub(super) fn host(text: &str) -> Result<String, String> {
         Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
         None => label.bytes().all(|byte| byte.is_ascii_digit()),
     };
-    let is_valid = name.len() <= 253
-        && name.split('.').all(|it| label(it).is_ok())
+    let is_valid = name.len() <= HOST_LEN_MAX
+        && name.split('.').all(|part| label(part).is_ok())
         && !name.rsplit('.').next().is_some_and(is_numeric);
-    let expected = "expected a host name or an IP address, without a port";
-    is_valid.then_some(name).ok_or_else(|| expected.to_owned())
+    accept_if(
+        &name,
+        is_valid,
+        "a host name or an IP address, without a port",
+    )
 }
 
 /// Parses one label of a host name.
-pub(super) fn label(text: &str) -> Result<String, String> {
+pub fn label(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-    let is_valid = (1..=63).contains(&text.len())
+    let is_valid = (1..=LABEL_LEN_MAX).contains(&text.len())
         && text.bytes().all(is_allowed)
         && text.trim_matches('-') == text;
-    checked(text, is_valid, "1 to 63 lower-case letters, digits or `-`")
+    accept_if(text, is_valid, "1 to 63 lower-case letters, digits or `-`")
 }
 
 /// Parses the name of an actor or tenant.
 fn word(text: &str) -> Result<String, String> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    let is_valid = text.len() <= 64
+    let is_valid = text.len() <= WORD_LEN_MAX
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
         && text.bytes().all(is_allowed);
     let expected = "1 to 64 letters, digits, `.`, `_` or `-`, starting with a letter or digit";
-    checked(text, is_valid, expected)
+    accept_if(text, is_valid, expected)
 }
 
 /// Refuses the actors of the tenant's other tokens, for which the application could pass.
-pub(super) fn application(text: &str) -> Result<String, String> {
+pub fn application(text: &str) -> Result<String, String> {
     let is_free = ![OFFICER, Role::Gateway.name(), Role::Console.name()].contains(&text);
     let expected = "another name, because one of the deployment's own tokens has this one";
-    checked(&word(text)?, is_free, expected)
+    accept_if(&word(text)?, is_free, expected)
 }
 
-pub(super) fn tenant(text: &str) -> Result<String, String> {
+pub fn tenant(text: &str) -> Result<String, String> {
     let expected = "another name, because the operator's tokens have this one";
-    checked(&word(text)?, text != OPERATORS, expected)
+    accept_if(&word(text)?, text != OPERATORS, expected)
 }
 
-pub(super) fn origin(text: &str) -> Result<String, String> {
-    let is_valid = !text.is_empty() && text.bytes().all(|it| it.is_ascii_graphic() && it != b'+');
+pub fn origin(text: &str) -> Result<String, String> {
+    let is_valid = !text.is_empty()
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b'+');
     let expected = "a name such as `ledger.example.net/audit`, without spaces or `+`";
-    checked(text, is_valid, expected)
+    accept_if(text, is_valid, expected)
 }
 
-pub(super) fn field(text: &str) -> Result<String, String> {
+pub fn field(text: &str) -> Result<String, String> {
     let is_valid = !text.contains(char::is_control);
-    checked(text, is_valid, "the name of a field")
+    accept_if(text, is_valid, "the name of a field")
 }
 
-pub(super) fn web_url(text: &str) -> Result<String, String> {
+pub fn web_url(text: &str) -> Result<String, String> {
     url(text, &["https://", "http://"])
 }
 
-pub(super) fn bucket(text: &str) -> Result<String, String> {
+pub fn bucket(text: &str) -> Result<String, String> {
     url(text, &["s3://", "az://", "gs://"])
 }
 
@@ -85,26 +94,32 @@ fn url(text: &str, schemes: &[&str]) -> Result<String, String> {
     let is_valid = rest.is_some_and(|rest| {
         !rest.is_empty() && !rest.starts_with('/') && rest.bytes().all(is_allowed)
     });
+
     let schemes = schemes.join("` or `");
     let expected = format!("a `{schemes}` address without credentials, query, spaces or quotes");
-    checked(text, is_valid, &expected)
+    accept_if(text, is_valid, &expected)
 }
 
 /// Parses `ROLE=NAME`.
-pub(super) fn alias(text: &str) -> Result<(Role, String), String> {
+pub fn alias(text: &str) -> Result<(Role, String), String> {
     let expected = "expected `node=NAME`, `gateway=NAME`, `console=NAME` or `anchor=NAME`";
     let (role, name) = text.split_once('=').ok_or(expected)?;
-    let role = Role::from_str(role, false).ok().filter(|it| it.serves());
-    Ok((role.ok_or(expected)?, host(name)?))
+    match role.parse::<Role>() {
+        Ok(role) if role.accepts_connections() => Ok((role, host(name)?)),
+        _ => Err(expected.to_owned()),
+    }
 }
 
 /// Parses `OLD=NEW`, or a name that stays.
-pub(super) fn replacement(text: &str) -> Result<(String, String), String> {
+pub fn replacement(text: &str) -> Result<(String, String), String> {
     let (old, new) = text.split_once('=').unwrap_or((text, text));
     Ok((host(old)?, host(new)?))
 }
 
-fn checked(text: &str, is_valid: bool, expected: &str) -> Result<String, String> {
-    let text = is_valid.then(|| text.to_owned());
-    text.ok_or_else(|| format!("expected {expected}"))
+fn accept_if(text: &str, is_valid: bool, expected: &str) -> Result<String, String> {
+    if is_valid {
+        Ok(text.to_owned())
+    } else {
+        Err(format!("expected {expected}"))
+    }
 }

@@ -1,0 +1,209 @@
+//! `candor doctor`: its flags, and its findings as text, as JSON and as an exit status.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use candor_admin::doctor::{self, Check, ClientConfig, Options, Report, Status};
+use candor_client::Client;
+use candor_ledger::escape::escaped;
+use candor_ledger::policy::Policy;
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use reqwest::Url;
+use serde_json::{Value, json};
+
+use crate::cluster::ClusterFlags;
+use crate::common::duration;
+use crate::common::output::{Lines, Output};
+use crate::common::session::{Connection, block_on, read_text};
+
+/// Exit status when the worst finding is a warning.
+const ONLY_WARNINGS: u8 = 4;
+
+/// Check a running installation, and say what to do about each finding.
+///
+/// It checks the nodes, certificates, clocks, disks, rules version, trust policy, key ring, backup,
+/// anchor and witnesses, and changes nothing. The operator token needs the rights `operate` and
+/// `audit-all`. What cannot be checked is reported as `unknown`, never as `ok`.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor doctor
+  candor doctor --trust auditor.policy --backup s3://backups/candor --url https://console.example.net:7490/readyz
+
+Exit status:
+  0  every check is ok or skipped
+  1  a check failed, or the command could not start
+  3  none failed, but something could not be checked
+  4  there are only warnings")]
+pub(crate) struct Arguments {
+    /// The auditors' trust policy, which names the witnesses and time-stamp authorities. Default: the
+    /// policy in the client configuration.
+    #[arg(long, value_name = "FILE")]
+    trust: Option<PathBuf>,
+    /// Check the trust policy and key ring of this client configuration, instead of --config.
+    /// Repeatable.
+    #[arg(long = "client", value_name = "FILE")]
+    clients: Vec<PathBuf>,
+    /// Read the backup in this directory or bucket. Default: what its last run reported to the nodes.
+    #[arg(long, value_name = "LOCATION")]
+    backup: Option<String>,
+    /// The directory or bucket with the daily anchors.
+    #[arg(long, value_name = "LOCATION")]
+    anchors: Option<String>,
+    /// The `/readyz` or `/livez` address of a gateway, console, anchor or watcher. Its certificate is
+    /// checked too. Repeatable.
+    #[arg(long = "url", value_name = "URL")]
+    urls: Vec<Url>,
+    /// The greatest acceptable age of the backup.
+    #[arg(long, value_name = "DURATION", default_value = "26h", value_parser = duration::parse_positive)]
+    backup_within: Duration,
+    /// The time that witnesses may take to cosign an entry.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::parse_positive)]
+    witness_within: Duration,
+    /// Leave out these checks, separated by commas. They are listed as skipped.
+    #[arg(long, value_name = "CHECK", value_parser = check_parser(), value_delimiter = ',')]
+    skip: Vec<Check>,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+/// Runs `candor doctor`.
+pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let cluster = args.cluster.clone().resolve()?;
+    let connection = args.cluster.connection();
+    let policy = match &args.trust {
+        Some(path) => Ok(Policy::parse(&read_text(path)?)?),
+        None => configured_policy(&connection),
+    };
+
+    let clients = clients_to_check(&args.clients, connection);
+    let options = Options {
+        policy,
+        clients,
+        backup: args.backup.as_deref(),
+        anchors: args.anchors.as_deref(),
+        urls: &args.urls,
+        backup_within: args.backup_within,
+        witness_within: args.witness_within,
+        skip: &args.skip,
+    };
+    let report = block_on(async { Ok(doctor::run(&cluster, &options).await) })?;
+
+    output.print(report_json(&report), || report_text(&report))?;
+    Ok(ExitCode::from(exit_code(&report)))
+}
+
+fn check_parser() -> impl TypedValueParser<Value = Check> {
+    PossibleValuesParser::new(Check::ALL.iter().map(|check| check.name()))
+        .try_map(|name| name.parse::<Check>())
+}
+
+/// Returns the configurations of `--client`, or else the command's own.
+fn clients_to_check(files: &[PathBuf], own: Connection) -> Vec<Box<dyn ClientConfig>> {
+    if files.is_empty() {
+        return vec![Box::new(own)];
+    }
+
+    let mut clients: Vec<Box<dyn ClientConfig>> = Vec::new();
+    for file in files {
+        clients.push(Box::new(Connection {
+            config: Some(file.clone()),
+            ..own.clone()
+        }));
+    }
+    clients
+}
+
+impl ClientConfig for Connection {
+    fn file(&self) -> anyhow::Result<PathBuf> {
+        Connection::file(self)
+    }
+
+    fn client(&self) -> anyhow::Result<Client> {
+        Connection::client(self)
+    }
+}
+
+fn configured_policy(connection: &Connection) -> anyhow::Result<Policy> {
+    Ok(Policy::parse(&connection.settings()?.policy)?)
+}
+
+fn exit_code(report: &Report) -> u8 {
+    match report.status() {
+        Status::Skipped | Status::Ok => 0,
+        Status::Failed => 1,
+        Status::Unknown => candor_audit::COULD_NOT_CHECK,
+        Status::Warning => ONLY_WARNINGS,
+    }
+}
+
+fn report_json(report: &Report) -> Value {
+    let findings = report.findings().iter().map(|finding| {
+        json!({ "check": finding.check.name(), "status": finding.status.name(),
+                "message": finding.message, "action": finding.action })
+    });
+    json!({
+        "status": report.status().name(),
+        "exit_code": exit_code(report),
+        "findings": findings.collect::<Vec<_>>(),
+    })
+}
+
+fn report_text(report: &Report) -> String {
+    let groups = report.findings().chunk_by(|a, b| a.status == b.status);
+    let counts = groups
+        .filter_map(|group| Some(format!("{} {}", group.len(), group.first()?.status.name())));
+    let verdict = match report.status() {
+        Status::Skipped => "Nothing was checked",
+        Status::Ok => "Healthy",
+        Status::Warning => "Needs attention",
+        Status::Unknown => "Not fully checked",
+        Status::Failed => "Not healthy",
+    };
+
+    let mut text = Lines::default();
+    text.push(format_args!(
+        "{verdict}: {}\n",
+        counts.collect::<Vec<_>>().join(", ")
+    ));
+    for finding in report.findings() {
+        let status = finding.status.name();
+        let check = finding.check.name();
+        text.push(format_args!(
+            "{status:8} {check:13} {}",
+            escaped(&finding.message)
+        ));
+        if let Some(action) = &finding.action {
+            text.push(format_args!("{:22} -> {}", "", escaped(action)));
+        }
+    }
+    text.into_text()
+}
+
+#[cfg(test)]
+mod tests {
+    use candor_admin::doctor::Finding;
+
+    use super::*;
+
+    #[test]
+    fn a_check_without_a_result_is_unknown_and_the_worst_result_sets_the_exit_status() {
+        let all_ok = || Check::ALL.iter().map(|check| check.ok("fine"));
+        let code = |more: Option<Finding>, skipped: &[Check]| {
+            exit_code(&Report::new(all_ok().chain(more).collect(), skipped))
+        };
+        assert_eq!(code(None, &[]), 0);
+        assert_eq!(code(Some(Check::Disk.warning("", "")), &[]), 4);
+        assert_eq!(code(Some(Check::Disk.failed("", "")), &[]), 1);
+        assert_eq!(code(Some(Check::Disk.failed("", "")), &[Check::Disk]), 0);
+        assert_eq!(exit_code(&Report::new(all_ok().skip(1).collect(), &[])), 3);
+
+        let text = report_text(&Report::new(
+            vec![Check::Nodes.failed("a\nok \x1b[2K", "")],
+            &[],
+        ));
+        assert!(!text.contains("\nok") && !text.contains('\x1b'), "{text}");
+    }
+}

@@ -1,0 +1,273 @@
+//! `candor init`: the flags that describe a deployment, and the summary of a run.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use candor_admin::init::{
+    self, Change, ChartChanges, Host, HostChanges, Options, Report, Role, names,
+};
+use clap::{Args, ValueEnum};
+use serde_json::{Value, json};
+
+use crate::common::output::{Lines, Output};
+
+/// Write the certificates, keys, tokens, configurations and units of a deployment.
+///
+/// Each host gets a directory with only the secrets that it needs, and a script that installs and
+/// starts its services. Nothing is sent over the network.
+///
+/// The hosts and settings are remembered, so later runs need only what changes. A run never
+/// overwrites a secret, or a file that you have edited.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor init --origin ledger.example.net/audit --tenant acme --services ai.example.net \\
+    node-1.example.net node-2.example.net node-3.example.net
+  candor init node-4.example.net
+  candor init --replace node-2.example.net=node-5.example.net
+  candor init --renew")]
+pub(crate) struct Arguments {
+    /// Directory of the deployment.
+    #[arg(long, value_name = "DIR", default_value = "deployment")]
+    folder: PathBuf,
+    /// Issue all certificates again, for the same keys. They are valid for a year.
+    #[arg(long)]
+    renew: bool,
+    /// File with the provider's API key, for the gateways. Without one, callers bring their own.
+    #[arg(long, value_name = "FILE")]
+    upstream_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    change: ChangeFlags,
+}
+
+#[derive(Args)]
+struct ChangeFlags {
+    /// Host name or IP address of each node. A later run adds those that are new.
+    #[arg(value_name = "NODE", value_parser = names::host)]
+    nodes: Vec<String>,
+    /// Permanent name of the ledger, such as `ledger.example.net/audit`. Required in the first run.
+    #[arg(long, value_parser = names::origin)]
+    origin: Option<String>,
+    /// Tenant of the gateway and the console. Required in the first run.
+    #[arg(long, value_parser = names::tenant)]
+    tenant: Option<String>,
+    /// What runs the processes. Default: systemd.
+    #[arg(long, value_enum)]
+    platform: Option<Platform>,
+    /// Create a token that can only call the gateway. Repeatable. Default: one named `app`.
+    #[arg(long = "application", value_name = "NAME", value_parser = names::application)]
+    applications: Vec<String>,
+    /// Base URL of the model provider. Default: `https://api.openai.com/v1`.
+    #[arg(long, value_name = "URL", value_parser = names::web_url)]
+    upstream: Option<String>,
+    /// Comma-separated custom record fields that are permanent. Default: none, so all are erasable.
+    #[arg(long, value_name = "FIELDS", value_parser = names::field)]
+    permanent_fields: Option<String>,
+    /// Bucket for backups, such as `s3://backups/candor`. Default: the disk of the backup's host.
+    #[arg(long, value_name = "URL", value_parser = names::bucket)]
+    backup_to: Option<String>,
+    /// Bucket for daily anchors. Default: the disk of the anchor's host.
+    #[arg(long, value_name = "URL", value_parser = names::bucket)]
+    anchors_to: Option<String>,
+    /// OTLP/HTTP receiver for the feed. Default: a file on the feed's host.
+    #[arg(long, value_name = "URL", value_parser = names::web_url)]
+    feed_to: Option<String>,
+    /// Add a name to the certificates of a role, as in `gateway=ai.example.com`. Repeatable.
+    #[arg(long = "alias", value_name = "ROLE=NAME", value_parser = names::alias)]
+    aliases: Vec<(Role, String)>,
+    #[command(flatten)]
+    hosts: HostFlags,
+    #[command(flatten)]
+    chart: ChartFlags,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Hosts")]
+struct HostFlags {
+    /// Host of the gateway, the console, the anchor and the backup, unless they have their own.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    services: Option<String>,
+    /// Host of a gateway. Repeatable.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    gateway: Vec<String>,
+    /// Host of the console.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    console: Option<String>,
+    /// Host of the anchor and the index.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    anchor: Option<String>,
+    /// Host of the hourly backup.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    backup: Option<String>,
+    /// Host of the feed, which sends all entries to a log system.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    feed: Option<String>,
+    /// Give a lost host's roles to a new machine, with a new node ID, keys and tokens. Repeatable.
+    #[arg(long, value_name = "HOST[=NEW]", value_parser = names::replacement)]
+    replace: Vec<(String, String)>,
+    /// Remove a host, and its tokens. Repeatable.
+    #[arg(long, value_name = "HOST", value_parser = names::host)]
+    remove: Vec<String>,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Kubernetes")]
+struct ChartFlags {
+    /// Name of the Helm release. Default: candor.
+    #[arg(long, value_name = "NAME", value_parser = names::label)]
+    release: Option<String>,
+    /// Namespace of the release. Default: default.
+    #[arg(long, value_name = "NAME", value_parser = names::label)]
+    namespace: Option<String>,
+    /// Number of nodes. Default: 3.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    replicas: Option<u8>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Platform {
+    /// Machines with systemd.
+    Systemd,
+    /// The containers of `deploy/docker/compose.yaml`.
+    Compose,
+    /// The Helm chart: writes its Secrets and values.
+    Kubernetes,
+}
+
+impl From<ChangeFlags> for Change {
+    fn from(flags: ChangeFlags) -> Self {
+        Self {
+            nodes: flags.nodes,
+            origin: flags.origin,
+            tenant: flags.tenant,
+            platform: flags.platform.map(Into::into),
+            applications: flags.applications,
+            upstream: flags.upstream,
+            permanent_fields: flags.permanent_fields,
+            backup_to: flags.backup_to,
+            anchors_to: flags.anchors_to,
+            feed_to: flags.feed_to,
+            aliases: flags.aliases,
+            hosts: flags.hosts.into(),
+            chart: flags.chart.into(),
+        }
+    }
+}
+
+impl From<HostFlags> for HostChanges {
+    fn from(flags: HostFlags) -> Self {
+        Self {
+            services: flags.services,
+            gateway: flags.gateway,
+            console: flags.console,
+            anchor: flags.anchor,
+            backup: flags.backup,
+            feed: flags.feed,
+            replace: flags.replace,
+            remove: flags.remove,
+        }
+    }
+}
+
+impl From<ChartFlags> for ChartChanges {
+    fn from(flags: ChartFlags) -> Self {
+        Self {
+            release: flags.release,
+            namespace: flags.namespace,
+            replicas: flags.replicas,
+        }
+    }
+}
+
+impl From<Platform> for init::Platform {
+    fn from(platform: Platform) -> Self {
+        match platform {
+            Platform::Systemd => Self::Systemd,
+            Platform::Compose => Self::Compose,
+            Platform::Kubernetes => Self::Kubernetes,
+        }
+    }
+}
+
+/// Runs `candor init`.
+pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let options = Options {
+        folder: arguments.folder,
+        renew: arguments.renew,
+        upstream_key_file: arguments.upstream_key_file,
+        change: arguments.change.into(),
+    };
+    init::run(&options, |report| {
+        output.print(report_json(report), || report_text(report, &options.folder))
+    })
+}
+
+fn report_json(report: &Report<'_>) -> Value {
+    let hosts = report.plan.hosts.iter().map(|host| {
+        json!({
+            "name": host.name, "node_id": host.node_id, "roles": host.roles,
+            "directory": report.path(&host.directory()), "changed": report.is_changed(host),
+        })
+    });
+    let offline = report.offline_paths().map(|(path, _)| path);
+    json!({
+        "origin": report.plan.origin,
+        "hosts": hosts.collect::<Vec<_>>(),
+        "has_policy": report.has_policy,
+        "removed_nodes": report.plan.leaving,
+        "offline": offline.collect::<Vec<_>>(),
+        "next_steps": report.next_steps(),
+        "warnings": report.warnings(),
+    })
+}
+
+fn report_text(report: &Report<'_>, folder: &Path) -> String {
+    let mut text = Lines::default();
+    let folder = folder.display();
+    match report.changed_file_count() {
+        0 => text.push(format_args!("`{folder}` is up to date\n")),
+        1 => text.push(format_args!("wrote 1 file to `{folder}`\n")),
+        count => text.push(format_args!("wrote {count} files to `{folder}`\n")),
+    }
+
+    let hosts = report.plan.hosts.iter();
+    push_table(
+        &mut text,
+        hosts.map(|host| (host.name.clone(), describe_roles(host))),
+    );
+
+    let steps = report.next_steps();
+    if !steps.is_empty() {
+        text.push("\nNext:");
+    }
+
+    for (number, step) in (1..).zip(steps) {
+        text.push(format_args!("  {number}. {step}"));
+    }
+
+    text.push("\nThen take these offline. A later `candor init` needs them back:");
+    push_table(&mut text, report.offline_paths());
+
+    for (index, warning) in report.warnings().iter().enumerate() {
+        let gap = if index == 0 { "\n" } else { "" };
+        text.push(format_args!("{gap}warning: {warning}"));
+    }
+    text.into_text()
+}
+
+fn describe_roles(host: &Host) -> String {
+    let describe = |role: &Role| match (role, host.node_id) {
+        (Role::Node, Some(id)) => format!("node {id}"),
+        _ => role.name().to_owned(),
+    };
+    let roles: Vec<_> = host.roles.iter().map(describe).collect();
+    roles.join(", ")
+}
+
+fn push_table(text: &mut Lines, rows: impl Iterator<Item = (String, String)>) {
+    let rows: Vec<_> = rows.collect();
+    let width = rows.iter().map(|(label, _)| label.len()).max().unwrap_or(0);
+    for (label, value) in rows {
+        text.push(format_args!("  {label:width$}  {value}"));
+    }
+}

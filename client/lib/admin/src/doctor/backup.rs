@@ -1,0 +1,147 @@
+//! The check that the backup is recent, and was verified and restored on trial.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_ledger::time::Micros;
+use candor_services::backup::{self, Location};
+use candor_storage::Storage;
+
+use super::report::{Check, Finding, Status};
+use super::{Installation, age, format_roughly, now};
+
+/// The default intervals of `candor backup create`, with two days for a run that is late.
+const VERIFIED_WITHIN: Duration = Duration::from_hours(9 * 24);
+const REHEARSED_WITHIN: Duration = Duration::from_hours(32 * 24);
+/// The lead that differing clocks explain.
+const LEAD_MAX_MS: u64 = 300_000;
+
+const CREATE: &str = "run `candor backup create`, and check its schedule: docs/operate/backup.md";
+
+/// When a backup was last updated, verified in full, and restored on trial. The order of the fields
+/// makes the newest report the greatest.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct BackupTimes {
+    created: Option<Micros>,
+    verified: Option<Micros>,
+    rehearsed: Option<Micros>,
+}
+
+/// Something that must be done to a backup regularly.
+struct Routine {
+    /// Completes "the backup was ...".
+    verb: &'static str,
+    last_done: Option<Micros>,
+    age_max: Duration,
+    status_if_overdue: Status,
+    action: &'static str,
+}
+
+pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
+    let (name, times) = match &installation.options.backup {
+        Some(location) => {
+            let read = async { backup::status(&Storage::open(location, false)?).await };
+            let name = format!("`{location}`");
+            let Some(status) = read.await.with_context(|| format!("cannot read {name}"))? else {
+                return Ok(vec![
+                    Check::Backup.failed(format!("{name} has no backup"), CREATE),
+                ]);
+            };
+
+            if is_continued(installation, location).await? == Some(false) {
+                let message = format!("{name} is not a backup of this ledger as it is now");
+                let action = "keep it, and back up to a new location: docs/operate/backup.md";
+                return Ok(vec![Check::Backup.failed(message, action)]);
+            }
+
+            let times = BackupTimes {
+                created: status.created,
+                verified: status.verified,
+                rehearsed: status.rehearsed,
+            };
+            (name, times)
+        }
+        None => (
+            "the reported backup".to_owned(),
+            reported_times(installation),
+        ),
+    };
+
+    if times.created.is_none() && installation.options.backup.is_none() {
+        let message = "no backup has reported to the nodes since they started";
+        let action = "pass --backup LOCATION; if there is none, see docs/operate/backup.md";
+        return Ok(vec![Check::Backup.unknown(message, action)]);
+    }
+
+    let routines = [
+        Routine {
+            verb: "updated",
+            last_done: times.created,
+            age_max: installation.options.backup_within,
+            status_if_overdue: Status::Failed,
+            action: CREATE,
+        },
+        Routine {
+            verb: "verified in full",
+            last_done: times.verified,
+            age_max: VERIFIED_WITHIN,
+            status_if_overdue: Status::Warning,
+            action: "run `candor backup create` with `--verify-every 7d`: docs/operate/backup.md",
+        },
+        Routine {
+            verb: "restored on trial",
+            last_done: times.rehearsed,
+            age_max: REHEARSED_WITHIN,
+            status_if_overdue: Status::Warning,
+            action: "run `candor backup create` with `--rehearse-every 30d`: docs/operate/backup.md",
+        },
+    ];
+    Ok(routines
+        .iter()
+        .map(|routine| routine.check(&name))
+        .collect())
+}
+
+impl Routine {
+    fn check(&self, name: &str) -> Finding {
+        let verb = self.verb;
+        let Some(time) = self.last_done else {
+            let message = format!("{name} was never {verb}");
+            return Check::Backup.problem(self.status_if_overdue, message, self.action);
+        };
+
+        let message = format!("{name} was {verb} {} ago", format_roughly(age(time)));
+        if time > now().plus_millis(LEAD_MAX_MS) {
+            let message = format!("{name} was {verb} at {time}, which is in the future");
+            Check::Backup.unknown(message, "check the clocks of both machines")
+        } else if age(time) > self.age_max {
+            Check::Backup.problem(self.status_if_overdue, message, self.action)
+        } else {
+            Check::Backup.ok(message)
+        }
+    }
+}
+
+async fn is_continued(installation: &Installation<'_>, name: &str) -> anyhow::Result<Option<bool>> {
+    let source = installation.cluster.source()?;
+    backup::is_continued(&Location::open(name, None, false)?, &source).await
+}
+
+/// Returns the times of the newest report that a node has.
+fn reported_times(installation: &Installation<'_>) -> BackupTimes {
+    let time = |seconds: u64| match seconds {
+        0 => None,
+        _ => Some(Micros::from_millis(seconds.saturating_mul(1_000))),
+    };
+
+    installation
+        .nodes
+        .health()
+        .map(|health| BackupTimes {
+            created: time(health.backup_created_s),
+            verified: time(health.backup_verified_s),
+            rehearsed: time(health.backup_rehearsed_s),
+        })
+        .max()
+        .unwrap_or_default()
+}

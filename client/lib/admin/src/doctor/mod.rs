@@ -1,0 +1,136 @@
+//! `candor doctor`: checks a running installation, and says what to do about each finding.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use candor_client::Client;
+use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
+use candor_runtime::now;
+use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
+use reqwest::Url;
+
+use crate::Cluster;
+
+mod backup;
+mod certificates;
+mod clients;
+mod nodes;
+mod outside;
+mod report;
+mod services;
+
+use nodes::Nodes;
+pub use report::{Check, Finding, Report, Status};
+
+/// What to check beside the nodes, and the limits that apply.
+pub struct Options<'a> {
+    /// The auditors' policy, or the reason why there is none. Only some checks need it.
+    pub policy: anyhow::Result<Policy>,
+    /// The configurations whose trust policy and key ring are checked.
+    pub clients: Vec<Box<dyn ClientConfig>>,
+    /// The location of the backup. Without one, what the backup reported to the nodes is checked.
+    pub backup: Option<&'a str>,
+    /// The location of the daily anchors.
+    pub anchors: Option<&'a str>,
+    /// The health routes of the other services.
+    pub urls: &'a [Url],
+    /// The greatest acceptable age of the backup.
+    pub backup_within: Duration,
+    /// The time that witnesses may take to cosign an entry.
+    pub witness_within: Duration,
+    pub skip: &'a [Check],
+}
+
+/// A client configuration. Each check loads it, so that a broken one becomes a finding.
+pub trait ClientConfig {
+    /// Returns the path of the configuration file.
+    fn file(&self) -> anyhow::Result<PathBuf>;
+
+    /// Builds a client from the configuration.
+    fn client(&self) -> anyhow::Result<Client>;
+}
+
+/// The inputs that the checks share.
+struct Installation<'a> {
+    options: &'a Options<'a>,
+    cluster: &'a Cluster,
+    nodes: Nodes,
+}
+
+/// Runs all checks that are not skipped. It changes nothing.
+pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
+    let installation = Installation {
+        options,
+        cluster,
+        nodes: Nodes::query(cluster).await,
+    };
+    Report::new(installation.examine().await, options.skip)
+}
+
+impl Installation<'_> {
+    async fn examine(&self) -> Vec<Finding> {
+        let mut findings = self.nodes.findings();
+        if let Some(tls) = &self.cluster.tls {
+            findings.extend(certificates::check_files(tls));
+        }
+
+        let mut checks = vec![
+            self.attempt(Check::Backup, backup::check(self).boxed_local()),
+            self.attempt(Check::Anchor, outside::anchor(self).boxed_local()),
+            self.attempt(Check::Witnesses, outside::witnesses(self).boxed_local()),
+        ];
+        if let Some(location) = &self.options.anchors {
+            checks.push(self.attempt(Check::Anchor, outside::daily(self, location).boxed_local()));
+        }
+
+        for client in &self.options.clients {
+            let client = client.as_ref();
+            let policy = clients::policy(client, &self.nodes);
+            checks.push(self.attempt(Check::Policy, policy.boxed_local()));
+            checks.push(self.attempt(Check::KeyRing, clients::key_ring(client).boxed_local()));
+        }
+
+        for url in self.options.urls {
+            checks.push(self.attempt(Check::Services, services::check(self, url).boxed_local()));
+        }
+
+        findings.extend(join_all(checks).await.into_iter().flatten());
+        findings
+    }
+
+    /// Runs a check unless it is skipped. An error or a timeout makes its result unknown.
+    async fn attempt(
+        &self,
+        check: Check,
+        work: LocalBoxFuture<'_, anyhow::Result<Vec<Finding>>>,
+    ) -> Vec<Finding> {
+        if self.options.skip.contains(&check) {
+            return Vec::new();
+        }
+
+        // A request that fails takes its whole timeout, and its error says more than ours.
+        let problem = match tokio::time::timeout(self.cluster.timeout * 2, work).await {
+            Ok(Ok(findings)) => return findings,
+            Ok(Err(error)) => format!("{error:#}"),
+            Err(_) => "the check did not finish in time".to_owned(),
+        };
+        let action = "remove that cause, or raise --timeout, and run the command again";
+        vec![check.unknown(problem, action)]
+    }
+}
+
+/// Returns the time since then, or zero if that is in the future.
+fn age(time: Micros) -> Duration {
+    Duration::from_micros(now().0.saturating_sub(time.0))
+}
+
+/// Formats a duration in its largest unit that gives at least two.
+fn format_roughly(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [(86_400, "days"), (3_600, "hours"), (60, "minutes")];
+    match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
+        Some((unit, name)) => format!("{} {name}", seconds / unit),
+        None => format!("{seconds} s"),
+    }
+}

@@ -1,0 +1,19 @@
+//! Sets up and checks a Candor installation: the logic of `candor init` and `candor doctor`.
+//!
+//! This crate is internal to the `candor` program, and has no stable interface. Nothing here prints
+//! or parses a command line.
+#![forbid(unsafe_code)]
+
+#[doc(hidden)]
+pub mod certs;
+#[doc(hidden)]
+pub mod cluster;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod doctor;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod init;
+
+#[doc(hidden)]
+pub use cluster::Cluster;
