@@ -3,12 +3,14 @@
 //! [`Workers`] is a set of tasks with a shared stop signal. A [`Load`] is a set of workers that
 //! repeat a [`Workload`], which defines the requests and checks the responses.
 
+use std::panic::RefUnwindSafe;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, Error, Fault};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -87,11 +89,11 @@ impl<T: Send + 'static> Workers<T> {
     /// # Errors
     /// The first failure of a worker.
     pub async fn join(mut self) -> anyhow::Result<Vec<T>> {
-        let mut all = Vec::new();
+        let mut results = Vec::new();
         while let Some(result) = self.tasks.join_next().await {
-            all.push(result.context("a worker panicked")??);
+            results.push(result.context("a worker panicked")??);
         }
-        Ok(all)
+        Ok(results)
     }
 }
 
@@ -148,6 +150,7 @@ impl<W: Workload> Load<W> {
                 failed_rounds: AtomicU64::new(0),
             }),
         };
+
         for (worker, client) in (0..).zip(clients.iter().cycle().take(workers)) {
             let progress = Arc::clone(&load.progress);
             let stop = load.workers.stop();
@@ -232,8 +235,9 @@ impl<W: Workload> Progress<W> {
                 answers: &mut answers,
             };
             let result = self.work.round(context).await;
-            let more = u64::try_from(answers.len() - before)?;
-            self.responses.fetch_add(more, Ordering::Relaxed);
+            let new_responses = u64::try_from(answers.len() - before)?;
+            self.responses.fetch_add(new_responses, Ordering::Relaxed);
+
             if let Err(error) = result {
                 if !error.downcast_ref::<Error>().is_some_and(is_transient) {
                     return Err(error.context(format!("worker {worker}, round {round}")));
@@ -259,6 +263,9 @@ pub struct Pacer {
     next: Mutex<Instant>,
 }
 
+// A panic cannot leave the time half updated.
+impl RefUnwindSafe for Pacer {}
+
 impl Pacer {
     /// Allows one operation per `interval`.
     pub fn new(interval: Duration) -> Self {
@@ -271,7 +278,7 @@ impl Pacer {
     /// Waits for the caller's slot.
     pub async fn wait(&self) {
         let start = {
-            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut next = self.next.lock();
             let start = (*next).max(Instant::now());
             *next = start + self.interval;
             start

@@ -64,20 +64,24 @@ impl Anchoring {
         auditor: &Auditor,
     ) -> anyhow::Result<Self> {
         let address = |offset| format!("127.0.0.1:{}", folder.base_port().saturating_add(offset));
-        let watcher = address(WATCHER_PORT_OFFSET);
-        let index = address(INDEX_PORT_OFFSET);
+        let watcher_address = address(WATCHER_PORT_OFFSET);
+        let index_address = address(INDEX_PORT_OFFSET);
+
         let anchor = folder.path("anchor.toml");
         if !anchor.exists() {
             let checker = write_witnessed_policy(folder, cluster, auditor).await?;
-            write_client_configs(folder, &index)?;
-            fs::write(&anchor, anchor_config(&watcher, &checker, &index))?;
+            write_client_configs(folder, &index_address)?;
+            fs::write(
+                &anchor,
+                anchor_config(&watcher_address, &checker, &index_address),
+            )?;
         }
 
         let watcher = Watcher {
             program: std::env::current_exe()?,
             root: cluster.root().to_owned(),
             nodes: node_urls(cluster),
-            address: watcher,
+            address: watcher_address,
         };
         let watcher = Process::new(watcher, cluster.root());
         Ok(Self { anchor, watcher })
@@ -90,6 +94,7 @@ impl Anchoring {
         let file = File::options().create(true).append(true).open(&log);
         reporter.log_anchor_to(file.with_context(|| format!("cannot write `{}`", log.display()))?);
         self.watcher.spawn()?;
+
         let anchor = async {
             if let Err(failure) =
                 candor_services::anchor::run_file(&self.anchor, false, std::future::pending()).await
@@ -98,6 +103,7 @@ impl Anchoring {
             }
             std::future::pending().await
         };
+
         tokio::select! {
             never = anchor => never,
             error = supervise(&mut self.watcher, reporter) => error,
@@ -127,13 +133,14 @@ async fn write_witnessed_policy(
         .first()
         .context("the policy has no keys")?
         .origin();
+
     let head_file = folder.path("head.key");
     if !head_file.exists() {
         let key = HeadKey::generate(origin, &mut fill_random)?;
         write_secret(&head_file, &key.to_secret_text())?;
     }
-
     let head = HeadKey::parse_secret_text(&read_secret(&head_file)?)?;
+
     let init = ["watch", "--state", "watcher", "--init", "watcher.local"];
     let run = auditor.run(&init, cluster.root()).await?;
     let checker = run
@@ -141,6 +148,7 @@ async fn write_witnessed_policy(
         .lines()
         .find_map(|line| line.strip_prefix("checker "));
     let checker = checker.ok_or_else(|| run.unexpected("cannot create the watcher's keys"))?;
+
     let head = head.verifier_key();
     let lines = format!("head {head}\nchecker watcher {checker}\nwitnessed watcher\n");
     fs::write(
@@ -163,8 +171,8 @@ fn write_client_configs(folder: &DevDirectory, index: &str) -> anyhow::Result<()
 
     let text = read_text(&path)?;
     if !text.lines().any(|line| line.starts_with("index ")) {
-        let key = format!("# Serves proofs of completeness.\nindex = \"http://{index}\"\n");
-        fs::write(&path, format!("{}\n{key}", text.trim_end()))?;
+        let setting = format!("# Serves proofs of completeness.\nindex = \"http://{index}\"\n");
+        fs::write(&path, format!("{}\n{setting}", text.trim_end()))?;
     }
     Ok(())
 }

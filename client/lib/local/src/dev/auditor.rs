@@ -45,6 +45,7 @@ impl Auditor {
             .output()
             .await
             .with_context(|| format!("cannot run `{}`", self.program.display()))?;
+
         let text = [output.stdout, output.stderr].concat();
         Ok(AuditRun {
             command: command_line(&["candor", "audit"].map(str::to_owned), arguments),
@@ -82,6 +83,7 @@ impl AuditRun {
             .split_whitespace()
             .collect();
         let line = words.join(" ");
+
         let truncated: String = line.chars().take(LINE_MAX).collect();
         Some(if truncated.len() < line.len() {
             truncated + " .."

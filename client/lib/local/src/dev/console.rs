@@ -26,28 +26,31 @@ pub(super) async fn run(
     folder: &DevDirectory,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
-    let own = folder.path("console");
+    let console_folder = folder.path("console");
     reporter.notice(&format!(
         "the console's settings, such as `alerts.toml`, go into {}",
-        own.display()
+        console_folder.display()
     ));
+
     let listen = format!(
         "127.0.0.1:{}",
         folder.base_port().saturating_add(PORT_OFFSET)
     );
 
-    // A cluster that never ran with an anchor has no such policy.
-    let policy = Some(folder.path(WITNESSED_POLICY)).filter(|path| path.exists());
-    let exit = Command::new(program)
+    let mut command = Command::new(program);
+    command
         .args(["serve", "--link", "--listen", &listen, "--config"])
         .arg(folder.path("client.toml"))
         .arg("--folder")
-        .arg(own)
-        .args(
-            policy
-                .iter()
-                .flat_map(|path| ["--auditor-policy".as_ref(), path.as_os_str()]),
-        )
+        .arg(console_folder);
+
+    // A cluster that never ran with an anchor has no such policy.
+    let policy = folder.path(WITNESSED_POLICY);
+    if policy.exists() {
+        command.arg("--auditor-policy").arg(policy);
+    }
+
+    let exit = command
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .status()

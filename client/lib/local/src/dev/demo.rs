@@ -18,13 +18,13 @@ use tokio::time::Instant;
 
 use super::auditor::{AuditRun, Auditor};
 use super::directory::DevDirectory;
-use super::load::{self, Ack, Workload};
+use super::load::{self, Ack, TraceWorkload};
 use super::supervisor::with_log_tail;
 use super::{Reporter, WORKERS, anchoring, rewrite, tamper};
 use crate::load::Load;
 use crate::replay::trace::{self, Request};
 use crate::replay::{self, Latencies, ReplayOptions, ReplayStats};
-use crate::{Cluster, Same, folders};
+use crate::{Cluster, DirectorySize, directories};
 
 /// Results are cached for a day, so that they are hits when the directory is reopened.
 const TTL: Duration = Duration::from_hours(24);
@@ -66,10 +66,12 @@ impl Demo<'_> {
             "step 1  replay {total} recorded requests to {}, {WORKERS} at a time",
             most_frequent.model_name
         ))?;
+
         let client = self.client()?;
         let options = ReplayOptions::new(WORKERS, TTL);
         let progress = self.reporter.progress("replay", total);
         let stats = replay::replay(&client, requests, options, progress).await?;
+
         ensure!(
             stats.requests == total,
             "only {} of {total} requests completed",
@@ -81,6 +83,7 @@ impl Demo<'_> {
             "{} outputs conflicted with cached results",
             stats.conflicts
         );
+
         self.report_stats(&stats, prices)?;
         self.save_evidence(&client, &most_frequent).await
     }
@@ -89,10 +92,12 @@ impl Demo<'_> {
     pub(crate) async fn kill_leader(&mut self) -> anyhow::Result<()> {
         self.report_line("step 2  kill the leader with SIGKILL under load")?;
         self.settle_and_compare("before").await?;
+
         let client = self.client()?;
-        let workload = Workload::new(trace::embedded()?);
+        let workload = TraceWorkload::new(trace::embedded()?);
         let mut load = Load::start(&[client], WORKERS.get(), workload);
         load.wait_for(LOAD_BEFORE).await?;
+
         let victim = self.cluster.leader().await?;
         let term = self.cluster.status(victim).await?.term;
         let killed = Instant::now();
@@ -125,6 +130,7 @@ impl Demo<'_> {
             "{} acknowledged requests are not in the ledger",
             acks.len() - recorded
         );
+
         self.report_line(format!(
             "  restart    node {victim} is back after {}",
             HumanDuration(restart_time)
@@ -138,6 +144,7 @@ impl Demo<'_> {
         self.report_line(format!(
             "step 3  tamper with a copy: change one byte of the output hash in entry {seq}"
         ))?;
+
         let copy = self.folder.path("tampered");
         if copy.exists() {
             std::fs::remove_dir_all(&copy).context("cannot delete the copy from an earlier run")?;
@@ -145,7 +152,7 @@ impl Demo<'_> {
 
         std::fs::create_dir(&copy)?;
         let ledger = copy.join("ledger");
-        folders::copy(&self.cluster.folder(1).join("ledger"), &ledger)?;
+        directories::copy(&self.cluster.folder(1).join("ledger"), &ledger)?;
         let flipped = tamper::flip_in_ledger(&ledger, seq)?;
         self.report_line(format!(
             "  ledger     changed `{}` to `{}` at byte {} of {}",
@@ -181,6 +188,7 @@ impl Demo<'_> {
         self.report_line(
             "step 4  verify the original evidence in an empty directory, using only public keys",
         )?;
+
         let empty = tempfile::tempdir()?;
         for name in ["evidence.json", "policy"] {
             std::fs::copy(self.folder.path(name), empty.path().join(name))?;
@@ -195,9 +203,10 @@ impl Demo<'_> {
             "--subject",
             subject.as_str(),
         ];
+
         let started = Instant::now();
         let run = self.auditor.run(&arguments, empty.path()).await?;
-        let took = started.elapsed();
+        let elapsed = started.elapsed();
         self.report_run(&run)?;
         if run.exit_code != Some(0) {
             return Err(run.unexpected("the auditor rejected genuine evidence"));
@@ -211,7 +220,7 @@ impl Demo<'_> {
 
         self.report_line(format!(
             "  took       {}, including process startup",
-            HumanDuration(took)
+            HumanDuration(elapsed)
         ))
     }
 
@@ -225,6 +234,7 @@ impl Demo<'_> {
             .add_record(record, ChangeOptions::default())
             .await?;
         let seq = recorded.entry.seq;
+
         self.report_line(format!(
             "step 5  rewrite history with the operator's keys: the loan in entry {seq} becomes approved"
         ))?;
@@ -237,7 +247,8 @@ impl Demo<'_> {
         rewrite::forge(
             self.cluster,
             seq,
-            ("action", "approved"),
+            "action",
+            "approved",
             &copy.join("ledger"),
         )?;
 
@@ -250,10 +261,10 @@ impl Demo<'_> {
         let watch = ["watch", "--once", "--state", &state, "--trust", &policy];
         let token = path(anchoring::WATCHER_TOKEN);
         let nodes = anchoring::node_urls(self.cluster);
-        let mut genuine = [watch.as_slice(), &["--token-file", &token]].concat();
-        genuine.extend(nodes.iter().map(String::as_str));
+        let mut watch_genuine = [watch.as_slice(), &["--token-file", &token]].concat();
+        watch_genuine.extend(nodes.iter().map(String::as_str));
         let run = self
-            .audit(&genuine, 0, "the watcher rejected the genuine ledger")
+            .audit(&watch_genuine, 0, "the watcher rejected the genuine ledger")
             .await?;
         self.report_line(format!(
             "  watcher    {}",
@@ -261,26 +272,22 @@ impl Demo<'_> {
         ))?;
 
         let audit = ["ledger", &forged, "--trust", &policy];
-        self.report_run(
-            &self
-                .audit(&audit, 0, "the forgery is not valid by itself")
-                .await?,
-        )?;
+        let run = self
+            .audit(&audit, 0, "the forgery is not valid by itself")
+            .await?;
+        self.report_run(&run)?;
         self.report_line(
             "  forgery    valid by itself: the operator holds every key that signs the ledger",
         )?;
 
+        let watch_forged = [watch.as_slice(), &[&forged]].concat();
         let run = self
-            .audit(
-                &[watch.as_slice(), &[&forged]].concat(),
-                1,
-                "the watcher missed it",
-            )
+            .audit(&watch_forged, 1, "the watcher missed it")
             .await?;
         self.report_run(&run)?;
-
         let finding = run.line_with("misbehaviour").unwrap_or_default();
         self.report_line(format!("  report     {finding}"))?;
+
         let proof = run
             .text
             .lines()
@@ -291,11 +298,10 @@ impl Demo<'_> {
             "--trust",
             &policy,
         ];
-        self.report_run(
-            &self
-                .audit(&check, 1, "the watcher's file proves nothing")
-                .await?,
-        )
+        let run = self
+            .audit(&check, 1, "the watcher's file proves nothing")
+            .await?;
+        self.report_run(&run)
     }
 
     /// Runs the auditor, and fails with `problem` unless it exits with `status`.
@@ -327,10 +333,12 @@ impl Demo<'_> {
         request: &Request,
     ) -> anyhow::Result<DemoSubject> {
         let fingerprint = client.fingerprint(&request.fields()?)?;
+
         // Evidence carries the value as the nodes store it, so this client must not decrypt it.
         let mut settings = self.folder.client_settings(CALL_TIMEOUT)?;
         settings.tenant_key = None;
         let keyless = ClientBuilder::from(settings).build()?;
+
         let options = GetOptions {
             wait_for: Some(WaitFor::Sealed),
             ..GetOptions::default()
@@ -356,7 +364,7 @@ impl Demo<'_> {
         let mut position = self.settle().await?;
         for _ in 0..COMPARISONS {
             match self.cluster.compare_ledgers() {
-                Ok(same) => return self.report_comparison(label, &position, nodes, same),
+                Ok(size) => return self.report_comparison(label, &position, nodes, size),
                 Err(difference) => {
                     let now = self.settle().await?;
                     position = after_difference(&difference, &position, now)?;
@@ -390,6 +398,7 @@ impl Demo<'_> {
         if run.exit_code != Some(1) {
             return Err(run.unexpected("the auditor did not reject the tampered copy"));
         }
+
         let finding = run.line_with(&format!("entry {seq}:"));
         let finding = finding
             .ok_or_else(|| run.unexpected(&format!("the auditor did not identify entry {seq}")))?;
@@ -400,14 +409,14 @@ impl Demo<'_> {
         &self,
         label: &str,
         position: &LogPosition,
-        folders: usize,
-        same: Same,
+        node_count: usize,
+        size: DirectorySize,
     ) -> anyhow::Result<()> {
         self.report_line(format!(
-        "  {label:<10} settled at {} entries; the ledger/ directories of all {folders} nodes are identical: {} files, {} bytes",
+        "  {label:<10} settled at {} entries; the ledger/ directories of all {node_count} nodes are identical: {} files, {} bytes",
         Count(position.size),
-        same.files,
-        Count(same.bytes)
+        size.files,
+        Count(size.bytes)
     ))
     }
 
@@ -518,10 +527,15 @@ fn most_frequent(requests: &[Request]) -> anyhow::Result<Request> {
     let mut counts: BTreeMap<[u8; 32], (usize, &Request)> = BTreeMap::new();
     for request in requests {
         let fingerprint = request.fields()?.to_fingerprint_fields()?.fingerprint();
-        counts.entry(fingerprint.0).or_insert((0, request)).0 += 1;
+        let (count, _) = counts.entry(fingerprint.0).or_insert((0, request));
+        *count += 1;
     }
-    let most = counts.into_values().max_by_key(|(count, _)| *count);
-    Ok(most.context("the trace is empty")?.1.clone())
+
+    let (_, request) = counts
+        .into_values()
+        .max_by_key(|(count, _)| *count)
+        .context("the trace is empty")?;
+    Ok(request.clone())
 }
 
 #[cfg(test)]

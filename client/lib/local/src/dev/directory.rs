@@ -92,13 +92,16 @@ impl DevDirectory {
             root: root.to_owned(),
             marker,
         };
-        let last = PORTS_PER_NODE.checked_mul(folder.marker.nodes);
+
+        let last_port = PORTS_PER_NODE
+            .checked_mul(folder.marker.nodes)
+            .and_then(|count| folder.marker.base_port.checked_add(count));
         ensure!(
-            last.and_then(|last| folder.marker.base_port.checked_add(last))
-                .is_some(),
+            last_port.is_some(),
             "--base-port {} is too high for the ports of all nodes",
             folder.marker.base_port
         );
+
         fs::create_dir_all(root).with_context(|| format!("cannot create `{}`", root.display()))?;
         folder.write_marker()?;
         Ok(folder)
@@ -113,10 +116,11 @@ impl DevDirectory {
             .folder(&self.root)
             .nodes(self.marker.nodes.into())
             .base_port(self.marker.base_port);
+
         if self.marker.initialized {
             setup.reopen()
         } else {
-            setup.make()
+            setup.create()
         }
     }
 
@@ -148,7 +152,13 @@ impl DevDirectory {
             let id = ring.current()?.id();
             Some(RegisteredKey::new(&id, ring.check(&id)?))
         });
-        if key.is_some() && client.register().await?.is_some_and(|it| !it.exists()) {
+
+        if key.is_some()
+            && client
+                .register()
+                .await?
+                .is_some_and(|register| !register.exists())
+        {
             let mut change = Change::default();
             change.key = key;
             client.change_register(change).await?;
@@ -231,7 +241,9 @@ fn reopen(root: &Path, marker: Marker, requested: RequestedLayout) -> anyhow::Re
         ("--nodes", requested.nodes, marker.nodes),
         ("--base-port", requested.base_port, marker.base_port),
     ] {
-        if let Some(requested) = requested.filter(|requested| *requested != existing) {
+        if let Some(requested) = requested
+            && requested != existing
+        {
             bail!(
                 "`{}` was created with {flag} {existing}, not {requested}: choose another --dir, \
                      or pass --fresh",

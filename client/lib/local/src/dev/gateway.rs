@@ -21,17 +21,18 @@ pub(super) async fn run(
     stop: impl Future<Output = ()> + Send + 'static,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
-    let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let localhost = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let port = folder.base_port().saturating_add(PORT_OFFSET);
-    let model = at(port.saturating_add(1));
-    let upstream = upstream.map_or_else(|| format!("http://{model}/v1"), str::to_owned);
+    let mock_address = localhost(port.saturating_add(1));
+    let upstream = upstream.map_or_else(|| format!("http://{mock_address}/v1"), str::to_owned);
+
     let mut config = Settings::for_upstream(upstream.clone(), CacheMode::All);
-    config.listen = at(port);
+    config.listen = localhost(port);
     config.folder = folder.path("gateway");
     config.client = Some(folder.path("client.toml"));
 
-    let is_mock = upstream.contains(&model.to_string());
-    let ready = move |address| {
+    let is_mock = upstream.contains(&mock_address.to_string());
+    let on_ready = move |address| {
         let description = if is_mock {
             "a mock model that replays recorded responses"
         } else {
@@ -41,9 +42,9 @@ pub(super) async fn run(
             "gateway     set `base_url` to http://{address}/v1; the upstream is {description}"
         ));
     };
-    let served = serve(config, stop, ready);
+    let gateway = serve(config, stop, on_ready);
     if !is_mock {
-        return Ok(served.await?);
+        return Ok(gateway.await?);
     }
 
     let responses = trace::embedded()?.into_iter().map(|request| MockResponse {
@@ -54,7 +55,7 @@ pub(super) async fn run(
         tokens: (request.prompt_tokens, request.completion_tokens),
     });
     tokio::select! {
-        served = served => Ok(served?),
-        mocked = candor_mock_upstream::serve(model, responses.collect()) => Ok(mocked?),
+        result = gateway => Ok(result?),
+        result = candor_mock_upstream::serve(mock_address, responses.collect()) => Ok(result?),
     }
 }

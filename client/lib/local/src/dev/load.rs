@@ -7,7 +7,7 @@ use candor_client::{GetOptions, Lookup, SetOptions};
 use candor_ledger::ids::RequestId;
 use tokio::time::Instant;
 
-use crate::load::{Turn, Work};
+use crate::load::{RoundContext, Workload};
 use crate::random_name;
 use crate::replay::metadata;
 use crate::replay::trace::Request;
@@ -16,7 +16,7 @@ use crate::replay::trace::Request;
 const TTL: Duration = Duration::from_hours(1);
 
 /// A workload that derives new computations from the trace, and sets and gets each one.
-pub(crate) struct Workload {
+pub(crate) struct TraceWorkload {
     requests: Vec<Request>,
     /// A random name that keeps these fingerprints distinct from those of other runs.
     name: String,
@@ -30,7 +30,7 @@ pub(crate) struct Ack {
     pub(crate) is_set: bool,
 }
 
-impl Workload {
+impl TraceWorkload {
     pub(crate) fn new(requests: Vec<Request>) -> Self {
         Self {
             requests,
@@ -39,31 +39,39 @@ impl Workload {
     }
 }
 
-impl Work for Workload {
+impl Workload for TraceWorkload {
     type Answer = Ack;
 
-    async fn round(&self, turn: Turn<'_, Ack>) -> anyhow::Result<()> {
-        let client = turn.client;
-        let worker = turn.worker;
-        let round = turn.round;
-        let mut acknowledged = |id: Option<RequestId>, is_set| {
-            let at = Instant::now();
-            turn.answers.extend(id.map(|id| Ack { at, id, is_set }));
+    async fn round(&self, context: RoundContext<'_, Ack>) -> anyhow::Result<()> {
+        let client = context.client;
+        let worker = context.worker;
+        let round = context.round;
+        let mut record_ack = |id: Option<RequestId>, is_set| {
+            if let Some(id) = id {
+                context.answers.push(Ack {
+                    at: Instant::now(),
+                    id,
+                    is_set,
+                });
+            }
         };
-        let at = usize::try_from(worker + round)?;
-        let request = self.requests.get(at % self.requests.len().max(1));
+
+        let index = usize::try_from(worker + round)?;
+        let request = self.requests.get(index % self.requests.len().max(1));
         let request = request.context("the trace is empty")?;
         let name = format!("{}-{worker}-{round}", self.name);
         let fields = request.fields_with_parameter("dev_load", &name)?;
+
         let options = SetOptions {
             told: metadata(request)?,
             ..SetOptions::default()
         };
         let set = client.set(&fields, &request.output, TTL, options).await?;
-        acknowledged(set.recorded.entry.request_id, true);
+        record_ack(set.recorded.entry.request_id, true);
+
         match client.get(&fields, GetOptions::default()).await? {
-            Lookup::Hit(verified) => acknowledged(Some(verified.provenance().request_id), false),
-            Lookup::Miss(missed) => acknowledged(missed.entry.request_id, false),
+            Lookup::Hit(verified) => record_ack(Some(verified.provenance().request_id), false),
+            Lookup::Miss(missed) => record_ack(missed.entry.request_id, false),
         }
         Ok(())
     }

@@ -121,10 +121,12 @@ impl<'a> Dev<'a> {
     /// Creates or reopens the directory. In a source checkout, it builds the console if needed.
     pub fn prepare(options: &'a Options, reporter: &'a dyn Reporter) -> anyhow::Result<Self> {
         let auditor = Auditor::new()?;
-        let console = options
-            .console
-            .then(|| console::find(reporter))
-            .transpose()?;
+        let console = if options.console {
+            Some(console::find(reporter)?)
+        } else {
+            None
+        };
+
         let requested = RequestedLayout {
             nodes: options.nodes,
             base_port: options.base_port,
@@ -159,6 +161,7 @@ impl<'a> Dev<'a> {
         if outcome.is_ok() && self.options.serve {
             outcome = self.serve(stop).await;
         }
+
         if let Err(error) = self.cluster.stop_all_within(STOP_TIMEOUT).await {
             self.reporter.problem(&error);
         }
@@ -196,6 +199,7 @@ impl<'a> Dev<'a> {
             auditor: &self.auditor,
             reporter: self.reporter,
         };
+
         let subject = demo
             .replay(self.options.prices)
             .await
@@ -204,6 +208,7 @@ impl<'a> Dev<'a> {
         demo.tamper(&subject).await.context("demo step 3")?;
         demo.verify(&subject).await.context("demo step 4")?;
         demo.rewrite().await.context("demo step 5")?;
+
         let summary = summary::text(&self.folder, &self.auditor, &subject, self.options.serve);
         self.reporter.result(&summary)
     }
@@ -212,18 +217,20 @@ impl<'a> Dev<'a> {
         let options = self.options;
         let folder = &self.folder;
         let reporter = self.reporter;
+
         let mut anchoring = None;
         if options.anchor {
             let prepared = Anchoring::prepare(folder, &self.cluster, &self.auditor).await?;
-            reporter.notice(&anchoring.insert(prepared).describe());
+            reporter.notice(&prepared.describe());
+            anchoring = Some(prepared);
         }
-
         let anchoring = async {
             match anchoring {
                 Some(anchoring) => anchoring.run(reporter).await,
                 None => std::future::pending().await,
             }
         };
+
         let (stop_gateway, stopped) = oneshot::channel::<()>();
         let stopped = async move {
             // Nothing is ever sent: dropping the sender is the signal.
@@ -237,12 +244,14 @@ impl<'a> Dev<'a> {
                 Ok(())
             }
         });
+
         let console = async {
             match &self.console {
                 Some(program) => console::run(program, folder, reporter).await,
                 None => std::future::pending().await,
             }
         };
+
         reporter.notice(&format!(
             "serving; press Ctrl-C to stop. Nodes that exit are restarted; try: kill -9 $(cat {})",
             folder.path("node-1.pid").display()

@@ -32,14 +32,18 @@ pub(super) fn find(name: &str, reporter: &dyn Reporter) -> anyhow::Result<PathBu
         return Ok(sibling);
     }
 
-    let found = on_path(name).or_else(|| sibling.is_file().then_some(sibling));
-    found.with_context(|| {
-        format!(
-            "`{name}` is neither on the PATH nor next to `{}`: take it from the release \
-             archive, or install it with `cargo install --locked --git URL {name}`",
-            program.display()
-        )
-    })
+    if let Some(program) = on_path(name) {
+        return Ok(program);
+    }
+    if sibling.is_file() {
+        return Ok(sibling);
+    }
+
+    bail!(
+        "`{name}` is neither on the PATH nor next to `{}`: take it from the release \
+         archive, or install it with `cargo install --locked --git URL {name}`",
+        program.display()
+    )
 }
 
 fn current_exe() -> anyhow::Result<PathBuf> {
@@ -76,6 +80,7 @@ impl CargoBuild {
         let mut candidates = starts.iter().flatten().flat_map(|start| start.ancestors());
         let workspace =
             candidates.find(|candidate| candidate.join("client/auditor/Cargo.toml").is_file())?;
+
         Some(Self {
             workspace: workspace.to_owned(),
             profile,
@@ -89,6 +94,7 @@ impl CargoBuild {
             "building {name} if needed: {}",
             command_line(&["cargo".to_owned()], &arguments)
         ));
+
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| OsString::from("cargo"));
         let status = std::process::Command::new(cargo)
             .args(&arguments)
@@ -140,9 +146,9 @@ pub(super) fn command_line(program: &[String], arguments: &[impl AsRef<str>]) ->
         .map(String::as_str)
         .chain(arguments.iter().map(AsRef::as_ref))
     {
-        let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
         let separator = if line.is_empty() { "" } else { " " };
-        let written = if !word.is_empty() && word.chars().all(plain) {
+        let written = if !word.is_empty() && word.chars().all(is_plain) {
             write!(line, "{separator}{word}")
         } else {
             write!(line, "{separator}'{}'", word.replace('\'', r"'\''"))

@@ -22,11 +22,13 @@ use crate::Cluster;
 pub(super) fn forge(
     cluster: &Cluster,
     seq: Seq,
-    (field, value): (&str, &str),
+    field: &str,
+    value: &str,
     to: &Path,
 ) -> anyhow::Result<()> {
     let mut lines = cluster.lines(1)?;
     let later = lines.split_off(usize::try_from(seq.0)?.min(lines.len()));
+
     for line in later {
         let mut entry = Entry::parse(&line)?;
         if entry.seq == seq {
@@ -50,6 +52,7 @@ fn change_record(entry: &mut Entry, field: &str, value: &str) -> anyhow::Result<
     };
 
     body.record.insert(field.to_owned(), value.into());
+
     let request = Request {
         tenant: entry.tenant.clone(),
         actor: entry.actor.clone(),
@@ -80,6 +83,7 @@ fn write_entries_and_tree(lines: &[Vec<u8>], to: &Path) -> anyhow::Result<NodeHa
     for folder in ["entries", "tree", "checkpoints"] {
         fs::create_dir_all(to.join(folder))?;
     }
+
     for (first, chunk) in (0..).step_by(per_file).zip(lines.chunks(per_file)) {
         let mut entries = Vec::new();
         let mut offsets = Vec::new();
@@ -133,6 +137,7 @@ fn write_checkpoint(
         sealed: seal.time,
     };
     let text = checkpoint.text();
+
     let mut cosignatures = BTreeMap::new();
     for node in cluster.nodes() {
         let key = CosignerKey::parse_secret_text(&key_file(node, "cosigner.key")?)?;

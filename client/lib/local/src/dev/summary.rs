@@ -16,10 +16,11 @@ pub(crate) fn text(
     serves: bool,
 ) -> String {
     let commands = if serves {
-        online(folder, auditor, subject)
+        online_commands(folder, auditor, subject)
     } else {
-        offline(folder, auditor)
+        offline_commands(folder, auditor)
     };
+
     format!(
         "\nproved      every request acknowledged in step 2 is in the ledger, although the leader was killed\n\
          \x20           anyone with the public keys can detect a changed byte and identify its entry\n\
@@ -33,12 +34,13 @@ pub(crate) fn text(
     )
 }
 
-fn online(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubject) -> [String; 3] {
-    let digits: String = subject.fingerprint.to_hex().chars().take(12).collect();
+fn online_commands(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubject) -> [String; 3] {
+    let prefix: String = subject.fingerprint.to_hex().chars().take(12).collect();
     let file = folder.path("mine.json").display().to_string();
     let policy = folder.path("policy").display().to_string();
-    let mut auditlog = vec!["auditlog", &digits];
-    let mut evidence = vec!["evidence", &digits, "--out", &file];
+
+    let mut auditlog = vec!["auditlog", &prefix];
+    let mut evidence = vec!["evidence", &prefix, "--out", &file];
     let config = folder.path("client.toml").display().to_string();
     if !folder.is_default() {
         for arguments in [&mut auditlog, &mut evidence] {
@@ -53,7 +55,7 @@ fn online(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubject) -> [S
     ]
 }
 
-fn offline(folder: &DevDirectory, auditor: &Auditor) -> [String; 3] {
+fn offline_commands(folder: &DevDirectory, auditor: &Auditor) -> [String; 3] {
     let path = |name: &str| folder.path(name).display().to_string();
     let policy = path("policy");
     [

@@ -45,7 +45,7 @@ pub(super) async fn supervise(
         let running_since = Instant::now();
         let mut prefix = name.clone();
         while process.pid().is_some() {
-            match process.ended()? {
+            match process.exit_status()? {
                 Some(status) => prefix = format!("{name} exited ({status}) and"),
                 None => tokio::time::sleep(POLL_INTERVAL).await,
             }
@@ -60,8 +60,11 @@ pub(super) async fn supervise(
             delay.as_secs()
         ));
         tokio::time::sleep(delay).await;
+
         match process.start(WAIT_TIMEOUT).await {
-            Ok(took) => reporter.notice(&format!("{name} is back after {}", HumanDuration(took))),
+            Ok(elapsed) => {
+                reporter.notice(&format!("{name} is back after {}", HumanDuration(elapsed)))
+            }
             // If the process exited again, the loop above notices. If it is running, it may still
             // become ready.
             Err(error) => reporter.problem(&with_log_tail(error)),
@@ -72,14 +75,11 @@ pub(super) async fn supervise(
 /// Attaches the last lines of its log to the error of a process that failed to start.
 pub(crate) fn with_log_tail(error: anyhow::Error) -> anyhow::Error {
     match error.downcast::<StartupError>() {
-        Ok(StartupError {
-            problem: error,
-            lines,
-        }) => {
-            let end = lines.len().saturating_sub(LOG_LINES);
+        Ok(StartupError { problem, lines }) => {
+            let tail_start = lines.len().saturating_sub(LOG_LINES);
             DetailedError {
-                message: format!("{error}; its log ends with"),
-                lines: lines.into_iter().skip(end).collect(),
+                message: format!("{problem}; its log ends with"),
+                lines: lines.into_iter().skip(tail_start).collect(),
             }
             .into()
         }

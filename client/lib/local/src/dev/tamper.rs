@@ -21,29 +21,31 @@ pub(crate) struct FlippedByte {
 pub(crate) fn flip_in_ledger(ledger: &Path, seq: Seq) -> anyhow::Result<FlippedByte> {
     let (file, first) = entries_file(ledger, seq)?;
     let bytes = fs::read(&file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let skip = usize::try_from(seq.0 - first)?;
-    let before: usize = lines(&bytes).take(skip).map(<[u8]>::len).sum();
+
+    let line_index = usize::try_from(seq.0 - first)?;
+    let line_offset: usize = lines(&bytes).take(line_index).map(<[u8]>::len).sum();
     let line = lines(&bytes)
-        .nth(skip)
+        .nth(line_index)
         .with_context(|| format!("there is no entry {seq}"))?;
-    let offset = before + digit_of_hash(line).context("the entry has no output hash")?;
+    let offset = line_offset + first_hash_digit(line).context("the entry has no output hash")?;
     flip(file, bytes, offset)
 }
 
 /// Changes the same digit in a copy of an evidence file.
 pub(crate) fn flip_in_evidence(file: &Path) -> anyhow::Result<FlippedByte> {
     let bytes = fs::read(file).with_context(|| format!("cannot read `{}`", file.display()))?;
-    let offset = digit_of_hash(&bytes).context("no entry in the evidence has an output hash")?;
+    let offset = first_hash_digit(&bytes).context("no entry in the evidence has an output hash")?;
     flip(file.to_owned(), bytes, offset)
 }
 
 /// Returns the first entry in the evidence that has an output hash.
 pub(crate) fn first_with_output(evidence: &Evidence) -> anyhow::Result<Seq> {
-    let mut entries = evidence.entries.iter();
-    let entry = entries.find(|entry| digit_of_hash(entry.line.as_bytes()).is_some());
-    Ok(entry
-        .context("no entry in the evidence has an output hash")?
-        .index)
+    let entry = evidence
+        .entries
+        .iter()
+        .find(|entry| first_hash_digit(entry.line.as_bytes()).is_some())
+        .context("no entry in the evidence has an output hash")?;
+    Ok(entry.index)
 }
 
 /// Returns the file that contains an entry, and the file's first sequence number, which is also its
@@ -59,10 +61,14 @@ fn entries_file(ledger: &Path, seq: Seq) -> anyhow::Result<(PathBuf, u64)> {
         let first = path
             .file_stem()
             .and_then(|name| name.to_str()?.parse().ok());
-        if let Some(first) = first.filter(|first| is_entries && *first <= seq.0) {
+        if is_entries
+            && let Some(first) = first
+            && first <= seq.0
+        {
             best = best.max(Some((first, path)));
         }
     }
+
     let (first, path) = best.with_context(|| format!("no file contains entry {seq}"))?;
     Ok((path, first))
 }
@@ -72,11 +78,18 @@ fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Returns the offset of the first decimal digit in the first `output_hash`.
-fn digit_of_hash(bytes: &[u8]) -> Option<usize> {
-    let key = find(bytes, b"output_hash")?;
-    let tag = key + find(bytes.get(key..)?, b"sha3-256:")? + b"sha3-256:".len();
-    let digits = bytes.get(tag..)?.iter().take(64);
-    Some(tag + digits.into_iter().position(u8::is_ascii_digit)?)
+fn first_hash_digit(bytes: &[u8]) -> Option<usize> {
+    const TAG: &[u8] = b"sha3-256:";
+    const HASH_DIGITS: usize = 64;
+
+    let key_start = find(bytes, b"output_hash")?;
+    let hash_start = key_start + find(bytes.get(key_start..)?, TAG)? + TAG.len();
+    let position = bytes
+        .get(hash_start..)?
+        .iter()
+        .take(HASH_DIGITS)
+        .position(u8::is_ascii_digit)?;
+    Some(hash_start + position)
 }
 
 fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
@@ -92,6 +105,7 @@ fn flip(file: PathBuf, mut bytes: Vec<u8>, offset: usize) -> anyhow::Result<Flip
         .context("the offset is outside the file")?;
     let from = char::from(*byte);
     ensure!(from.is_ascii_digit(), "the byte to change is not a digit");
+
     *byte ^= 1;
     let to = char::from(*byte);
     fs::write(&file, bytes).with_context(|| format!("cannot write `{}`", file.display()))?;

@@ -81,6 +81,7 @@ impl Setup {
         let keys = SigningKeys::generate(&origin, &mut fill_random)?;
         let nodes = self.nodes;
         let mut cluster = Cluster::empty(self, keys)?;
+
         let root = &cluster.root;
         fs::create_dir_all(root.join("logs"))
             .with_context(|| format!("cannot create `{}`", root.display()))?;
@@ -96,8 +97,8 @@ impl Setup {
             );
             write_secret(&token_file(root, principal), &principal.token)?;
         }
-
         write_secret(&root.join("tokens"), &lines)?;
+
         if let Some(files) = &cluster.tls {
             let hosts = ["127.0.0.1".to_owned(), "localhost".to_owned()];
             let certified = rcgen::generate_simple_self_signed(hosts)?;
@@ -126,6 +127,7 @@ impl Setup {
         let read = |path: &Path| {
             fs::read_to_string(path).with_context(|| format!("cannot read `{}`", path.display()))
         };
+
         for principal in &mut self.principals {
             read(&token_file(&root, principal))?
                 .trim()
@@ -150,25 +152,27 @@ impl Cluster {
         let (root, temporary) = if let Some(folder) = setup.folder {
             (folder, None)
         } else {
-            let parent = setup.below.unwrap_or_else(std::env::temp_dir);
+            let parent = setup.temp_parent.unwrap_or_else(std::env::temp_dir);
             let directory = tempfile::Builder::new()
                 .prefix("candor-")
                 .tempdir_in(parent)?;
             (directory.path().to_owned(), Some(directory))
         };
+
         Ok(Self {
             processes: BTreeMap::new(),
             created: 0,
             sections,
             program: setup.program,
             hosts: setup.hosts,
-            ports: setup
-                .base_port
-                .map_or_else(|| Ports::Claimed(Vec::new()), Ports::After),
+            ports: match setup.base_port {
+                Some(base) => Ports::After(base),
+                None => Ports::Claimed(Vec::new()),
+            },
             principals: setup.principals,
             keys,
             policy: String::new(),
-            tls: setup.is_secured.then(|| TlsFiles {
+            tls: setup.has_tls.then(|| TlsFiles {
                 ca: root.join("tls.crt"),
                 own: None,
             }),
@@ -211,6 +215,7 @@ impl Cluster {
             tls: self.tls.clone(),
             has_access_trail: self.has_access_trail,
         };
+
         self.processes.insert(id, Process::new(node, &self.root));
         self.created = id;
         Ok(id)
@@ -334,17 +339,19 @@ impl Cluster {
     /// If there is no such principal.
     pub fn client_builder(&self, actor: &str, first: u64) -> anyhow::Result<ClientBuilder> {
         let principal = self.principal(actor)?;
-        let builder = Client::builder()
+        let mut builder = Client::builder()
             .tenant(&principal.tenant)
             .token(&principal.token)
             .policy(&self.policy)
             .misbehaviour_dir(&self.root)
             .environment(client_environment(self.tls.as_ref())?);
-        let order = self.nodes().filter(|node| *node >= first);
-        let order = order.chain(self.nodes().filter(|node| *node < first));
-        Ok(order.fold(builder, |builder, node| {
-            builder.endpoint(self.node(node).uri())
-        }))
+
+        let (before_first, from_first): (Vec<_>, Vec<_>) =
+            self.nodes().partition(|node| *node < first);
+        for node in from_first.into_iter().chain(before_first) {
+            builder = builder.endpoint(self.node(node).uri());
+        }
+        Ok(builder)
     }
 
     /// Starts a node and waits until it is ready. Returns the time taken.
@@ -389,6 +396,7 @@ impl Cluster {
                 process.spawn()?;
             }
         }
+
         for process in self.processes.values_mut() {
             process.wait_until_ready(WAIT_TIMEOUT).await?;
         }
@@ -463,6 +471,8 @@ impl Cluster {
         for node in nodes {
             self.request_stop(*node)?;
         }
+
+        // A failure does not end the loop, so that no node is left running.
         let deadline = Instant::now() + timeout;
         let mut result = Ok(());
         for node in nodes {
@@ -507,8 +517,8 @@ impl Cluster {
     /// Prints the tail of each node's log and keeps the cluster's directory.
     pub fn keep_for_debugging(&mut self) {
         for (node, process) in &self.processes {
-            let end = process.log_tail().join("\n");
-            eprintln!("--- end of node {node}'s log\n{end}");
+            let tail = process.log_tail().join("\n");
+            eprintln!("--- end of node {node}'s log\n{tail}");
         }
         let root = self.keep_folder().display();
         eprintln!("--- the cluster's directory is kept: {root}");

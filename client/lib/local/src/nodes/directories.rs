@@ -40,11 +40,10 @@ pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
         }
 
         for name in &names {
-            let one = first.join(name);
-            let two = other.join(name);
-            compare_files(&one, &two)?;
+            compare_files(&first.join(name), &other.join(name))?;
         }
     }
+
     let files = names.len();
     Ok(DirectorySize { files, bytes })
 }
@@ -54,12 +53,17 @@ pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
 /// # Errors
 /// Fails on an I/O error, or if the offset is beyond the end of the file.
 pub fn flip_bit(file: &Path, offset: usize) -> anyhow::Result<()> {
-    let open = fs::File::options().read(true).write(true).open(file);
-    let open = open.with_context(|| format!("cannot open `{}`", file.display()))?;
+    let handle = fs::File::options()
+        .read(true)
+        .write(true)
+        .open(file)
+        .with_context(|| format!("cannot open `{}`", file.display()))?;
     let offset = u64::try_from(offset)?;
+
     let mut byte = [0];
-    open.read_exact_at(&mut byte, offset)?;
-    open.write_all_at(&byte.map(|byte| byte ^ 1), offset)?;
+    handle.read_exact_at(&mut byte, offset)?;
+    byte[0] ^= 1;
+    handle.write_all_at(&byte, offset)?;
     Ok(())
 }
 
@@ -79,6 +83,7 @@ pub fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
                 .with_context(|| format!("cannot write `{}`", target.display()))?;
         }
     }
+
     let permissions = fs::metadata(from)?.permissions();
     Ok(fs::set_permissions(to, permissions)?)
 }
@@ -119,19 +124,19 @@ pub fn list_files(root: &Path) -> anyhow::Result<BTreeSet<PathBuf>> {
     Ok(files)
 }
 
-fn compare_files(one: &Path, other: &Path) -> anyhow::Result<()> {
-    let left = read(one)?;
-    let right = read(other)?;
+fn compare_files(left_path: &Path, right_path: &Path) -> anyhow::Result<()> {
+    let left = read(left_path)?;
+    let right = read(right_path)?;
     if left == right {
         return Ok(());
     }
 
-    let equal = left.iter().zip(&right).take_while(|(a, b)| a == b).count();
+    let offset = left.iter().zip(&right).take_while(|(a, b)| a == b).count();
     bail!(
-        "`{}` ({} bytes) and `{}` ({} bytes) differ at byte {equal}",
-        one.display(),
+        "`{}` ({} bytes) and `{}` ({} bytes) differ at byte {offset}",
+        left_path.display(),
         left.len(),
-        other.display(),
+        right_path.display(),
         right.len()
     )
 }

@@ -36,7 +36,10 @@ impl Cluster {
         let folder = self.folder(node).join("ledger/entries");
         let mut lines = Vec::new();
         for name in directories::list_files(&folder)? {
-            if name.extension().is_some_and(|lines| lines == "jsonl") {
+            if name
+                .extension()
+                .is_some_and(|extension| extension == "jsonl")
+            {
                 let bytes = std::fs::read(folder.join(&name))?;
                 lines.extend(complete_lines(&bytes).map(<[u8]>::to_vec));
             }

@@ -85,6 +85,7 @@ impl Node {
             self.peer_address,
             self.http_address,
         );
+
         Config::parse(&text)
             .with_context(|| format!("invalid configuration for node {id}:\n{text}"))?;
         fs::write(&self.config, text)?;
@@ -100,6 +101,7 @@ impl Node {
         fs::create_dir_all(key_folder)?;
         fs::set_permissions(key_folder, Permissions::from_mode(0o700))?;
         write_secret(&key, &keys.to_secret_text())?;
+
         let parent = self.folder.parent();
         let parent = parent.context("the node's directory has no parent")?;
         for folder in [&self.folder, parent] {

@@ -32,6 +32,7 @@ impl Cluster {
         let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
         let id = ClusterId(random());
         bootstrap_with_rules(&operators, self.keys.key_set(), id, None, self.rules).await?;
+
         let deadline = Instant::now() + WAIT_TIMEOUT;
         for operator in &operators {
             while operator.status().await?.sealed_size == 0 {
@@ -48,11 +49,14 @@ impl Cluster {
             .context("a cluster needs at least one node")?;
         self.policy = first.policy().await?;
         let reported = Policy::parse(&self.policy)?;
-        let mut reported = reported.keysets().iter();
         ensure!(
-            reported.any(|set| set.id() == self.keys.key_set().id()),
+            reported
+                .keysets()
+                .iter()
+                .any(|set| set.id() == self.keys.key_set().id()),
             "the nodes report a different key set than the one installed"
         );
+
         fs::write(self.root().join("policy"), &self.policy)?;
         fs::write(self.root().join("client.toml"), self.client_config()?)?;
         Ok(id)
@@ -145,15 +149,17 @@ impl Cluster {
         let identity = member_from_identity(joining.identity().await?)?;
         let leader = self.operator(self.leader().await?)?;
         let leader_identity = leader.identity().await?;
+
         let members = leader.status().await?.members.into_iter();
         let members = members.filter_map(|member| member.node).collect();
-        let stored = joining
+        let stored_digest = joining
             .prepare_to_join(leader_identity.genesis.to_vec(), members)
             .await?;
         ensure!(
-            stored == leader_identity.genesis_digest,
+            stored_digest == leader_identity.genesis_digest,
             "the new node stored a different genesis body"
         );
+
         leader.add_node(identity).await?;
         Ok(())
     }
@@ -184,13 +190,14 @@ impl Cluster {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let leader = self.operator(self.leader().await?)?;
-            let last = match leader.settle().await {
+            let last_result = match leader.settle().await {
                 Ok(nodes) if is_settled(&nodes) => return Ok(nodes),
                 Ok(nodes) => format!("{nodes:?}"),
                 Err(error) => error.to_string(),
             };
+
             if Instant::now() > deadline {
-                bail!("the nodes did not settle: {last}");
+                bail!("the nodes did not settle: {last_result}");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

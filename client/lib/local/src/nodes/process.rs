@@ -98,6 +98,7 @@ impl<S: Service> Process<S> {
     pub fn spawn(&mut self) -> anyhow::Result<()> {
         let name = self.service.name();
         ensure!(self.child.is_none(), "{name} is already running");
+
         let mut log = OpenOptions::new();
         let log = log.create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot write `{}`", self.log.display()))?;
@@ -113,6 +114,7 @@ impl<S: Service> Process<S> {
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
+
         let pid = self.child.insert(child).id();
         fs::write(&self.pid_file, format!("{pid}\n"))
             .with_context(|| format!("cannot write `{}`", self.pid_file.display()))
@@ -126,6 +128,7 @@ impl<S: Service> Process<S> {
         let started = Instant::now();
         let mut announced = false;
         let name = self.service.name();
+
         while !self.service.answers().await {
             let problem = match self.exit_status()? {
                 Some(status) => format!("{name} exited unexpectedly ({status})"),
@@ -142,6 +145,7 @@ impl<S: Service> Process<S> {
                     continue;
                 }
             };
+
             let lines = self.log_tail();
             return Err(StartupError { problem, lines }.into());
         }
@@ -192,6 +196,7 @@ impl<S: Service> Process<S> {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         };
+
         ensure!(status.success(), "{name} stopped with {status}");
         Ok(())
     }
@@ -226,9 +231,12 @@ impl<S: Service> Process<S> {
     pub fn log_tail(&self) -> Vec<String> {
         let text = self.log_text();
         let lines: Vec<&str> = text.lines().collect();
-        let from = lines.len().saturating_sub(LOG_LINES);
-        let end = lines.get(from..).unwrap_or_default().iter();
-        end.map(ToString::to_string).collect()
+        let tail_start = lines.len().saturating_sub(LOG_LINES);
+        lines
+            .into_iter()
+            .skip(tail_start)
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Returns the path of the PID file.

@@ -41,9 +41,9 @@ pub struct Setup {
     pub(crate) folder: Option<PathBuf>,
     pub(crate) base_port: Option<u16>,
     pub(crate) folders_in: Option<PathBuf>,
-    pub(crate) below: Option<PathBuf>,
+    pub(crate) temp_parent: Option<PathBuf>,
     pub(crate) hosts: Arc<dyn Hosts>,
-    pub(crate) is_secured: bool,
+    pub(crate) has_tls: bool,
     pub(crate) has_access_trail: bool,
     pub(crate) rules: u32,
 }
@@ -77,9 +77,9 @@ impl Setup {
             folder: None,
             base_port: None,
             folders_in: None,
-            below: None,
+            temp_parent: None,
             hosts: Arc::new(Loopback),
-            is_secured: false,
+            has_tls: false,
             has_access_trail: false,
             rules: RULES_NEWEST,
         };
@@ -128,7 +128,7 @@ impl Setup {
     /// Enables TLS, with one certificate for the loopback address.
     #[must_use]
     pub fn tls(mut self) -> Self {
-        self.is_secured = true;
+        self.has_tls = true;
         self.sections(TLS)
     }
 
@@ -178,7 +178,7 @@ impl Setup {
     /// Creates the temporary directory in this one instead of the system's.
     #[must_use]
     pub fn temp_dir_in(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.below = Some(folder.into());
+        self.temp_parent = Some(folder.into());
         self
     }
 

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -14,10 +14,11 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Metadata;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_services::human::HumanDuration;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::trace::Request;
-use crate::load::{Pace, Workers, percentile};
+use crate::load::{Pacer, Workers, percentile};
 
 pub mod trace;
 
@@ -94,22 +95,27 @@ pub struct ReplayStats {
 pub async fn replay(
     client: &Client,
     requests: Vec<Request>,
-    plan: ReplayOptions,
+    options: ReplayOptions,
     progress: impl Fn() + Send + Sync + 'static,
 ) -> anyhow::Result<ReplayStats> {
     let replay = Arc::new(Replay {
         client: client.clone(),
         progress: Box::new(progress),
-        acked: plan.acked.as_deref().map(AckedFile::create).transpose()?,
-        pace: plan
+        acked: options
+            .acked
+            .as_deref()
+            .map(AckedFile::create)
+            .transpose()?,
+        pacer: options
             .rate
-            .map(|rate| Pace::new(Duration::from_secs(1) / rate.get())),
+            .map(|rate| Pacer::new(Duration::from_secs(1) / rate.get())),
         stats: Mutex::default(),
-        plan,
+        options,
     });
+
     let started = Instant::now();
     let mut workers = Workers::default();
-    for share in partition(requests, replay.plan.clients)? {
+    for share in partition(requests, replay.options.clients)? {
         let replay = Arc::clone(&replay);
         workers.spawn(async move {
             for (line, request) in share {
@@ -119,8 +125,8 @@ pub async fn replay(
             Ok(())
         });
     }
-
     workers.join().await?;
+
     let mut stats = replay.with_stats(std::mem::take);
     stats.took = started.elapsed();
     stats.gets.sort_unstable();
@@ -135,13 +141,13 @@ fn partition(
     workers: NonZeroUsize,
 ) -> anyhow::Result<Vec<Vec<(usize, Request)>>> {
     let mut shares = vec![Vec::new(); workers.get()];
-    let mut worker_of = BTreeMap::new();
-    for (at, request) in requests.into_iter().enumerate() {
+    let mut assigned_workers = BTreeMap::new();
+    for (index, request) in requests.into_iter().enumerate() {
         let fingerprint = request.fields()?.to_fingerprint_fields()?.fingerprint();
-        let next = worker_of.len() % workers;
-        let worker = *worker_of.entry(fingerprint.0).or_insert(next);
+        let next = assigned_workers.len() % workers;
+        let worker = *assigned_workers.entry(fingerprint.0).or_insert(next);
         if let Some(share) = shares.get_mut(worker) {
-            share.push((at + 1, request));
+            share.push((index + 1, request));
         }
     }
     Ok(shares)
@@ -150,10 +156,10 @@ fn partition(
 /// The state shared by the workers of a replay.
 struct Replay {
     client: Client,
-    plan: ReplayOptions,
+    options: ReplayOptions,
     progress: Box<dyn Fn() + Send + Sync>,
     acked: Option<AckedFile>,
-    pace: Option<Pace>,
+    pacer: Option<Pacer>,
     /// Locked only briefly, to update counters.
     stats: Mutex<ReplayStats>,
 }
@@ -161,19 +167,17 @@ struct Replay {
 impl Replay {
     /// Replays one line of the trace, with retries.
     async fn request(&self, request: &Request) -> anyhow::Result<()> {
-        if let Some(pace) = &self.pace {
-            pace.wait().await;
+        if let Some(pacer) = &self.pacer {
+            pacer.wait().await;
         }
 
         for attempt in 1.. {
             match self.attempt_request(request).await {
-                Err(error) if attempt < ATTEMPTS && is_transient(&error) => {
+                Err(error) if attempt < ATTEMPTS && should_retry(&error) => {
                     self.with_stats(|stats| stats.retried += 1);
                 }
-                other => {
-                    other?;
-                    break;
-                }
+                Err(error) => return Err(error),
+                Ok(()) => break,
             }
         }
 
@@ -186,26 +190,28 @@ impl Replay {
         let fields = request.fields()?;
         let started = Instant::now();
         let lookup = self.client.get(&fields, GetOptions::default()).await?;
-        let took = started.elapsed();
+        let latency = started.elapsed();
+
         match lookup {
             Lookup::Hit(verified) => {
-                let about = verified.provenance();
-                self.acknowledged(about.request_id, "get", about.read_seq)?;
+                let provenance = verified.provenance();
+                self.record_ack(provenance.request_id, "get", provenance.read_seq)?;
                 self.with_stats(|stats| {
-                    stats.gets.push(took);
+                    stats.gets.push(latency);
                     stats.hits += 1;
-                    stats.input_tokens_saved += about.input_tokens.unwrap_or(0);
-                    stats.output_tokens_saved += about.output_tokens.unwrap_or(0);
-                    stats.model_time_saved += Duration::from_millis(about.latency_ms.unwrap_or(0));
+                    stats.input_tokens_saved += provenance.input_tokens.unwrap_or(0);
+                    stats.output_tokens_saved += provenance.output_tokens.unwrap_or(0);
+                    stats.model_time_saved +=
+                        Duration::from_millis(provenance.latency_ms.unwrap_or(0));
                 });
                 Ok(())
             }
             Lookup::Miss(missed) => {
                 if let Some(id) = missed.entry.request_id {
-                    self.acknowledged(id, "get", missed.seq)?;
+                    self.record_ack(id, "get", missed.seq)?;
                 }
                 self.with_stats(|stats| {
-                    stats.gets.push(took);
+                    stats.gets.push(latency);
                     stats.misses += 1;
                 });
                 self.infer_and_set(request).await
@@ -216,7 +222,7 @@ impl Replay {
     /// Stores the recorded output in place of running the model.
     async fn infer_and_set(&self, request: &Request) -> anyhow::Result<()> {
         let model_time = Duration::from_millis(request.latency_ms);
-        if self.plan.real_time {
+        if self.options.real_time {
             tokio::time::sleep(model_time).await;
         }
 
@@ -228,13 +234,13 @@ impl Replay {
         let fields = request.fields()?;
         match self
             .client
-            .set(&fields, &request.output, self.plan.ttl, options)
+            .set(&fields, &request.output, self.options.ttl, options)
             .await
         {
             Ok(attested) => {
                 let recorded = &attested.recorded;
                 if let Some(id) = recorded.entry.request_id {
-                    self.acknowledged(id, "set", recorded.seq())?;
+                    self.record_ack(id, "set", recorded.seq())?;
                 }
             }
             Err(Error::Conflict { .. }) => self.with_stats(|stats| stats.conflicts += 1),
@@ -248,7 +254,7 @@ impl Replay {
         Ok(())
     }
 
-    fn acknowledged(&self, id: RequestId, kind: &str, seq: Seq) -> anyhow::Result<()> {
+    fn record_ack(&self, id: RequestId, kind: &str, seq: Seq) -> anyhow::Result<()> {
         if let Some(file) = &self.acked {
             file.write(id, kind, seq)?;
         }
@@ -257,7 +263,7 @@ impl Replay {
     }
 
     fn with_stats<T>(&self, change: impl FnOnce(&mut ReplayStats) -> T) -> T {
-        change(&mut self.stats.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.stats.lock())
     }
 }
 
@@ -278,7 +284,7 @@ pub(crate) fn metadata(request: &Request) -> anyhow::Result<Metadata> {
 }
 
 /// Returns whether an error is worth retrying: an election, a timeout or a lagging node.
-fn is_transient(error: &anyhow::Error) -> bool {
+fn should_retry(error: &anyhow::Error) -> bool {
     let error = error.downcast_ref::<Error>();
     error.is_some_and(|error| matches!(error.fault(), Fault::World | Fault::Endpoint))
 }
@@ -294,7 +300,7 @@ impl AckedFile {
     }
 
     fn write(&self, id: RequestId, kind: &str, seq: Seq) -> anyhow::Result<()> {
-        let mut file = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.0.lock();
         writeln!(file, "{id} {kind} {seq}")
             .and_then(|()| file.flush())
             .context("cannot write the acknowledged requests")
@@ -317,8 +323,8 @@ impl std::fmt::Display for Latencies<'_> {
         if self.0.is_empty() {
             return f.write_str("none");
         }
-        let at = |percent| HumanDuration(percentile(self.0, percent));
-        write!(f, "p50 {}, p99 {}", at(50), at(99))
+        let latency_at = |percent| HumanDuration(percentile(self.0, percent));
+        write!(f, "p50 {}, p99 {}", latency_at(50), latency_at(99))
     }
 }
 
@@ -331,7 +337,7 @@ mod tests {
     fn each_fingerprint_stays_on_one_worker_in_order_and_no_request_is_lost() {
         let requests = trace::embedded().unwrap();
         let shares = partition(requests.clone(), NonZeroUsize::new(7).unwrap()).unwrap();
-        let mut worker_of = BTreeMap::new();
+        let mut assigned_workers = BTreeMap::new();
         let mut lines = Vec::new();
         for (worker, share) in shares.iter().enumerate() {
             assert!(share.is_sorted_by_key(|(line, _)| *line));
@@ -343,7 +349,9 @@ mod tests {
             for (line, request) in share {
                 let fields = request.fields().unwrap().to_fingerprint_fields().unwrap();
                 assert_eq!(
-                    *worker_of.entry(fields.fingerprint().0).or_insert(worker),
+                    *assigned_workers
+                        .entry(fields.fingerprint().0)
+                        .or_insert(worker),
                     worker
                 );
                 lines.push(*line);

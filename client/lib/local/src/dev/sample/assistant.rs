@@ -15,31 +15,41 @@ const TIMEOUT_MS: u64 = 10_000;
 /// The ages in days at which the provider had an outage.
 const OUTAGE: std::ops::RangeInclusive<u64> = 138..=143;
 
-/// A version, its usual latency in milliseconds, and its prices per million input and output tokens.
+/// The lengths of IDs in W3C Trace Context, in hex digits.
+const TRACE_ID_DIGITS: usize = 32;
+const SPAN_ID_DIGITS: usize = 16;
+
+/// A version of the model, its usual latency, and its prices per million tokens.
 #[derive(Clone, Copy)]
-struct Offer {
+struct ModelProfile {
     version: Version,
     latency_ms: u64,
-    prices: (u64, u64),
+    input_price: u64,
+    output_price: u64,
 }
 
-const fn offer(number: &'static str, since: u64, latency_ms: u64, prices: (u64, u64)) -> Offer {
-    let version = Version {
+const fn version(number: &'static str, since: u64) -> Version {
+    Version {
         model: "synthetic-support-llm",
         number,
         since,
         accuracy: "0.93",
-    };
-    Offer {
-        version,
-        latency_ms,
-        prices,
     }
 }
 
-const OFFERS: [Offer; 2] = [
-    offer("1", DAYS, 1_300, (5, 20)),
-    offer("2", 120, 750, (3, 15)),
+const PROFILES: [ModelProfile; 2] = [
+    ModelProfile {
+        version: version("1", DAYS),
+        latency_ms: 1_300,
+        input_price: 5,
+        output_price: 20,
+    },
+    ModelProfile {
+        version: version("2", 120),
+        latency_ms: 750,
+        input_price: 3,
+        output_price: 15,
+    },
 ];
 
 /// Prompts that many customers send, with their responses.
@@ -66,26 +76,48 @@ const FREQUENT: [(&str, &str); 5] = [
     ),
 ];
 
-/// A step of the refund agent: its kind, its name, the step that caused it, and its start and
-/// duration in milliseconds. Steps are numbered from 1.
-type Step = (&'static str, &'static str, Option<u64>, u64, u64);
+/// A step of the refund agent. Steps are numbered from 1.
+struct Step {
+    kind: &'static str,
+    name: &'static str,
+    /// The step that caused this one.
+    parent: Option<u64>,
+    start_ms: u64,
+    duration_ms: u64,
+}
+
+const fn step(
+    kind: &'static str,
+    name: &'static str,
+    parent: Option<u64>,
+    start_ms: u64,
+    duration_ms: u64,
+) -> Step {
+    Step {
+        kind,
+        name,
+        parent,
+        start_ms,
+        duration_ms,
+    }
+}
 
 const AGENT_STEPS: [Step; 9] = [
-    ("agent", "refund-agent", None, 0, 6_400),
-    ("inference", "plan the refund", Some(1), 20, 1_250),
-    ("tool", "get_account", Some(1), 1_300, 180),
-    ("agent", "fee-checker", Some(1), 1_500, 2_300),
-    ("tool", "list_payments", Some(4), 1_520, 340),
-    (
+    step("agent", "refund-agent", None, 0, 6_400),
+    step("inference", "plan the refund", Some(1), 20, 1_250),
+    step("tool", "get_account", Some(1), 1_300, 180),
+    step("agent", "fee-checker", Some(1), 1_500, 2_300),
+    step("tool", "list_payments", Some(4), 1_520, 340),
+    step(
         "inference",
         "check the fee against the payments",
         Some(4),
         1_900,
         1_850,
     ),
-    ("tool", "issue_refund", Some(1), 3_850, 1_100),
-    ("tool", "post_to_account", Some(7), 3_950, 820),
-    ("inference", "write the reply", Some(1), 5_000, 1_350),
+    step("tool", "issue_refund", Some(1), 3_850, 1_100),
+    step("tool", "post_to_account", Some(7), 3_950, 820),
+    step("inference", "write the reply", Some(1), 5_000, 1_350),
 ];
 
 /// One customer's request.
@@ -93,7 +125,7 @@ struct Chat {
     subject: Subject,
     person: String,
     trace_id: String,
-    offer: Offer,
+    profile: ModelProfile,
 }
 
 struct Generator<'y> {
@@ -108,24 +140,28 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<()> {
         chats: 0,
         calls: 0,
     };
-    let mut current: Option<Offer> = None;
+
+    let mut current: Option<ModelProfile> = None;
     for age in (0..=DAYS).rev() {
-        if let Some(next) = OFFERS.into_iter().find(|one| one.version.since == age) {
+        if let Some(next) = PROFILES
+            .into_iter()
+            .find(|profile| profile.version.since == age)
+        {
             let replaces = current.replace(next).map(|old| old.version);
             generator.release(next, replaces)?;
         }
-        if let Some(offer) = current {
-            generator.day(age, offer)?;
+        if let Some(profile) = current {
+            generator.day(age, profile)?;
         }
     }
     Ok(())
 }
 
 impl Generator<'_> {
-    fn release(&mut self, offer: Offer, replaces: Option<Version>) -> anyhow::Result<()> {
+    fn release(&mut self, profile: ModelProfile, replaces: Option<Version>) -> anyhow::Result<()> {
         let draw = || match self.status(false) {
             "timeout" => TIMEOUT_MS.to_string(),
-            _ => self.latency(offer).to_string(),
+            _ => self.latency(profile).to_string(),
         };
         let mandate = json!({
             "category": "support",
@@ -134,16 +170,20 @@ impl Generator<'_> {
             "authorities": [{ "name": "support-desk", "decide": [Actor::Assistant.name()], "review": ["service-a"] }],
             "reference": models::reference("latency_ms", Tail::High, false, draw)?,
         });
-        offer.version.release(self.year, &mandate, replaces)
+        profile.version.release(self.year, &mandate, replaces)
     }
 
-    fn day(&mut self, age: u64, offer: Offer) -> anyhow::Result<()> {
-        let usual =
-            2 + (DAYS - age).pow(2) * 8 / DAYS.pow(2) - u64::from(self.year.is_weekend(age));
+    fn day(&mut self, age: u64, profile: ModelProfile) -> anyhow::Result<()> {
+        // The number of chats grows from two a day to ten.
+        let mut usual = 2 + (DAYS - age).pow(2) * 8 / DAYS.pow(2);
+        if self.year.is_weekend(age) {
+            usual -= 1;
+        }
         let count = self.year.between(usual - usual / 3, usual + 1 + usual / 3);
-        for (at, time) in self.year.times(age, count).into_iter().enumerate() {
-            let chat = self.chat(age, offer);
-            if at == 0 && age.is_multiple_of(14) {
+
+        for (index, time) in self.year.times(age, count).into_iter().enumerate() {
+            let chat = self.chat(age, profile);
+            if index == 0 && age.is_multiple_of(14) {
                 self.agent_run(&chat, time)?;
             // The cache fills up over the year.
             } else if self.year.chance(120 + (DAYS - age) * 2 / 3) {
@@ -155,40 +195,42 @@ impl Generator<'_> {
         Ok(())
     }
 
-    fn chat(&mut self, age: u64, offer: Offer) -> Chat {
+    fn chat(&mut self, age: u64, profile: ModelProfile) -> Chat {
         self.chats += 1;
         let id = format!("synthetic-chat-{:04}", self.chats);
         // Erasing a person also erases the cached responses that they were served.
         let person = ERASED + 1 + self.year.between(0, (DAYS - age) * 2);
         Chat {
             person: customer(person),
-            trace_id: hex_id(&id, 32),
+            trace_id: hex_id(&id, TRACE_ID_DIGITS),
             subject: Subject::Decision(id),
-            offer,
+            profile,
         }
     }
 
     fn status(&mut self, is_outage: bool) -> &'static str {
-        let (errors, timeouts) = if is_outage { (300, 300) } else { (12, 8) };
-        if self.year.chance(errors) {
+        let error_per_mille = if is_outage { 300 } else { 12 };
+        let timeout_per_mille = if is_outage { 300 } else { 8 };
+
+        if self.year.chance(error_per_mille) {
             "error"
-        } else if self.year.chance(timeouts) {
+        } else if self.year.chance(timeout_per_mille) {
             "timeout"
         } else {
             "ok"
         }
     }
 
-    fn latency(&mut self, offer: Offer) -> u64 {
-        let usual = offer.latency_ms;
+    fn latency(&mut self, profile: ModelProfile) -> u64 {
+        let usual = profile.latency_ms;
         self.year.between(usual / 2, usual) + self.year.skewed(0, 2 * usual)
     }
 
     /// Returns the tokens and the cost of a call.
-    fn usage(&mut self, offer: Offer) -> (Value, String) {
+    fn usage(&mut self, profile: ModelProfile) -> (Value, String) {
         let input = self.year.between(2_200, 7_500);
         let output = self.year.skewed(90, 900);
-        let millionths = input * offer.prices.0 + output * offer.prices.1;
+        let millionths = input * profile.input_price + output * profile.output_price;
         (
             json!({ "input": input, "output": output }),
             format!("0.{millionths:06}"),
@@ -205,8 +247,8 @@ impl Generator<'_> {
                 json!({ "error_type": "overloaded", "http_status": 503, "latency_ms": self.year.between(90, 400) })
             }
             _ => {
-                let (tokens, cost) = self.usage(chat.offer);
-                json!({ "tokens": tokens, "cost": cost, "latency_ms": self.latency(chat.offer) })
+                let (tokens, cost) = self.usage(chat.profile);
+                json!({ "tokens": tokens, "cost": cost, "latency_ms": self.latency(chat.profile) })
             }
         };
         extend(&mut fields, json!({ "status": status }));
@@ -217,20 +259,21 @@ impl Generator<'_> {
         let response =
             format!("Your next payment of {amount}.00 is due on day {day} of the month.");
         let response = (status == "ok").then_some(response.as_str());
-        self.call(chat, time, fields, (&prompt, response))
+        self.call(chat, time, fields, &prompt, response)
     }
 
     fn cache_hit(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
-        let at = usize::try_from(self.year.skewed(0, 5))?;
+        let index = usize::try_from(self.year.skewed(0, 5))?;
         let [first, ..] = FREQUENT;
-        let (prompt, response) = FREQUENT.get(at).copied().unwrap_or(first);
-        let (tokens, cost) = self.usage(chat.offer);
+        let (prompt, response) = FREQUENT.get(index).copied().unwrap_or(first);
+        let (tokens, cost) = self.usage(chat.profile);
         let latency = self.year.skewed(4, 30);
         let fields = json!({ "served_from": "exact", "tokens_saved": tokens, "cost_saved": cost, "latency_ms": latency });
-        self.call(chat, time, fields, (prompt, Some(response)))?;
+        self.call(chat, time, fields, prompt, Some(response))?;
+
         let request = FingerprintFields {
-            model_name: chat.offer.version.model.to_owned(),
-            model_version: chat.offer.version.number.to_owned(),
+            model_name: chat.profile.version.model.to_owned(),
+            model_version: chat.profile.version.number.to_owned(),
             prompt_hash: prompt_hash(prompt),
             temperature: String::new(),
             top_p: String::new(),
@@ -244,30 +287,39 @@ impl Generator<'_> {
     }
 
     fn agent_run(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
-        let span = |step: u64| hex_id(&format!("{}/{step}", chat.trace_id), 16);
-        let percent = self.year.between(70, 140);
-        for (step, (kind, name, parent, start, duration)) in (1..).zip(AGENT_STEPS) {
-            let time = time.plus_millis(start * percent / 100);
+        let span = |step: u64| hex_id(&format!("{}/{step}", chat.trace_id), SPAN_ID_DIGITS);
+        let scale_percent = self.year.between(70, 140);
+
+        for (number, step) in (1..).zip(AGENT_STEPS) {
+            let Step {
+                kind,
+                name,
+                parent,
+                start_ms,
+                duration_ms,
+            } = step;
+            let time = time.plus_millis(start_ms * scale_percent / 100);
             let mut fields = json!({
                 "workflow": "refund",
                 "trace_id": chat.trace_id,
-                "span_id": span(step),
+                "span_id": span(number),
                 "parent_span_id": parent.map(span),
-                "step": step,
+                "step": number,
                 "person": chat.person,
-                "latency_ms": duration * percent / 100,
+                "latency_ms": duration_ms * scale_percent / 100,
                 "status": "ok",
             });
+
             if kind == "inference" {
-                let (tokens, cost) = self.usage(chat.offer);
+                let (tokens, cost) = self.usage(chat.profile);
                 extend(&mut fields, json!({ "tokens": tokens, "cost": cost }));
                 let prompt = format!("{} was charged a late fee twice. Now {name}.", chat.person);
                 let response = "The second fee of 12.00 was a mistake, and is refunded.";
-                self.call(chat, time, fields, (&prompt, Some(response)))?;
+                self.call(chat, time, fields, &prompt, Some(response))?;
             } else {
                 extend(&mut fields, json!({ kind: name }));
                 self.year
-                    .add(Actor::Assistant, (&chat.subject, kind), time, fields)?;
+                    .add(Actor::Assistant, &chat.subject, kind, time, fields)?;
             }
         }
         Ok(())
@@ -279,15 +331,17 @@ impl Generator<'_> {
         chat: &Chat,
         time: Micros,
         details: Value,
-        (prompt, response): (&str, Option<&str>),
+        prompt: &str,
+        response: Option<&str>,
     ) -> anyhow::Result<()> {
         self.calls += 1;
-        let version = chat.offer.version;
+        let version = chat.profile.version;
         let verdict = if self.year.chance(40) {
             "redacted"
         } else {
             "passed"
         };
+
         let mut fields = json!({
             "model": version.model,
             "model_version": version.number,
@@ -298,7 +352,7 @@ impl Generator<'_> {
             "workflow": "support-chat",
             "person": chat.person,
             "trace_id": chat.trace_id,
-            "span_id": hex_id(&chat.trace_id, 16),
+            "span_id": hex_id(&chat.trace_id, SPAN_ID_DIGITS),
             "guardrails": [{ "name": "personal-data", "verdict": verdict }],
             "served_from": "fresh",
             "status": "ok",
@@ -311,19 +365,22 @@ impl Generator<'_> {
 
         let call = self
             .year
-            .add(Actor::Assistant, (&chat.subject, "inference"), time, fields)?;
-        let texts = [("prompt", Some(prompt)), ("answer", response)];
-        let contents = texts.into_iter().filter_map(|(role, text)| {
-            Some(NewContent {
-                role: role.to_owned(),
-                media_type: "text/plain; charset=utf-8".to_owned(),
-                value: text?.to_owned().into(),
-            })
-        });
+            .add(Actor::Assistant, &chat.subject, "inference", time, fields)?;
         if let Some(call) = call {
-            call.record.contents.extend(contents);
+            call.record.contents.push(text_content("prompt", prompt));
+            if let Some(response) = response {
+                call.record.contents.push(text_content("answer", response));
+            }
         }
         Ok(())
+    }
+}
+
+fn text_content(role: &str, text: &str) -> NewContent {
+    NewContent {
+        role: role.to_owned(),
+        media_type: "text/plain; charset=utf-8".to_owned(),
+        value: text.to_owned().into(),
     }
 }
 

@@ -64,11 +64,13 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
     let mut groups = "decision,sex,age_band\n".to_owned();
     let mut number = 0;
     let mut current = None;
+
     for age in (0..=DAYS).rev() {
-        if let Some(next) = VERSIONS.into_iter().find(|one| one.since == age) {
+        if let Some(next) = VERSIONS.into_iter().find(|version| version.since == age) {
             release(year, next, current.replace(next))?;
         }
         let Some(version) = current else { continue };
+
         let count = volume(year, age);
         let is_drifted = year.is_last_month(year.day(age));
         for time in year.times(age, count) {
@@ -76,7 +78,7 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
             let loan = Loan::new(year, number, Some(time), is_drifted);
             loan.decide(year, version)?;
             let is_granted = loan.review(year, age)?;
-            loan.conclude(year, is_granted)?;
+            loan.add_outcome(year, is_granted)?;
             // An erasure does not reach this file, so it leaves the erased applicant out.
             if number != ERASED {
                 loan.write_groups(&mut groups)?;
@@ -124,8 +126,8 @@ fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyh
 
 /// Returns the number of applications on a day. The business grows, and weekends are quieter.
 fn volume(year: &mut Year, age: u64) -> u64 {
-    let grown = (DAYS - age.max(FULL_VOLUME_SINCE)) * 100 / (DAYS - FULL_VOLUME_SINCE);
-    let weekday = 3 + 19 * grown.pow(4) / 100_u64.pow(4);
+    let growth_percent = (DAYS - age.max(FULL_VOLUME_SINCE)) * 100 / (DAYS - FULL_VOLUME_SINCE);
+    let weekday = 3 + 19 * growth_percent.pow(4) / 100_u64.pow(4);
     let usual = if year.is_weekend(age) {
         weekday * 3 / 5
     } else {
@@ -192,12 +194,14 @@ impl Loan {
 
     fn decide(&self, year: &mut Year, version: Version) -> anyhow::Result<()> {
         let (sex, age_band) = self.groups();
-        let amount = if self.is_large { 50 } else { 2 } + year.skewed(0, 28);
+        let amount_min = if self.is_large { 50 } else { 2 };
+        let amount = amount_min + year.skewed(0, 28);
         let (debt_percent, reason) = if self.is_approved {
             (year.between(8, 38), "within")
         } else {
             (year.between(41, 65), "above")
         };
+
         let fields = json!({
             "model": version.model,
             "model_version": version.number,
@@ -223,18 +227,14 @@ impl Loan {
             "age_band": age_band,
             "explanation": format!("Debt payments are {debt_percent}% of income, {reason} the limit of 40%."),
         });
-        year.add(
-            Actor::Lender,
-            (&self.subject, "decision"),
-            self.time,
-            fields,
-        )?;
+        year.add(Actor::Lender, &self.subject, "decision", self.time, fields)?;
+
         if self.number == UNREVIEWED {
             let officer = Actor::Officer;
             let hold =
                 json!({ "action": "set", "approver": officer.name(), "reason_code": "complaint" });
             let time = self.after(9 * DAY_MS);
-            year.add(officer, (&self.subject, "hold"), time, hold)?;
+            year.add(officer, &self.subject, "hold", time, hold)?;
         }
         Ok(())
     }
@@ -257,27 +257,30 @@ impl Loan {
             "reason_code": is_override.then_some(if is_granted { "income-verified" } else { "undisclosed-debt" }),
             "duration_ms": year.skewed(2 * MINUTE_MS, 25 * MINUTE_MS),
         });
+
         let time = self.after(year.skewed(HOUR_MS, 40 * HOUR_MS));
-        year.add(Actor::Reviewer, (&self.subject, "review"), time, fields)?;
+        year.add(Actor::Reviewer, &self.subject, "review", time, fields)?;
         Ok(is_granted)
     }
 
     /// Adds whether the applicant kept up their payments, here or with another lender.
-    fn conclude(&self, year: &mut Year, is_granted: bool) -> anyhow::Result<()> {
+    fn add_outcome(&self, year: &mut Year, is_granted: bool) -> anyhow::Result<()> {
         if !is_granted && year.chance(250) {
             return Ok(());
         }
 
+        // The prediction comes true as often as its confidence says.
         let pays = year.chance(self.confidence) == self.is_approved;
         let action = match (is_granted, pays) {
             (true, true) => "repaying",
             (true, false) => "in-arrears",
             (false, _) => "bureau-report",
         };
+
         let fields = json!({ "action": action, "truth": pays, "system": "synthetic-core-banking" });
         let time = self.after(year.between(45 * DAY_MS, 75 * DAY_MS));
-        year.add(Actor::Servicing, (&self.subject, "outcome"), time, fields)
-            .map(drop)
+        year.add(Actor::Servicing, &self.subject, "outcome", time, fields)?;
+        Ok(())
     }
 }
 

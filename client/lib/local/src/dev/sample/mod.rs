@@ -6,7 +6,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use anyhow::Context as _;
 use candor_ledger::entry::{Body, Entry};
@@ -46,8 +46,10 @@ struct State {
 pub(super) fn add_tokens(folder: &DevDirectory, cluster: &Cluster) -> anyhow::Result<()> {
     let tenant = &cluster.principal("service-a")?.tenant;
     let rights = [Right::Read, Right::Write, Right::Audit];
-    let add = |actor: Actor| folder.add_token(tenant, actor.name(), &rights);
-    Actor::ALL.into_iter().try_for_each(add)
+    for actor in Actor::ALL {
+        folder.add_token(tenant, actor.name(), &rights)?;
+    }
+    Ok(())
 }
 
 /// Loads the sample data, unless the cluster has it already or has data of the user's own.
@@ -73,10 +75,11 @@ pub(super) async fn load(
 
     let started = Instant::now();
     let mut state = earlier.unwrap_or(State {
-        end: SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs(),
+        end: candor_runtime::now().as_seconds(),
         complete: false,
     });
     write_atomically(&path, &serde_json::to_string(&state)?)?;
+
     reporter.notice("sample      loading a synthetic year; --no-sample-data leaves it out");
     let mut year = Year::until(Micros::from_millis(state.end * 1_000));
     let mut groups = lender::generate(&mut year)?;
@@ -87,6 +90,7 @@ pub(super) async fn load(
     upload::run(folder, year.records, earlier.is_some()).await?;
     cluster.settle().await?;
     write_console_files(folder, &groups)?;
+
     state.complete = true;
     write_atomically(&path, &serde_json::to_string(&state)?)?;
     reporter.notice(&format!(
@@ -134,6 +138,7 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
         if path.extension().is_none_or(|name| name != "jsonl") {
             continue;
         }
+
         for line in complete_lines(&fs::read(&path)?) {
             let entry = Entry::parse(line)?;
             if entry.tenant == *tenant && is_other(&entry) {

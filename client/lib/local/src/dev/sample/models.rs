@@ -5,7 +5,7 @@ use candor_ledger::entry::{Model, Subject};
 use candor_records::mandate::{Histogram, Limit, Tail};
 use serde_json::{Value, json};
 
-use super::year::{Actor, HOUR_MS, Year, digest, extend};
+use super::year::{Actor, HOUR_MS, Year, digest};
 
 /// The number of results in a synthetic evaluation.
 const EVALUATED: usize = 3_000;
@@ -50,12 +50,14 @@ impl Version {
         }
 
         let approver = Actor::Approver;
-        let mut approval = json!({ "event": "deployment_approved", "approver": approver.name() });
-        extend(
-            &mut approval,
-            json!({ "artifact": artifact, "mandate": mandate }),
-        );
+        let approval = json!({
+            "event": "deployment_approved",
+            "approver": approver.name(),
+            "artifact": artifact,
+            "mandate": mandate,
+        });
         self.event(year, approver, self.since + 3, approval)?;
+
         match replaces {
             Some(old) => old.event(
                 year,
@@ -75,7 +77,8 @@ impl Version {
         let time = year
             .day(age)
             .plus_millis(year.between(9 * HOUR_MS, 17 * HOUR_MS));
-        year.add(actor, (&subject, "model"), time, fields).map(drop)
+        year.add(actor, &subject, "model", time, fields)?;
+        Ok(())
     }
 }
 
@@ -88,7 +91,11 @@ pub(super) fn reference(
 ) -> anyhow::Result<Value> {
     let values: Vec<_> = std::iter::repeat_with(draw).take(EVALUATED).collect();
     let limit = Limit::of(field, &values, tail, 0.001).map_err(|error| anyhow!(error))?;
-    let bins = Histogram::of(field, &values).map_err(|error| anyhow!(error))?;
-    let bins = Vec::from_iter(with_bins.then(|| bins.to_json()));
+    let histogram = Histogram::of(field, &values).map_err(|error| anyhow!(error))?;
+
+    let mut bins = Vec::new();
+    if with_bins {
+        bins.push(histogram.to_json());
+    }
     Ok(json!({ "data": digest(&values.join("\n")), "bins": bins, "limits": [limit.to_json()] }))
 }

@@ -15,7 +15,7 @@ use candor_services::secrets::read_secret;
 use futures::{StreamExt as _, TryStreamExt as _};
 
 use super::lender::ERASED;
-use super::year::{Actor, Planned, customer};
+use super::year::{Actor, SampleRecord, customer};
 use crate::dev::directory::DevDirectory;
 
 /// Generous, because a debug build on a busy machine is slow.
@@ -32,18 +32,20 @@ const ERASURE_REASON: &str = "gdpr-17";
 /// Adds the records and erases one person. If `is_resumed`, it skips what the ledger has already.
 pub(super) async fn run(
     folder: &DevDirectory,
-    mut records: Vec<Planned>,
+    mut records: Vec<SampleRecord>,
     is_resumed: bool,
 ) -> anyhow::Result<()> {
     for actor in Actor::ALL {
         let client = client(folder, actor)?;
-        let mut own: Vec<_> = records.extract_if(.., |one| one.actor == actor).collect();
+        let mut pending: Vec<_> = records
+            .extract_if(.., |sample| sample.actor == actor)
+            .collect();
         if is_resumed {
-            own = missing(&client, own).await?;
+            pending = without_recorded(&client, pending).await?;
         }
 
-        serve_from_cache(&client, &mut own).await?;
-        let added = add(&client, &own).await;
+        serve_from_cache(&client, &mut pending).await?;
+        let added = add(&client, &pending).await;
         added.with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
         if actor == Actor::Officer {
             erase(&client).await?;
@@ -59,60 +61,73 @@ fn client(folder: &DevDirectory, actor: Actor) -> anyhow::Result<Client> {
     Ok(ClientBuilder::from(settings).build()?)
 }
 
-async fn missing(client: &Client, planned: Vec<Planned>) -> anyhow::Result<Vec<Planned>> {
-    let records: Vec<_> = planned.iter().map(|one| one.record.clone()).collect();
+async fn without_recorded(
+    client: &Client,
+    samples: Vec<SampleRecord>,
+) -> anyhow::Result<Vec<SampleRecord>> {
+    let records: Vec<_> = sample.iter().map(|sample| sample.record.clone()).collect();
     let mut deduplicator = Deduplicator::new(client.clone());
     let exist = deduplicator.find_imported(&records, |_| Vec::new()).await?;
-    let missing = planned.into_iter().zip(exist).filter(|(_, exists)| !exists);
-    Ok(missing.map(|(one, _)| one).collect())
+    let missing = samples.into_iter().zip(exist).filter(|(_, exists)| !exists);
+    Ok(missing.map(|(sample, _)| sample).collect())
 }
 
 /// Reads the response of each cache hit from the cache, so that its record cites a real entry.
-async fn serve_from_cache(client: &Client, records: &mut [Planned]) -> anyhow::Result<()> {
-    let hits = records
-        .iter_mut()
-        .filter_map(|one| Some((one.hit.as_ref()?, &mut one.record)));
-    let (hits, calls): (Vec<_>, Vec<_>) = hits.unzip();
-    let distinct = hits.iter().map(|hit| ((&hit.0.model_version, hit.1), *hit));
-    for (request, response) in distinct.collect::<BTreeMap<_, _>>().into_values() {
+async fn serve_from_cache(client: &Client, records: &mut [SampleRecord]) -> anyhow::Result<()> {
+    let mut hits = Vec::new();
+    let mut calls = Vec::new();
+    let mut distinct = BTreeMap::new();
+    for sample in records {
+        if let Some((request, response)) = &sample.hit {
+            hits.push(request);
+            calls.push(&mut sample.record);
+            distinct.insert((&request.model_version, response), (request, response));
+        }
+    }
+
+    for (request, response) in distinct.into_values() {
         if let Lookup::Miss(_) = client.get(request, GetOptions::default()).await? {
             let item = SetItem::new(request, response, CACHE_TTL)?;
-            let stored = client.set_batch(vec![item], None, None).await?;
-            stored.into_iter().try_for_each(|one| one.map(drop))?;
+            for outcome in client.set_batch(vec![item], None, None).await? {
+                outcome?;
+            }
         }
     }
 
     let mut requests: Vec<&(dyn Fields + Sync)> = Vec::new();
-    for (request, _) in hits {
+    for request in hits {
         requests.push(request);
     }
     let lookups = client.get_batch(&requests, GetOptions::default()).await?;
+
     for (call, lookup) in calls.into_iter().zip(lookups) {
         let Lookup::Hit(hit) = lookup? else {
             bail!("a response that was just cached is missing");
         };
 
-        let about = hit.provenance();
-        let fingerprint = format!("sha3-256:{}", about.fingerprint.to_hex());
+        let provenance = hit.provenance();
+        let fingerprint = format!("sha3-256:{}", provenance.fingerprint.to_hex());
         let fields = &mut call.record;
         fields.insert("fingerprint".to_owned(), fingerprint.into());
         fields.insert(
             "read_seq".to_owned(),
-            Value::Int(about.read_seq.0.try_into()?),
+            Value::Int(provenance.read_seq.0.try_into()?),
         );
     }
     Ok(())
 }
 
-async fn add(client: &Client, records: &[Planned]) -> Result<(), candor_client::Error> {
+async fn add(client: &Client, records: &[SampleRecord]) -> Result<(), candor_client::Error> {
     let options = ChangeOptions {
         wait_for: Some(WaitFor::Committed),
         ..ChangeOptions::default()
     };
     let batches = futures::stream::iter(records.chunks(BATCH_RECORDS)).map(async |batch| {
-        let batch = batch.iter().map(|one| one.record.clone()).collect();
+        let batch = batch.iter().map(|sample| sample.record.clone()).collect();
         let outcomes = client.add_records(batch, options).await;
-        outcomes.into_iter().try_for_each(|one| one.map(drop))
+        outcomes
+            .into_iter()
+            .try_for_each(|outcome| outcome.map(drop))
     });
     batches.buffered(CONCURRENT_BATCHES).try_collect().await
 }
@@ -132,12 +147,12 @@ async fn erase(client: &Client) -> anyhow::Result<()> {
         return Ok(());
     }
 
-    let own = Search {
+    let by_person = Search {
         person: Some(person),
         ..Search::default()
     };
-    for found in client.find_records(&own).await?.entries {
-        let (subject, Body::RecordAdd(record)) = (&found.entry.subject, &found.entry.body) else {
+    for event in client.find_records(&by_person).await?.entries {
+        let (subject, Body::RecordAdd(record)) = (&event.entry.subject, &event.entry.body) else {
             continue;
         };
 

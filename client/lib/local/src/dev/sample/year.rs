@@ -29,7 +29,7 @@ pub(super) enum Actor {
 }
 
 /// A record, and the actor that adds it.
-pub(super) struct Planned {
+pub(super) struct SampleRecord {
     pub(super) actor: Actor,
     pub(super) record: NewRecord,
     /// The request and response, if this is a call that the cache serves.
@@ -39,7 +39,7 @@ pub(super) struct Planned {
 /// The records of the year that ends at a given time.
 pub(super) struct Year {
     pub(super) end: Micros,
-    pub(super) records: Vec<Planned>,
+    pub(super) records: Vec<SampleRecord>,
     random: Xoshiro256PlusPlus,
 }
 
@@ -88,9 +88,16 @@ impl Year {
 
     /// Returns whether a time is in the last complete calendar month.
     pub(super) fn is_last_month(&self, time: Micros) -> bool {
-        let month = |time: Micros| time.to_string().chars().take(7).collect::<String>();
-        let mut months = (0..=31).map(|age| month(self.day(age)));
-        months.find(|one| *one != month(self.end)) == Some(month(time))
+        let month = |time: Micros| {
+            time.to_string()
+                .chars()
+                .take("YYYY-MM".len())
+                .collect::<String>()
+        };
+        let last_month = (0..=31)
+            .map(|age| month(self.day(age)))
+            .find(|earlier| *earlier != month(self.end));
+        last_month == Some(month(time))
     }
 
     /// Returns ascending times within a day, most of them around noon. None is after the end.
@@ -123,10 +130,11 @@ impl Year {
     pub(super) fn add(
         &mut self,
         actor: Actor,
-        (subject, kind): (&Subject, &str),
+        subject: &Subject,
+        kind: &str,
         occurred: impl Into<Option<Micros>>,
         mut fields: Value,
-    ) -> anyhow::Result<Option<&mut Planned>> {
+    ) -> anyhow::Result<Option<&mut SampleRecord>> {
         extend(&mut fields, json!({ "environment": "synthetic" }));
         match occurred.into() {
             Some(time) if time > self.end => return Ok(None),
@@ -135,7 +143,7 @@ impl Year {
         }
 
         let schema = candor_records::schema_of(kind);
-        self.records.push(Planned {
+        self.records.push(SampleRecord {
             actor,
             record: NewRecord::new(subject.clone(), kind, &schema, &fields.to_string())?,
             hit: None,
