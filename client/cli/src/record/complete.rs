@@ -54,7 +54,7 @@ pub(super) struct EvidenceArgs {
 }
 
 /// The arguments of `find` that apply here.
-pub(super) struct Find<'a> {
+pub(super) struct FindOptions<'a> {
     /// The filters, or `None` if one of them is no name.
     pub(super) search: Option<Search>,
     pub(super) limit: usize,
@@ -66,7 +66,7 @@ impl EvidenceArgs {
     pub(super) fn run(
         &self,
         path: &Path,
-        find: &Find<'_>,
+        find: &FindOptions<'_>,
         output: Output,
     ) -> anyhow::Result<ExitCode> {
         let (file, report) = session::block_on(async {
@@ -75,12 +75,14 @@ impl EvidenceArgs {
             if let Some(entries) = self.entries.clone() {
                 query = query.within(entries);
             }
+
             let file = self.fetch(&client, &query, find.connection).await?;
             let expected = query.expected(client.key_ring());
             let report =
                 verify_index_evidence(&file, client.policy(), &expected, &AuditOptions::default());
             Ok((file, report))
         })?;
+
         let text = file.render();
         ensure!(
             text.len() <= EVIDENCE_LEN_MAX,
@@ -88,13 +90,15 @@ impl EvidenceArgs {
              ledger at a time (`--entries FROM..TO`)",
             text.len()
         );
+
         write_file(path, text.as_bytes())?;
-        print(&file, &report, (path, find), output)
+        print(&file, &report, path, find, output)
     }
 
     async fn query(&self, client: &Client, search: Option<&Search>) -> anyhow::Result<IndexQuery> {
         let search = search.filter(|search| search.actor.is_none() && search.kind.is_none());
         let search = search.ok_or_else(|| Usage(ONE_NAME.to_owned()))?;
+
         let version = search.model_version.as_deref();
         let fingerprint = match &self.fingerprint {
             Some(text) => Some(session::fingerprint(client, text).await?),
@@ -110,6 +114,7 @@ impl EvidenceArgs {
                 .map(|model| IndexQuery::model(model, version)),
             fingerprint.map(IndexQuery::fingerprint),
         ];
+
         let mut queries = queries.into_iter().flatten();
         match (queries.next(), queries.next()) {
             (Some(query), None) => Ok(query),
@@ -131,7 +136,11 @@ impl EvidenceArgs {
 
         let options =
             IndexOptions::new(self.endpoint(connection)?).anchors(self.anchors.options()?);
-        let has_checker = client.policy().witnesses().iter().any(|it| it.is_checker);
+        let has_checker = client
+            .policy()
+            .witnesses()
+            .iter()
+            .any(|witness| witness.is_checker);
         if has_checker && self.anchors.wait_for_witness.is_none() {
             eprintln!("waiting for a checker to recompute the index");
             match client
@@ -149,8 +158,9 @@ impl EvidenceArgs {
     fn endpoint(&self, connection: &Connection) -> anyhow::Result<String> {
         let variable = std::env::var(INDEX_VARIABLE)
             .ok()
-            .filter(|it| !it.is_empty());
+            .filter(|value| !value.is_empty());
         let configured = candor_client::Connection::read(&connection.file()?)?.index;
+
         let missing = || {
             Usage(format!(
                 "the index service is unknown: set `index` in the client configuration, --index or \
@@ -169,7 +179,8 @@ impl EvidenceArgs {
 fn print(
     file: &IndexEvidence,
     report: &IndexReport,
-    (path, find): (&Path, &Find<'_>),
+    path: &Path,
+    find: &FindOptions<'_>,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let matches = report.matches.as_deref().unwrap_or_default();
@@ -217,10 +228,11 @@ fn print(
             ));
         }
 
-        report.summary().iter().for_each(|line| text.push(line));
+        for line in report.summary() { text.push(line); }
         if report.recomputed_by.is_empty() && !file.outside.heads.is_empty() {
             text.push("the file has cosigned heads: the auditor's policy may list a checker among their signers");
         }
+
         text.push(format_args!(
             "wrote {}",
             escaped(&path.display().to_string())
@@ -237,9 +249,12 @@ fn parse_entries(text: &str) -> Result<RangeInclusive<Seq>, String> {
             text.parse().ok()
         }
     };
+
     let range = text
         .split_once("..")
         .and_then(|(from, to)| Some(Seq(bound(from, 0)?)..=Seq(bound(to, u64::MAX)?)));
-    let expected = || "expected two ascending positions, such as 0..499999 or 500000..".to_owned();
-    range.filter(|range| !range.is_empty()).ok_or_else(expected)
+    match range {
+        Some(range) if !range.is_empty() => Ok(range),
+        _ => Err("expected two ascending positions, such as 0..499999 or 500000..".to_owned()),
+    }
 }

@@ -60,6 +60,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             }
         }
     })?;
+
     let erased = erasure.erased.iter().map(|value| {
         json!({ "what": value.description, "digest": TaggedDigest::sha3(value.digest).to_string(),
                 "entry": recorded_json(&value.recorded) })
@@ -73,25 +74,28 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         "erased": erased.collect::<Vec<_>>(), "remaining": remaining.collect::<Vec<_>>(),
         "not_covered": gaps.collect::<Vec<_>>(),
     });
+
     output.print(fields, || {
         let mut text = Lines::default();
         for value in &erasure.erased {
             text.push(format_args!("erased     {}", value.description));
         }
-
-        if let Some(last) = erasure.erased.last().filter(|_| args.person.is_none()) {
+        if args.person.is_none()
+            && let Some(last) = erasure.erased.last()
+        {
             text.push(recorded_text(&last.recorded));
         }
+
         for item in &erasure.remaining {
             text.push(format_args!("remains    {item}"));
         }
-
         text.push("remains    anything in a backup, until its next run");
         for gap in &erasure.not_covered {
             text.push(format_args!("not covered: {gap}"));
         }
         text.into_text()
     })?;
+
     LostKeys::explain(Gap::ensure_no_missing_key(&erasure.not_covered).map_err(Into::into))?;
     Ok(if erasure.is_blocked() {
         ExitCode::FAILURE
@@ -104,6 +108,7 @@ async fn erase_person(client: &Client, person: &str, args: &Arguments) -> anyhow
     let erasure = client
         .erase_person_partly(person, &args.reason, &args.approver)
         .await?;
+
     if erasure.erased.is_empty() && erasure.remaining.is_empty() {
         LostKeys::explain(Gap::ensure_no_missing_key(&erasure.not_covered).map_err(Into::into))?;
         let gaps = erasure.not_covered.iter();
@@ -123,6 +128,7 @@ async fn erase_subject(client: &Client, text: &str, args: &Arguments) -> anyhow:
         Ok(subject) => subject,
         Err(_) => client.subject(text).await?,
     };
+
     let erasure = client
         .erase_subject(&subject, &args.role, &args.reason, &args.approver)
         .await?;

@@ -13,7 +13,7 @@ use candor_records::{parse_period_end, parse_timestamp};
 use clap::Args;
 use serde_json::json;
 
-use super::complete::{EvidenceArgs, Find};
+use super::complete::{EvidenceArgs, FindOptions};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
@@ -69,7 +69,10 @@ pub(crate) struct Arguments {
 }
 
 /// A search, and the `observed_model` that its results must have.
-type Query = (Search, Option<String>);
+struct Query {
+    search: Search,
+    observed_model: Option<String>,
+}
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(path) = &args.proof.evidence {
@@ -79,7 +82,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         }
 
         let is_by_name = args.observed_model.is_none() && args.from.or(args.to).is_none();
-        let find = Find {
+        let find = FindOptions {
             search: is_by_name.then(|| args.search()),
             limit: args.limit,
             connection: &args.connection,
@@ -91,20 +94,23 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     let queries = args.queries()?;
     let mut matches = Vec::new();
     let mut size = None;
-    let (more, retracted) = session::block_on(async {
+    let (has_more, retracted) = session::block_on(async {
         let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
         for query in &queries {
-            let covered = LostKeys::explain(args.collect(&client, query, &mut matches).await)?;
+            let covered =
+                LostKeys::explain(args.collect_matches(&client, query, &mut matches).await)?;
             size = size.or(covered);
         }
 
         matches.sort_by_key(|recorded| Reverse(recorded.seq()));
         matches.dedup_by_key(|recorded| recorded.seq());
-        let more = matches.len() > args.limit;
+        let has_more = matches.len() > args.limit;
         matches.truncate(args.limit);
+
         let entries: Vec<_> = matches.iter().map(|recorded| &recorded.entry).collect();
-        Ok((more, client.retracted_among(&entries).await?))
+        Ok((has_more, client.retracted_among(&entries).await?))
     })?;
+
     let entries: Result<Vec<serde_json::Value>, _> = matches
         .iter()
         .map(|recorded| serde_json::from_slice(&recorded.line))
@@ -114,18 +120,23 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     });
     let fields = json!({
         "entries": entries?,
-        "more": more,
+        "more": has_more,
         "retracted": retracted.iter().map(|seq| seq.0).collect::<Vec<_>>(),
         "size": size.map(|size| size.0),
     });
+
     output.print(fields, || {
         let mut text = Lines::default();
         for recorded in &matches {
-            let mark = retracted.get(&recorded.seq()).map_or("", |_| "  retracted");
+            let mark = if retracted.contains(&recorded.seq()) {
+                "  retracted"
+            } else {
+                ""
+            };
             text.push(format_args!("{}{mark}", format_match(recorded)));
         }
 
-        let suffix = if more {
+        let suffix = if has_more {
             "; more match, raise --limit to see them"
         } else {
             ""
@@ -159,53 +170,73 @@ impl Arguments {
     fn queries(&self) -> anyhow::Result<Vec<Query>> {
         let search = self.search();
         if self.observed_model.is_some() {
-            return Ok(vec![(search, self.observed_model.clone())]);
+            return Ok(vec![Query {
+                search,
+                observed_model: self.observed_model.clone(),
+            }]);
         }
+
         if search != Search::default() {
             // Providers state the version as part of the model's name in the response.
             let mut rest = search.clone();
-            let observed = rest.model_version.take().or_else(|| rest.model.take());
-            let by_observed = observed.map(|name| (rest, Some(name)));
-            return Ok([(search, None)].into_iter().chain(by_observed).collect());
+            let observed_model = rest.model_version.take().or_else(|| rest.model.take());
+
+            let mut queries = vec![Query {
+                search,
+                observed_model: None,
+            }];
+            if observed_model.is_some() {
+                queries.push(Query {
+                    search: rest,
+                    observed_model,
+                });
+            }
+            return Ok(queries);
         }
 
         if self.from.or(self.to).is_none() {
             let filters = "--decision, --trace, --person, --model, --observed-model, --actor, --kind, --from or --to";
             return Err(Usage(format!("pass at least one filter: {filters}")).into());
         }
+
         Ok(SEARCHED_KINDS
             .iter()
             .map(|kind| Search {
                 kind: Some((*kind).to_owned()),
                 ..Search::default()
             })
-            .map(|search| (search, None))
+            .map(|search| Query {
+                search,
+                observed_model: None,
+            })
             .collect())
     }
 
     /// Adds matches until there is one more than the limit, and returns the checkpoint's size.
-    async fn collect(
+    async fn collect_matches(
         &self,
         client: &Client,
-        (search, observed): &Query,
+        query: &Query,
         matches: &mut Vec<Recorded>,
     ) -> Result<Option<TreeSize>, Error> {
         let range = self.from.unwrap_or(Micros(0))..=self.to.unwrap_or(Micros(u64::MAX));
         let enough = matches.len().saturating_add(self.limit);
-        let mut page = match observed {
-            Some(name) => client.find_by_observed_model(name, search).await?,
-            None => client.find_records(search).await?,
+
+        let mut page = match &query.observed_model {
+            Some(name) => client.find_by_observed_model(name, &query.search).await?,
+            None => client.find_records(&query.search).await?,
         };
         let size = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
+
         loop {
             matches.extend(
                 page.entries
                     .into_iter()
                     .filter(|recorded| range.contains(&recorded.occurred())),
             );
-            match page.next.filter(|_| matches.len() <= enough) {
-                Some(next) => page = client.find_more(&next).await?,
-                None => return Ok(size),
+            match page.next {
+                Some(next) if matches.len() <= enough => page = client.find_more(&next).await?,
+                _ => return Ok(size),
             }
         }
     }
@@ -232,6 +263,7 @@ fn format_match(recorded: &Recorded) -> String {
     let time = time.split('.').next().unwrap_or(&time);
     let details = ["model", "observed_model", "prediction"]
         .map(|name| field(recorded, name).map(|value| format!("  {name}={value}")));
+
     let line = format!(
         "{time}Z {kind:<10} {}{}",
         entry.subject,

@@ -115,7 +115,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         .map_err(|error| Usage(format!("--json: the record {error}")))?;
     typed::set(&args.kind, &schema, &mut fields, &args.fields);
 
-    let subject = subject(&args.subject)?;
+    let subject = parse_subject(&args.subject)?;
     // These come first, because a misspelt name also explains a missing field.
     let names: Vec<_> = fields.keys().map(String::as_str).collect();
     let typos = warnings::about_fields(&args.kind, &schema, &names);
@@ -170,9 +170,9 @@ fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
         eprintln!("warning: {warning}");
     }
 
-    let waiting = change.waiting.iter().map(|it| {
-        json!({ "seq": it.seq.0, "time": it.time.to_string(), "person": it.person, "roles": it.roles,
-                "reason": it.reason, "approver": it.approver })
+    let waiting = change.waiting.iter().map(|erasure| {
+        json!({ "seq": erasure.seq.0, "time": erasure.time.to_string(), "person": erasure.person, "roles": erasure.roles,
+                "reason": erasure.reason, "approver": erasure.approver })
     });
     let mut fields = recorded_json(&change.recorded);
     if let Some(fields) = fields.as_object_mut() {
@@ -194,11 +194,11 @@ fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
 pub(crate) async fn warn_if_irregular(client: &Client, recorded: &Recorded) {
     // The record is in the ledger, so a caller without the right to read it must not see a failure.
     if let Ok(trail) = client.auditlog(&recorded.entry.subject.to_string()).await {
-        let own = trail
-            .irregular_model_events()
-            .into_iter()
-            .filter(|(seq, _)| *seq == recorded.seq());
-        own.for_each(|(_, warning)| eprintln!("warning: {}", escaped(&warning)));
+        for (seq, warning) in trail.irregular_model_events() {
+            if seq == recorded.seq() {
+                eprintln!("warning: {}", escaped(&warning));
+            }
+        }
     }
 }
 
@@ -207,6 +207,7 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
         let client = args.connection.client()?;
         Ok(client.read_content(Seq(args.entry), &args.role).await?)
     })?;
+
     let fields = json!({
         "entry": args.entry,
         "role": args.role,
@@ -224,7 +225,7 @@ fn read(args: &ReadArgs, output: Output) -> anyhow::Result<ExitCode> {
 }
 
 /// Parses a bare decision ID or a subject.
-fn subject(text: &str) -> anyhow::Result<Subject> {
+fn parse_subject(text: &str) -> anyhow::Result<Subject> {
     candor_records::parse_subject(text).map_err(|error| Usage(error).into())
 }
 

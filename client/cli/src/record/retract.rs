@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
 
 /// The imported records in the range.
 #[derive(Default)]
-struct Tally {
+struct Counts {
     /// By kind.
     retracted: BTreeMap<String, u64>,
     already_retracted: u64,
@@ -69,21 +69,23 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         }
     }
 
-    let (actor, tally) = session::block_on(async {
+    let (actor, counts) = session::block_on(async {
         let client = args.connection.client()?;
         let actor = args.importer(&client).await?;
-        let tally = args.retract(&client, &actor).await?;
-        Ok((actor, tally))
+        let counts = args.retract(&client, &actor).await?;
+        Ok((actor, counts))
     })?;
+
     let fields = json!({
         "dry_run": args.dry_run,
         "imported_by": actor,
-        "retracted": tally.retracted,
-        "already_retracted": tally.already_retracted,
-        "remaining": tally.remaining,
+        "retracted": counts.retracted,
+        "already_retracted": counts.already_retracted,
+        "remaining": counts.remaining,
     });
-    output.print(fields, || tally.to_text(&actor, args.dry_run))?;
-    Ok(if tally.remaining.is_empty() {
+    output.print(fields, || counts.to_text(&actor, args.dry_run))?;
+
+    Ok(if counts.remaining.is_empty() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
@@ -93,7 +95,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 impl Arguments {
     /// Returns the actor who imported both ends of the range. That catches most mistyped numbers.
     async fn importer(&self, client: &Client) -> anyhow::Result<String> {
-        let actor_of = async |seq| {
+        let read_actor = async |seq| {
             let found = client.entry(Seq(seq)).await;
             let entry = found
                 .with_context(|| format!("cannot read entry {seq}"))?
@@ -105,8 +107,9 @@ impl Arguments {
             }
             Ok(entry.actor)
         };
-        let first = actor_of(self.first).await?;
-        let last = actor_of(self.last).await?;
+
+        let first = read_actor(self.first).await?;
+        let last = read_actor(self.last).await?;
         if first != last {
             bail!(
                 "the entries are not those of one import: `{first}` added the first, and `{last}` the last"
@@ -116,18 +119,19 @@ impl Arguments {
     }
 
     /// Goes through the actor's records from the newest, which needs no right to audit.
-    async fn retract(&self, client: &Client, actor: &str) -> anyhow::Result<Tally> {
+    async fn retract(&self, client: &Client, actor: &str) -> anyhow::Result<Counts> {
         let search = Search {
             actor: Some(actor.to_owned()),
             ..Search::default()
         };
         let range = Seq(self.first)..=Seq(self.last);
-        let mut tally = Tally::default();
+        let mut counts = Counts::default();
+
         let mut page = client.find_records(&search).await?;
         if page
             .checkpoint
             .as_ref()
-            .is_none_or(|it| !it.size().covers(*range.end()))
+            .is_none_or(|checkpoint| !checkpoint.size().covers(*range.end()))
         {
             bail!(
                 "entry {} is not sealed yet: try again in a moment",
@@ -137,11 +141,12 @@ impl Arguments {
 
         loop {
             let entries = page.entries.iter().map(|item| &item.entry);
-            let mut entries: Vec<_> = entries.filter(|it| range.contains(&it.seq)).collect();
+            let mut entries: Vec<_> = entries.filter(|entry| range.contains(&entry.seq)).collect();
             let retracted = client.retracted_among(&entries).await?;
-            entries.retain(|entry| tally.add(entry, retracted.contains(&entry.seq)));
-            if let (false, Some(reason), Some(approver)) =
-                (self.dry_run, &self.reason, &self.approver)
+            entries.retain(|entry| counts.add(entry, retracted.contains(&entry.seq)));
+            if !self.dry_run
+                && let Some(reason) = &self.reason
+                && let Some(approver) = &self.approver
             {
                 client
                     .retract(&entries, reason, approver, ChangeOptions::default())
@@ -151,50 +156,57 @@ impl Arguments {
             let is_done = page
                 .entries
                 .last()
-                .is_some_and(|it| it.seq() <= *range.start());
-            match page.next.filter(|_| !is_done) {
-                Some(next) => page = client.find_more(&next).await?,
-                None => return Ok(tally),
+                .is_some_and(|oldest| oldest.seq() <= *range.start());
+            match page.next {
+                Some(next) if !is_done => page = client.find_more(&next).await?,
+                _ => return Ok(counts),
             }
         }
     }
 }
 
-impl Tally {
+impl Counts {
     /// Counts an entry, and returns whether it is to be retracted.
     fn add(&mut self, entry: &Entry, is_retracted: bool) -> bool {
         let Some(kind) = imported_kind(entry) else {
             return false;
         };
-        let is_due = is_retractable(entry) && !is_retracted;
-        *match (is_retracted, is_due) {
-            (true, _) => &mut self.already_retracted,
-            (_, true) => self.retracted.entry(kind.to_owned()).or_default(),
-            _ => self.remaining.entry(kind.to_owned()).or_default(),
-        } += 1;
-        is_due
+
+        if is_retracted {
+            self.already_retracted += 1;
+            false
+        } else if is_retractable(entry) {
+            *self.retracted.entry(kind.to_owned()).or_default() += 1;
+            true
+        } else {
+            *self.remaining.entry(kind.to_owned()).or_default() += 1;
+            false
+        }
     }
 
     fn to_text(&self, actor: &str, is_dry_run: bool) -> String {
-        let describe = |kinds: &BTreeMap<String, u64>, what: &str| {
-            let each = kinds.iter();
-            let each = each.map(|(kind, count)| format!("{} {}", Count(*count), escaped(kind)));
+        let describe = |kinds: &BTreeMap<String, u64>, outcome: &str| {
             let total = Count(kinds.values().sum());
-            let each = each.collect::<Vec<_>>();
-            if each.is_empty() {
-                return format!("{total} {what}");
+            let by_kind: Vec<_> = kinds
+                .iter()
+                .map(|(kind, count)| format!("{} {}", Count(*count), escaped(kind)))
+                .collect();
+            if by_kind.is_empty() {
+                return format!("{total} {outcome}");
             }
-            format!("{total} {what} ({})", each.join(", "))
+            format!("{total} {outcome} ({})", by_kind.join(", "))
         };
-        let what = if is_dry_run {
+
+        let outcome = if is_dry_run {
             "would be retracted"
         } else {
             "retracted"
         };
+
         let mut text = Lines::default();
         text.push(format_args!(
             "{}, {} already retracted; imported by {}",
-            describe(&self.retracted, what),
+            describe(&self.retracted, outcome),
             Count(self.already_retracted),
             escaped(actor)
         ));

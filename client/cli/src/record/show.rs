@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::bail;
-use candor_client::{Client, Recorded, Search, Story};
+use candor_client::{Client, ErrorCode, Recorded, Search, Story};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
@@ -75,9 +75,10 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     };
 
     args.write_files(first)?;
+
     let mut text = Lines::default();
-    let mut all = Vec::new();
-    let mut found = Vec::new();
+    let mut timelines_json = Vec::new();
+    let mut matches_json = Vec::new();
     for record in &matches.records {
         let name = args.matching_field(record);
         let subject = record.entry.subject.to_string();
@@ -87,25 +88,25 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             "{id} is the {name} of entry {seq} in {}",
             escaped(&subject)
         ));
-        found.push(json!({ "entry": seq.0, "field": name, "subject": subject }));
+        matches_json.push(json!({ "entry": seq.0, "field": name, "subject": subject }));
     }
-
     if matches.more {
         text.push("more decisions match, raise --limit to see them");
     }
-    for (at, timeline) in timelines.iter().enumerate() {
-        if at > 0 || !found.is_empty() {
+
+    for (index, timeline) in timelines.iter().enumerate() {
+        if index > 0 || !matches_json.is_empty() {
             text.push("");
         }
         let (fields, timeline) = args.judge.add_to(timeline, render(timeline)?);
         text.push(timeline.trim_end_matches('\n'));
-        all.push(fields);
+        timelines_json.push(fields);
     }
 
-    let mut fields = all.remove(0);
+    let mut fields = timelines_json.remove(0);
     if let Some(fields) = fields.as_object_mut() {
-        fields.insert("matches".to_owned(), found.into());
-        fields.insert("other_timelines".to_owned(), all.into());
+        fields.insert("matches".to_owned(), matches_json.into());
+        fields.insert("other_timelines".to_owned(), timelines_json.into());
         fields.insert("more".to_owned(), matches.more.into());
     }
     output.print(fields, || text.into_text())
@@ -117,13 +118,14 @@ impl Arguments {
     async fn read(&self) -> anyhow::Result<(Vec<Story>, Matches)> {
         let id = self.subject.trim();
         let is_subject = id.starts_with("decision:") || id.starts_with("model:");
-        let named = match candor_records::parse_subject(id) {
+        let named_subject = match candor_records::parse_subject(id) {
             Err(error) if is_subject || id.is_empty() => return Err(Usage(error).into()),
             parsed => parsed.ok(),
         };
+
         let client = self.connection.client()?;
         let mut timelines = Vec::new();
-        if let Some(subject) = &named {
+        if let Some(subject) = &named_subject {
             timelines.extend(self.timeline(&client, subject).await?);
         }
 
@@ -131,10 +133,12 @@ impl Arguments {
         if is_subject || (wants_files && !timelines.is_empty()) {
             return Ok((timelines, Matches::default()));
         }
+
         let mut matches = self.matches(&client, id, timelines.is_empty()).await?;
-        let is_other = |subject: &Subject| Some(subject) != named.as_ref();
+        let is_other = |subject: &Subject| Some(subject) != named_subject.as_ref();
         matches.subjects.retain(is_other);
         matches.records.retain(|item| is_other(&item.entry.subject));
+
         if wants_files && (matches.subjects.len() > 1 || matches.more) {
             let subjects = matches.subjects.iter().map(ToString::to_string);
             bail!(
@@ -150,9 +154,14 @@ impl Arguments {
         Ok((timelines, matches))
     }
 
-    async fn matches(&self, client: &Client, id: &str, or_trace: bool) -> anyhow::Result<Matches> {
+    async fn matches(
+        &self,
+        client: &Client,
+        id: &str,
+        falls_back_to_trace: bool,
+    ) -> anyhow::Result<Matches> {
         let mut page = client.find_by_id(id).await?;
-        if page.entries.is_empty() && or_trace {
+        if page.entries.is_empty() && falls_back_to_trace {
             let search = Search {
                 trace_id: Some(id.to_owned()),
                 ..Search::default()
@@ -191,13 +200,19 @@ impl Arguments {
 
     async fn timeline(&self, client: &Client, subject: &Subject) -> anyhow::Result<Option<Story>> {
         let mut story = match client.story(subject, self.contents).await {
-            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => return Ok(None),
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
+                return Ok(None);
+            }
             story => story?,
         };
         if self.raw {
             read_raw_streams(client, &mut story).await?;
         }
-        Ok((!story.trail.entries.is_empty() || !story.results.is_empty()).then_some(story))
+
+        if story.trail.entries.is_empty() && story.results.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(story))
     }
 
     fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
@@ -210,6 +225,7 @@ impl Arguments {
             let evidence = timeline.trail.evidence(&[])?;
             self.anchors.attach(&client, evidence).await
         })?;
+
         if let Some(path) = &self.evidence {
             write_file(path, file.render().as_bytes())?;
             eprintln!(
@@ -257,6 +273,7 @@ fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
         json!({ "entry": seq.0, "role": role, "media_type": content.media_type,
                 "text": std::str::from_utf8(&content.value).ok(), "len": content.value.len() })
     });
+
     let fields = json!({
         "subject": timeline.trail.subject.to_string(),
         "events": events.collect::<Result<Vec<_>, _>>()?,

@@ -101,17 +101,20 @@ impl MappingFlags {
             Some(path) => Mapping::parse(&session::read_text(path)?)
                 .map_err(|error| Usage(format!("invalid mapping `{}`: {error}", path.display())))?,
         };
+
         let mut flags = Mapping::default();
         flags.preset.clone_from(&self.preset);
         flags.kind.clone_from(&self.kind);
-        flags.map = grouped(&self.map);
+        flags.map = group_by_key(&self.map);
         flags.set = self.set.iter().cloned().collect();
         flags.id_prefix.clone_from(&self.id_prefix);
-        flags.generate_ids = self.generate_ids.then_some(true);
+        if self.generate_ids {
+            flags.generate_ids = Some(true);
+        }
         flags.without.clone_from(&self.without);
         flags.permanent.clone_from(&self.permanent);
         flags.ignore.clone_from(&self.ignore);
-        flags.only = grouped(&self.only);
+        flags.only = group_by_key(&self.only);
         flags.timezone.clone_from(&self.timezone);
         flags.dates = self.dates.map(|order| match order {
             DateOrderFlag::DayFirst => DateOrder::DayFirst,
@@ -126,11 +129,12 @@ impl MappingFlags {
         flags.encoding.clone_from(&self.encoding);
         flags.sheet.clone_from(&self.sheet);
         flags.rows = self.rows.clone().map(Alternatives::One);
+
         Ok(flags.over(file))
     }
 }
 
-fn grouped(pairs: &[(String, String)]) -> BTreeMap<String, Alternatives> {
+fn group_by_key(pairs: &[(String, String)]) -> BTreeMap<String, Alternatives> {
     let mut groups: BTreeMap<String, Alternatives> = BTreeMap::new();
     for (key, value) in pairs {
         groups

@@ -2,26 +2,18 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Arc;
 
-use clap::Args;
+use candor_import::{Choices, Input, OnChange, Progress, Reporter};
+use clap::{Args, ValueEnum};
+use indicatif::ProgressBar;
 
 use crate::common::error::Usage;
-use crate::common::output::{Output, write_file};
+use crate::common::output::{Output, progress_bar, write_file};
 use crate::common::session::{self, Connection};
 
-mod batch;
-mod check;
 mod flags;
-mod input;
-mod lock;
-mod preflight;
-mod preview;
-mod retry;
-mod summary;
-mod upload;
-
-use check::Choices;
-use input::Input;
+mod print;
 
 /// Import records from CSV, JSON, JSON Lines, xlsx or Parquet files.
 ///
@@ -50,12 +42,40 @@ pub(crate) struct Arguments {
     /// Write the mapping options to this file, for use with --mapping.
     #[arg(long, value_name = "FILE")]
     save_mapping: Option<PathBuf>,
-    #[command(flatten)]
-    choices: Choices,
+    /// What to do with a row that differs from the record of the same decision.
+    #[arg(long, value_enum, value_name = "ACTION", default_value_t = OnChangeFlag::Reject)]
+    on_change: OnChangeFlag,
+    /// Add rows to the decisions that have their IDs, even if those name another model or person.
+    #[arg(long)]
+    merge: bool,
     #[command(flatten)]
     flags: flags::MappingFlags,
     #[command(flatten)]
     connection: Connection,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum OnChangeFlag {
+    /// Report the row, add nothing of it, and exit with 1.
+    Reject,
+    /// Report the row, and add only a review or an outcome that is new.
+    Skip,
+    /// Add it as a further record of the decision.
+    Add,
+}
+
+impl Arguments {
+    fn choices(&self) -> Choices {
+        let on_change = match self.on_change {
+            OnChangeFlag::Reject => OnChange::Reject,
+            OnChangeFlag::Skip => OnChange::Skip,
+            OnChangeFlag::Add => OnChange::Add,
+        };
+        Choices {
+            on_change,
+            merge: self.merge,
+        }
+    }
 }
 
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
@@ -73,15 +93,47 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         write_file(path, mapping.to_toml().as_bytes())?;
     }
 
+    let reporter: Arc<dyn Reporter> = Arc::new(StderrReporter);
     session::block_on(async {
         if args.dry_run {
-            return preview::run(&inputs, &mapping, &args.connection, output);
+            let client = if args.connection.is_configured() {
+                Some(args.connection.client()?)
+            } else {
+                None
+            };
+            let dry_run = candor_import::dry_run(&inputs, &mapping, client, &reporter)?;
+            return print::dry_run(&dry_run, output);
         }
-        // The budget protects a cluster from many callers. An import is one, and waits its turn.
+
+        // The retry budget protects a cluster from many callers. An import is a single one.
         let builder = args.connection.builder(args.connection.settings()?)?;
         let client = builder.retries_max(u32::MAX).build()?;
         let client = client.with_permanent_fields(&mapping.permanent);
-        let upload = upload::run(&client, inputs.into(), args.choices);
-        Box::pin(upload).await?.print(output)
+        let upload = candor_import::upload(&client, inputs.into(), args.choices(), &reporter);
+        print::summary(&Box::pin(upload).await?, output)
     })
+}
+
+struct StderrReporter;
+
+impl Reporter for StderrReporter {
+    fn notice(&self, text: &str) {
+        eprintln!("{text}");
+    }
+
+    fn start_progress(&self, label: &'static str, rows: u64) -> Box<dyn Progress> {
+        Box::new(RowProgress(progress_bar(rows, label)))
+    }
+}
+
+struct RowProgress(ProgressBar);
+
+impl Progress for RowProgress {
+    fn advance(&self, rows: u64) {
+        self.0.inc(rows);
+    }
+
+    fn finish(&self) {
+        self.0.finish_and_clear();
+    }
 }

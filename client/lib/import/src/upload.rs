@@ -11,20 +11,19 @@ use std::mem;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{ChangeOptions, Client, Error, NewRecord, PreparedRecords, WaitFor};
+use candor_client::{ChangeOptions, Client, Error, ErrorCode, NewRecord, PreparedRecords, WaitFor};
 use candor_ledger::ids::Seq;
-use indicatif::ProgressBar;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::batch::{self, Batch};
-use super::check::{Checker, Choices, Fate, OnChange};
-use super::input::Input;
-use super::lock::{ImportLock, Lease};
-use super::preflight;
-use super::retry::Retries;
-use super::summary::Summary;
-use crate::common::output;
+use crate::batch::{self, Batch};
+use crate::check::{Checker, Choices, Disposition, OnChange};
+use crate::input::Input;
+use crate::lock::{ImportLock, Lease};
+use crate::preflight;
+use crate::retry::Retries;
+use crate::summary::Summary;
+use crate::{Progress, Reporter};
 
 struct Upload<'c> {
     client: &'c Client,
@@ -32,17 +31,18 @@ struct Upload<'c> {
     choices: Choices,
     lock: ImportLock,
     /// The checker of the preflight, with the version of the lease under which it is up to date.
-    checked: Option<(u64, Checker)>,
+    preflight_checker: Option<(u64, Checker)>,
     unread: mpsc::Receiver<Batch>,
     /// The batches that an interruption has left, by their number.
     postponed: BTreeMap<u64, Batch>,
     retries: Retries,
     summary: Summary,
-    progress: ProgressBar,
+    reporter: &'c dyn Reporter,
+    progress: Box<dyn Progress>,
 }
 
 /// A write in flight.
-struct Write {
+struct PendingWrite {
     lease: Lease,
     /// Without its records, which the task returns.
     batch: Batch,
@@ -62,28 +62,38 @@ impl From<Error> for Interruption {
     }
 }
 
-pub(super) async fn run(
+/// Imports the files. If the summary has questions, nothing was added.
+pub async fn upload(
     client: &Client,
     inputs: Arc<[Input]>,
     choices: Choices,
+    reporter: &Arc<dyn Reporter>,
 ) -> anyhow::Result<Summary> {
-    let mut lock = ImportLock::start(client);
-    let mut retries = Retries::new();
-    let mut summary = Summary::new(&inputs);
+    let mut lock = ImportLock::start(client, reporter);
+    let mut retries = Retries::new(Arc::clone(reporter));
+    let mut summary = Summary::new(&inputs, reporter);
     summary.rejects_changes = choices.on_change == OnChange::Reject;
+
     let version = loop {
         match lock.lease().await {
             Ok(lease) => break lease.version,
             Err(error) => retries.pause(error).await?,
         }
     };
-    retries.note_progress();
+    retries.record_progress();
     summary.restart_clock();
 
     let mut checker = Checker::new(client, &inputs, choices);
-    let outcome = preflight::run(&inputs, &mut checker, &mut retries, &mut summary).await;
+    let outcome = preflight::run(
+        &inputs,
+        &mut checker,
+        &mut retries,
+        &mut summary,
+        reporter.as_ref(),
+    )
+    .await;
     if outcome.is_err() || summary.has_questions() {
-        // Otherwise it expires.
+        // If the release fails, the lease expires by itself.
         let _ = lock.release().await;
         return outcome.map(|()| summary);
     }
@@ -94,13 +104,15 @@ pub(super) async fn run(
         inputs,
         choices,
         lock,
-        checked: Some((version, checker)),
+        preflight_checker: Some((version, checker)),
         unread,
         postponed: BTreeMap::new(),
         retries,
-        progress: output::progress_bar(summary.rows, "rows"),
+        reporter: reporter.as_ref(),
+        progress: reporter.start_progress("rows", summary.rows),
         summary,
     };
+
     let summary = upload.run().await?;
     reader.await??;
     Ok(summary)
@@ -109,10 +121,10 @@ pub(super) async fn run(
 impl Upload<'_> {
     async fn run(mut self) -> anyhow::Result<Summary> {
         let uploaded = self.add_all().await;
-        self.progress.finish_and_clear();
+        self.progress.finish();
         if let Err(error) = uploaded {
             let _ = self.lock.release().await;
-            return Err(self.stopped(error));
+            return Err(self.with_resume_hint(error));
         }
 
         while let Err(error) = self.lock.release().await {
@@ -127,44 +139,56 @@ impl Upload<'_> {
             match self.add_under_one_lease().await {
                 Ok(()) => return Ok(()),
                 Err(Interruption::Failed(error)) => self.retries.pause(error).await?,
-                Err(Interruption::LockLost) => eprintln!(
-                    "the import's lock had expired: looking again for records that are present"
+                Err(Interruption::LockLost) => self.reporter.notice(
+                    "the import's lock had expired: looking again for records that are present",
                 ),
             }
         }
     }
 
-    fn stopped(&self, error: Error) -> anyhow::Error {
-        let next = self.postponed.values().find_map(|it| it.origins.first());
-        let place = next.map(|it| format!(" at {}", self.summary.describe(it.position)));
-        let place = place.unwrap_or_default();
-        let added = self
-            .summary
-            .entries
-            .map(|(first, last)| format!(", after adding entries {first} to {last}"));
-        let added = added.unwrap_or_default();
-        let context = format!("the import stopped{place}{added}: run it again to resume");
+    fn with_resume_hint(&self, error: Error) -> anyhow::Error {
+        let next = self
+            .postponed
+            .values()
+            .find_map(|batch| batch.sources.first());
+        let location = match next {
+            Some(source) => format!(" at {}", self.summary.describe(source.position)),
+            None => String::new(),
+        };
+        let added = match self.summary.entries {
+            Some((first, last)) => format!(", after adding entries {first} to {last}"),
+            None => String::new(),
+        };
+
+        let context = format!("the import stopped{location}{added}: run it again to resume");
         anyhow::Error::from(error).context(context)
     }
 
     async fn add_under_one_lease(&mut self) -> Result<(), Interruption> {
         let version = self.lock.lease().await?.version;
-        let mut checker = match self.checked.take() {
-            Some((lease, checker)) if lease == version => checker,
+        let mut checker = match self.preflight_checker.take() {
+            Some((checked_version, checker)) if checked_version == version => checker,
             _ => Checker::new(self.client, &self.inputs, self.choices),
         };
+
         let mut write = None;
         while let Some(mut batch) = self.next_batch().await {
-            let outcome = self.check(&mut batch, &mut checker, &mut write).await;
+            let check_result = self.check(&mut batch, &mut checker, &mut write).await;
             let prepared = self.client.prepare_records(mem::take(&mut batch.records));
+
             let ready = async {
-                self.finish(write.take()).await.and(outcome)?;
+                // Even after a failed check, the outcomes of the write in flight must be counted.
+                self.finish_write(write.take()).await?;
+                check_result?;
+
                 let lease = self.lock.lease().await?;
-                let is_unbroken = lease.version == version;
-                is_unbroken.then_some(lease).ok_or(Interruption::LockLost)
+                if lease.version != version {
+                    return Err(Interruption::LockLost);
+                }
+                Ok(lease)
             };
             match ready.await {
-                Ok(lease) => write = Some(self.start(prepared, batch, lease)),
+                Ok(lease) => write = Some(self.start_write(prepared, batch, lease)),
                 Err(interruption) => {
                     batch.records = prepared.into_records();
                     self.postponed.insert(batch.number, batch);
@@ -172,7 +196,7 @@ impl Upload<'_> {
                 }
             }
         }
-        Ok(self.finish(write).await?)
+        Ok(self.finish_write(write).await?)
     }
 
     async fn next_batch(&mut self) -> Option<Batch> {
@@ -181,11 +205,11 @@ impl Upload<'_> {
         }
 
         let mut batch = self.unread.recv().await?;
-        let tally = mem::take(&mut batch.tally);
-        self.progress.inc(tally.rows);
-        self.summary.note(tally.notes);
-        self.summary.skipped += tally.skipped;
-        for (position, error) in tally.rejected {
+        let stats = mem::take(&mut batch.stats);
+        self.progress.advance(stats.rows);
+        self.summary.add_notes(stats.notes);
+        self.summary.skipped += stats.skipped;
+        for (position, error) in stats.rejected {
             self.summary.reject(position, error);
         }
         Some(batch)
@@ -196,43 +220,54 @@ impl Upload<'_> {
         &mut self,
         batch: &mut Batch,
         checker: &mut Checker,
-        write: &mut Option<Write>,
+        write: &mut Option<PendingWrite>,
     ) -> Result<(), Error> {
         if checker.ledger.is_full() {
             // It is about to forget the records in flight, so they must be in the ledger first.
-            self.finish(write.take()).await?;
+            self.finish_write(write.take()).await?;
         }
 
-        let fates = checker.check(batch, &self.summary.first_entries).await?;
-        let all = mem::replace(batch, Batch::numbered(batch.number));
-        for ((record, origin), fate) in all.records.into_iter().zip(all.origins).zip(fates) {
-            let position = origin.position;
-            match fate {
-                Fate::Add => {
-                    batch.push(record, origin);
+        let dispositions = checker.check(batch, &self.summary.first_entries).await?;
+
+        let unfiltered = mem::replace(batch, Batch::numbered(batch.number));
+        for ((record, source), disposition) in unfiltered
+            .records
+            .into_iter()
+            .zip(unfiltered.sources)
+            .zip(dispositions)
+        {
+            let position = source.position;
+            match disposition {
+                Disposition::Add => {
+                    batch.push(record, source);
                     continue;
                 }
-                Fate::Present(entry) if origin.may_be_added => {
+                Disposition::Present(entry) if source.may_be_added => {
                     self.summary
-                        .count_added(position, entry, origin.is_redacted);
+                        .count_added(position, entry, source.is_redacted);
                 }
-                Fate::Present(_) => self.summary.existing += 1,
-                Fate::Changed(change) => self.summary.report_change(position, change),
-                // It has appeared since the preflight, or was too far from its rival to be seen.
-                Fate::Conflict(conflict) => self.summary.reject(position, conflict.problem),
-                Fate::Withheld => {}
+                Disposition::Present(_) => self.summary.existing += 1,
+                Disposition::Changed(change) => self.summary.report_change(position, change),
+                // It arose after the preflight, or the two rows were too far apart for it to see.
+                Disposition::Conflict(conflict) => self.summary.reject(position, conflict.problem),
+                Disposition::Withheld => {}
             }
-            self.retries.note_progress();
+            self.retries.record_progress();
         }
 
         let redacted = checker.ledger.redact(&mut batch.records).await?;
-        for (origin, is_redacted) in batch.origins.iter_mut().zip(redacted) {
-            origin.is_redacted |= is_redacted;
+        for (source, is_redacted) in batch.sources.iter_mut().zip(redacted) {
+            source.is_redacted |= is_redacted;
         }
         Ok(())
     }
 
-    fn start(&self, mut records: PreparedRecords, batch: Batch, lease: Lease) -> Write {
+    fn start_write(
+        &self,
+        mut records: PreparedRecords,
+        batch: Batch,
+        lease: Lease,
+    ) -> PendingWrite {
         records.set_not_after(lease.not_after);
         let client = self.client.clone();
         let task = tokio::spawn(async move {
@@ -246,47 +281,55 @@ impl Upload<'_> {
                 .map(|outcome| outcome.map(|added| added.seq()));
             (records.into_records(), outcomes.collect())
         });
-        Write { lease, batch, task }
+        PendingWrite { lease, batch, task }
     }
 
     /// Waits for a write, counts its outcomes, and postpones the records that failed.
-    async fn finish(&mut self, write: Option<Write>) -> Result<(), Error> {
+    async fn finish_write(&mut self, write: Option<PendingWrite>) -> Result<(), Error> {
         let Some(write) = write else {
             return Ok(());
         };
 
         let done = write.task.await;
         let (records, outcomes) = done.expect("invariant: a write is not cancelled");
+
         let mut failed = Batch::numbered(write.batch.number);
         let mut first_error = None;
-        let mut is_open = false;
-        let sent = records.into_iter().zip(write.batch.origins);
-        for ((record, mut origin), outcome) in sent.zip(outcomes) {
+        let mut has_unknown_outcome = false;
+        let sent = records.into_iter().zip(write.batch.sources);
+        for ((record, mut source), outcome) in sent.zip(outcomes) {
             match outcome {
                 Ok(seq) => self
                     .summary
-                    .count_added(origin.position, Some(seq), origin.is_redacted),
-                Err(error) if matches!(error.code(), "INVALID_FIELD" | "TOO_LARGE") => {
-                    self.summary.reject(origin.position, error.to_string());
+                    .count_added(source.position, Some(seq), source.is_redacted),
+                Err(error)
+                    if matches!(
+                        error.error_code(),
+                        Some(ErrorCode::InvalidField | ErrorCode::TooLarge)
+                    ) =>
+                {
+                    self.summary.reject(source.position, error.to_string());
                 }
                 Err(error) => {
-                    origin.may_be_added = matches!(error, Error::OutcomeUnknown { .. });
-                    is_open |= origin.may_be_added;
-                    failed.push(record, origin);
+                    source.may_be_added = matches!(error, Error::OutcomeUnknown { .. });
+                    has_unknown_outcome |= source.may_be_added;
+                    failed.push(record, source);
                     first_error.get_or_insert(error);
                     continue;
                 }
             }
-            self.retries.note_progress();
+            self.retries.record_progress();
         }
 
-        if is_open {
+        if has_unknown_outcome {
             // Until then a lost request can still arrive, and no search would have seen it.
-            tokio::time::sleep_until(write.lease.over_by).await;
+            tokio::time::sleep_until(write.lease.expired_by).await;
         }
-        first_error.map_or(Ok(()), |error| {
+
+        if let Some(error) = first_error {
             self.postponed.insert(failed.number, failed);
-            Err(error)
-        })
+            return Err(error);
+        }
+        Ok(())
     }
 }

@@ -12,11 +12,11 @@ use candor_records::file::{Container, FILE_BYTES_MAX, Layout, Row, RowReader};
 use candor_records::{MappedRow, Mapper, Mapping};
 
 /// A file whose structure is valid, and whose column formats are known.
-pub(super) struct Input {
-    pub(super) name: String,
-    pub(super) rows: u64,
-    pub(super) layout: Layout,
-    pub(super) mapper: Mapper,
+pub struct Input {
+    pub(crate) name: String,
+    pub(crate) rows: u64,
+    pub(crate) layout: Layout,
+    pub(crate) mapper: Mapper,
     path: PathBuf,
     /// The copy of a pipe, or of converted Parquet. Other files are reopened, because an import can
     /// have more files than a process may keep open.
@@ -24,7 +24,8 @@ pub(super) struct Input {
 }
 
 impl Input {
-    pub(super) fn scan_all(paths: &[PathBuf], mapping: &Mapping) -> anyhow::Result<Vec<Self>> {
+    /// Reads every file once, to check its structure and to infer the formats of its columns.
+    pub fn scan_all(paths: &[PathBuf], mapping: &Mapping) -> anyhow::Result<Vec<Self>> {
         let scan = |path: &PathBuf| {
             Self::scan(path, mapping).with_context(|| format!("cannot import `{}`", path.display()))
         };
@@ -35,6 +36,7 @@ impl Input {
         let (reader, is_copy) = open(path)?;
         let header_finder = Mapper::new(mapping).map_err(|error| anyhow!(error))?;
         let mut mapper = Mapper::for_import(mapping).map_err(|error| anyhow!(error))?;
+
         let mut rows = 0;
         let mut layout = Layout::default();
         reader.read(&header_finder, &mut |row, detected| {
@@ -43,18 +45,19 @@ impl Input {
             if row.json.is_some() {
                 mapper.expect_json();
             }
-            row.columns
-                .iter()
-                .for_each(|columns| mapper.observe(columns));
+            if let Ok(columns) = &row.columns {
+                mapper.observe(columns);
+            }
             ControlFlow::Continue(())
         })?;
+
         if layout.separator.is_some_and(|separator| separator != b',') {
             mapper.expect_either_decimal_mark();
         }
-
         if rows > 0 {
             mapper.check().map_err(|error| anyhow!(error))?;
         }
+
         let name = escaped(&path.display().to_string()).to_string();
         Ok(Self {
             name,
@@ -67,7 +70,7 @@ impl Input {
     }
 
     /// Makes the second pass. `visit` gets each row with its records, or with why it has none.
-    pub(super) fn each_row(
+    pub(crate) fn for_each_row(
         &self,
         mut visit: impl FnMut(Row, Result<MappedRow, String>) -> ControlFlow<()>,
     ) -> anyhow::Result<()> {
@@ -76,15 +79,17 @@ impl Input {
         let reader = if let Some(copy) = &self.copy {
             copy
         } else {
-            reopened = open(&self.path).with_context(context)?.0;
+            (reopened, _) = open(&self.path).with_context(context)?;
             &reopened
         };
+
         let mut number = 0;
         let read = reader.read(&self.mapper, &mut |row, _| {
             number += 1;
             let columns = row.columns.clone();
             let as_typed = row.as_typed.as_ref();
-            let mapped = columns.and_then(|it| self.mapper.map_numbered(it, as_typed, number));
+            let mapped =
+                columns.and_then(|columns| self.mapper.map_numbered(columns, as_typed, number));
             visit(row, mapped)
         });
         read.with_context(context)
@@ -94,12 +99,13 @@ impl Input {
 /// Returns a reader, and whether it reads a temporary copy.
 fn open(path: &Path) -> anyhow::Result<(RowReader, bool)> {
     let (file, is_copy) = match path.to_str() {
-        Some("-") => (copy_of(io::stdin())?, true),
+        Some("-") => (copy_to_temp_file(io::stdin())?, true),
         _ => match File::open(path)? {
             file if file.metadata()?.is_file() => (file, false),
-            pipe => (copy_of(pipe)?, true),
+            pipe => (copy_to_temp_file(pipe)?, true),
         },
     };
+
     match Container::of(&file)? {
         Container::Parquet => Ok((RowReader::open(parquet_to_json(file)?)?, true)),
         _ => Ok((RowReader::open(file)?, is_copy)),
@@ -107,7 +113,7 @@ fn open(path: &Path) -> anyhow::Result<(RowReader, bool)> {
 }
 
 /// The copy has no name, so it disappears with this process however that ends.
-fn copy_of(source: impl io::Read) -> anyhow::Result<File> {
+fn copy_to_temp_file(source: impl io::Read) -> anyhow::Result<File> {
     let mut copy = tempfile::tempfile()?;
     if io::copy(&mut source.take(FILE_BYTES_MAX + 1), &mut copy)? > FILE_BYTES_MAX {
         bail!("it has more than 1 GiB of data: split it, or pass it as a CSV or JSON file");
@@ -117,24 +123,24 @@ fn copy_of(source: impl io::Read) -> anyhow::Result<File> {
 
 /// Parquet is decoded by the console, which has that large library already.
 fn parquet_to_json(file: File) -> anyhow::Result<File> {
-    let beside = std::env::current_exe()?.with_file_name("candor-console");
-    let program = if beside.is_file() {
-        beside
+    let sibling = std::env::current_exe()?.with_file_name("candor-console");
+    let program = if sibling.is_file() {
+        sibling
     } else {
         "candor-console".into()
     };
+
     let mut child = Command::new(program)
         .arg("parquet-to-json")
         .stdin(file)
         .stdout(Stdio::piped())
         .spawn()
         .context("Parquet files need the program `candor-console`: install it, or export the table as CSV")?;
-    let copy = copy_of(
-        child
-            .stdout
-            .take()
-            .context("no output from `candor-console`")?,
-    );
+    let json = child
+        .stdout
+        .take()
+        .context("no output from `candor-console`")?;
+    let copy = copy_to_temp_file(json);
 
     // A copy that is too large has closed the pipe, and has the better error.
     if !child.wait()?.success() && copy.is_ok() {

@@ -6,17 +6,18 @@ use std::sync::Arc;
 
 use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
+use candor_services::human::Count;
 
-use super::batch;
-use super::check::{Checker, Conflict, Fate};
-use super::input::Input;
-use super::retry::Retries;
-use super::summary::{Position, Summary};
-use crate::common::output::{self, Count};
+use crate::Reporter;
+use crate::batch;
+use crate::check::{Checker, Conflict, Disposition};
+use crate::input::Input;
+use crate::retry::Retries;
+use crate::summary::{Position, Summary};
 
 /// What the ledger says about the rows of one file.
 #[derive(Default)]
-struct Findings {
+struct FileStatus {
     has_new: bool,
     has_known: bool,
     conflicts: u64,
@@ -24,63 +25,67 @@ struct Findings {
 }
 
 /// Adds to the summary what the user must settle.
-pub(super) async fn run(
+pub(crate) async fn run(
     inputs: &Arc<[Input]>,
     checker: &mut Checker,
     retries: &mut Retries,
     summary: &mut Summary,
+    reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
     let (mut batches, reader) = batch::start(inputs);
-    let progress = output::progress_bar(summary.rows, "rows checked");
-    let mut files = BTreeMap::<usize, Findings>::new();
+    let progress = reporter.start_progress("rows checked", summary.rows);
+    let mut files = BTreeMap::<usize, FileStatus>::new();
     let none_added = BTreeMap::new();
+
     while let Some(mut batch) = batches.recv().await {
-        summary.note(std::mem::take(&mut batch.tally.notes));
-        let fates = loop {
+        summary.add_notes(std::mem::take(&mut batch.stats.notes));
+        let dispositions = loop {
             match checker.check(&batch, &none_added).await {
-                Ok(fates) => break fates,
+                Ok(dispositions) => break dispositions,
                 Err(error) => retries.pause(error).await?,
             }
         };
-        retries.note_progress();
-        for (fate, origin) in fates.into_iter().zip(&batch.origins) {
-            let findings = files.entry(origin.position.file).or_default();
-            findings.add(fate, origin.position);
+        retries.record_progress();
+
+        for (disposition, source) in dispositions.into_iter().zip(&batch.sources) {
+            let status = files.entry(source.position.file).or_default();
+            status.add(disposition, source.position);
         }
-        progress.inc(batch.tally.rows);
+        progress.advance(batch.stats.rows);
     }
 
-    progress.finish_and_clear();
+    progress.finish();
     reader.await??;
+
     for (file, input) in inputs.iter().enumerate() {
-        let findings = files.remove(&file).unwrap_or_default();
+        let status = files.remove(&file).unwrap_or_default();
         // A file that an earlier release has imported needs no answers.
-        if findings.has_new || findings.conflicts > 0 || !findings.has_known {
-            summary.ask(file, input.mapper.ambiguities());
+        if status.has_new || status.conflicts > 0 || !status.has_known {
+            summary.add_questions(file, input.mapper.ambiguities());
         }
-        summary.ask(
-            file,
-            Vec::from_iter(findings.conflict(summary, inputs.len())),
-        );
+        if let Some(question) = status.conflict_question(summary, inputs.len()) {
+            summary.add_questions(file, vec![question]);
+        }
     }
+
     checker.rewind();
     Ok(())
 }
 
-impl Findings {
-    fn add(&mut self, fate: Fate, position: Position) {
-        match fate {
-            Fate::Add => self.has_new = true,
-            Fate::Present(_) | Fate::Changed(_) => self.has_known = true,
-            Fate::Conflict(conflict) => {
+impl FileStatus {
+    fn add(&mut self, disposition: Disposition, position: Position) {
+        match disposition {
+            Disposition::Add => self.has_new = true,
+            Disposition::Present(_) | Disposition::Changed(_) => self.has_known = true,
+            Disposition::Conflict(conflict) => {
                 self.conflicts += 1;
                 self.first_conflict.get_or_insert((position, conflict));
             }
-            Fate::Withheld => {}
+            Disposition::Withheld => {}
         }
     }
 
-    fn conflict(&self, summary: &Summary, files: usize) -> Option<Ambiguity> {
+    fn conflict_question(&self, summary: &Summary, file_count: usize) -> Option<Ambiguity> {
         let (position, conflict) = self.first_conflict.as_ref()?;
         let more = match self.conflicts - 1 {
             0 => String::new(),
@@ -93,12 +98,12 @@ impl Findings {
         );
 
         // One prefix for both rows would not keep them apart.
-        let apart = match (conflict.is_with_ledger, files) {
+        let separate_ids = match (conflict.is_with_ledger, file_count) {
             (false, 1) => "--generate-ids --id-prefix PREFIX",
             (false, _) => "--id-prefix PREFIX, in an import of this file alone",
             (true, _) => "--id-prefix PREFIX",
         };
-        let options = [apart, "--merge"].map(str::to_owned);
-        Some(Ambiguity::new(problem, options.into()))
+        let options = vec![separate_ids.to_owned(), "--merge".to_owned()];
+        Some(Ambiguity::new(problem, options))
     }
 }

@@ -1,19 +1,17 @@
-//! `--dry-run`: shows how each column would be read and stored.
+//! A dry run: finds out how each column would be read and stored.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::process::ExitCode;
+use std::sync::Arc;
 
 use candor_client::{Client, NewRecord};
-use candor_ledger::escape::escaped;
 use candor_records::privacy::{self, PrivacyPolicy, Storage};
 use candor_records::{MappedRecord, Mapping, Source, persons};
 use serde_json::{Value, json};
 
-use super::input::Input;
-use super::summary::{Position, Summary};
-use crate::common::output::{Count, Lines, Output};
-use crate::common::session::Connection;
+use crate::Reporter;
+use crate::input::Input;
+use crate::summary::{Position, Summary};
 
 const SAMPLES_MAX: usize = 3;
 const SAMPLE_CHARS_MAX: usize = 30;
@@ -24,10 +22,18 @@ const FIELDS_MAX: usize = 2_000;
 /// One column's way into one field. A column has two of these if only some of its values are
 /// permanent.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Destination {
-    storage: Storage,
-    kind: String,
-    source: Source,
+pub struct Destination {
+    pub storage: Storage,
+    pub kind: String,
+    pub source: Source,
+}
+
+/// The result of a dry run.
+pub struct DryRun {
+    /// It counts the valid records as added.
+    pub summary: Summary,
+    /// A few values of each column, as they would be stored.
+    pub samples: BTreeMap<Destination, Vec<String>>,
 }
 
 struct Preview {
@@ -37,16 +43,14 @@ struct Preview {
     samples: BTreeMap<Destination, Vec<String>>,
 }
 
-pub(super) fn run(
+/// Maps and validates all rows, and sends nothing. The client supplies the privacy policy and the
+/// key of pseudonyms.
+pub fn dry_run(
     inputs: &[Input],
     mapping: &Mapping,
-    connection: &Connection,
-    output: Output,
-) -> anyhow::Result<ExitCode> {
-    let client = connection
-        .is_configured()
-        .then(|| connection.client())
-        .transpose()?;
+    client: Option<Client>,
+    reporter: &Arc<dyn Reporter>,
+) -> anyhow::Result<DryRun> {
     let policy = client
         .as_ref()
         .map(|client| client.privacy_policy().clone())
@@ -56,21 +60,25 @@ pub(super) fn run(
         policy: policy.with_permanent(&mapping.permanent),
         samples: BTreeMap::new(),
     };
-    let mut summary = Summary::new(inputs);
+
+    let mut summary = Summary::new(inputs, reporter);
     for (file, input) in inputs.iter().enumerate() {
-        summary.ask(file, input.mapper.ambiguities());
-        input.each_row(|row, mapped| {
+        summary.add_questions(file, input.mapper.ambiguities());
+        input.for_each_row(|row, mapped| {
             let position = Position {
                 file,
                 line: row.line,
             };
             let mapped = mapped.and_then(|mapped| {
-                summary.skipped += u64::from(mapped.records.is_empty());
-                summary.note(mapped.notes);
-                mapped
-                    .records
-                    .into_iter()
-                    .try_for_each(|record| preview.add(record).map(|()| summary.added += 1))
+                if mapped.records.is_empty() {
+                    summary.skipped += 1;
+                }
+                summary.add_notes(mapped.notes);
+                for record in mapped.records {
+                    preview.add(record)?;
+                    summary.added += 1;
+                }
+                Ok(())
             });
             if let Err(error) = mapped {
                 summary.reject(position, error);
@@ -79,27 +87,20 @@ pub(super) fn run(
         })?;
     }
 
-    let fields = json!({ "dry_run": true, "valid": summary.added, "columns": preview.to_json() });
-    let head = format!(
-        "dry run: {} rows, {} valid records",
-        Count(summary.rows),
-        Count(summary.added)
-    );
-    summary.print_with(
-        output,
-        fields,
-        preview.to_text(),
-        (&head, "; nothing was imported"),
-    )
+    Ok(DryRun {
+        summary,
+        samples: preview.samples,
+    })
 }
 
 impl Preview {
     fn add(&mut self, mut record: MappedRecord) -> Result<(), String> {
-        let new = NewRecord::imported(&record).map_err(|error| error.to_string())?;
+        let new_record = NewRecord::imported(&record).map_err(|error| error.to_string())?;
         record.normalise();
         self.policy.apply(&record.kind, &mut record.fields);
+
         for source in &record.sources {
-            let (storage, value) = self.stored(&record, &source.field);
+            let (storage, value) = self.stored_form(&record, &source.field);
             let destination = Destination {
                 storage,
                 kind: record.kind.clone(),
@@ -107,16 +108,22 @@ impl Preview {
             };
             if self.samples.len() < FIELDS_MAX || self.samples.contains_key(&destination) {
                 let samples = self.samples.entry(destination).or_default();
-                let sample = (samples.len() < SAMPLES_MAX).then(|| sample(&value));
-                let sample = sample.filter(|sample| !samples.contains(sample));
-                samples.extend(sample);
+                if samples.len() < SAMPLES_MAX {
+                    let sample = format_sample(&value);
+                    if !samples.contains(&sample) {
+                        samples.push(sample);
+                    }
+                }
             }
         }
-        new.validate(&self.policy)
+
+        new_record
+            .validate(&self.policy)
             .map_err(|error| error.to_string())
     }
 
-    fn stored(&self, record: &MappedRecord, field: &str) -> (Storage, Value) {
+    /// Returns how a field is stored, and with which value.
+    fn stored_form(&self, record: &MappedRecord, field: &str) -> (Storage, Value) {
         let pointer = format!("/{}", field.replace('.', "/"));
         let (outer, _) = field.split_once('.').unwrap_or((field, ""));
         let permanent = record
@@ -124,6 +131,7 @@ impl Preview {
             .permanent
             .get(outer)
             .map(|value| json!({ outer: value }));
+
         let content = record
             .contents
             .iter()
@@ -131,6 +139,7 @@ impl Preview {
         let erasable = content
             .map(|(_, value)| value)
             .or_else(|| record.fields.erasable.get(field));
+
         match (erasable, permanent) {
             // A column that lost against another of the same name is erasable under that name.
             (Some(value), None) => (Storage::Erasable, value.clone()),
@@ -156,52 +165,9 @@ impl Preview {
             None => privacy::pseudonym(name, |digest| digest),
         }
     }
-
-    fn to_json(&self) -> Vec<Value> {
-        let column = |(destination, samples): (&Destination, _)| {
-            let Destination {
-                storage,
-                kind,
-                source,
-            } = destination;
-            json!({ "column": source.column, "kind": kind, "field": source.field, "stored": storage.name(), "samples": samples })
-        };
-        self.samples.iter().map(column).collect()
-    }
-
-    fn to_text(&self) -> Lines {
-        let mut table = comfy_table::Table::new();
-        table.load_style(comfy_table::presets::NOTHING);
-        table.set_header(["column", "kind", "field", "stored as", "samples"]);
-        for (
-            Destination {
-                storage,
-                kind,
-                source,
-            },
-            samples,
-        ) in &self.samples
-        {
-            let column = source.column.as_deref().unwrap_or("(constant)");
-            let cells = [
-                column,
-                kind,
-                &source.field,
-                storage.name(),
-                &samples.join(" | "),
-            ];
-            table.add_row(cells.map(|cell| escaped(cell).to_string()));
-        }
-
-        let mut text = Lines::default();
-        if !self.samples.is_empty() {
-            text.push(table.trim_fmt());
-        }
-        text
-    }
 }
 
-fn sample(value: &Value) -> String {
+fn format_sample(value: &Value) -> String {
     let text = value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned);

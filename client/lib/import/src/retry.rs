@@ -1,11 +1,14 @@
 //! Decides which errors an import outlasts, and for how long.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Error, Follower};
+use candor_client::{Error, ErrorCode, Follower};
 use candor_ledger::escape::escaped;
 use candor_runtime::Backoff;
 use tokio::time::Instant;
+
+use crate::Reporter;
 
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -14,27 +17,29 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const OUTAGE_MAX: Duration = Duration::from_mins(10);
 
 /// The failures since the import last made progress.
-pub(super) struct Retries {
+pub(crate) struct Retries {
     backoff: Backoff,
     /// Before the first response, an unreachable cluster is more likely a wrong address than an outage.
     has_connected: bool,
     outage_since: Option<Instant>,
     /// The code of the last message.
-    reported: String,
+    reported_code: String,
+    reporter: Arc<dyn Reporter>,
 }
 
 impl Retries {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new(reporter: Arc<dyn Reporter>) -> Self {
         Self {
             backoff: Backoff::new(PAUSE_FIRST, PAUSE_MAX),
             has_connected: false,
             outage_since: None,
-            reported: String::new(),
+            reported_code: String::new(),
+            reporter,
         }
     }
 
-    pub(super) fn note_progress(&mut self) {
-        *self = Self::new();
+    pub(crate) fn record_progress(&mut self) {
+        *self = Self::new(Arc::clone(&self.reporter));
         self.has_connected = true;
     }
 
@@ -42,33 +47,52 @@ impl Retries {
     ///
     /// # Errors
     /// The same error, if the import should stop.
-    pub(super) async fn pause(&mut self, error: Error) -> Result<(), Error> {
+    pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
         let Some(reason) = self.reason_to_wait(&error, Instant::now()) else {
             return Err(error);
         };
-        if self.reported != error.code() {
-            error.code().clone_into(&mut self.reported);
-            eprintln!("{reason}: {}", escaped(&error.to_string()));
+
+        if self.reported_code != error.code() {
+            error.code().clone_into(&mut self.reported_code);
+            self.reporter
+                .notice(&format!("{reason}: {}", escaped(&error.to_string())));
         }
+
         tokio::time::sleep(self.backoff.next_delay()).await;
         Ok(())
     }
 
     fn reason_to_wait(&mut self, error: &Error, now: Instant) -> Option<&'static str> {
-        if error.code() == "SUBJECT_LIMIT" {
+        if error.error_code() == Some(ErrorCode::SubjectLimit) {
             self.outage_since = None;
             return Some("the import is throttled, and waits");
         }
-        let is_transient = Follower::is_transient(error) || error.code() == "DEADLINE_PASSED";
+
+        let is_transient =
+            Follower::is_transient(error) || error.error_code() == Some(ErrorCode::DeadlinePassed);
         let outage = now - *self.outage_since.get_or_insert(now);
-        (is_transient && self.has_connected && outage < OUTAGE_MAX)
-            .then_some("the import was interrupted, and tries again")
+        if is_transient && self.has_connected && outage < OUTAGE_MAX {
+            Some("the import was interrupted, and tries again")
+        } else {
+            None
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Progress;
+
+    struct Silent;
+
+    impl Reporter for Silent {
+        fn notice(&self, _text: &str) {}
+
+        fn start_progress(&self, _label: &'static str, _rows: u64) -> Box<dyn Progress> {
+            unreachable!("retries show no progress")
+        }
+    }
 
     #[test]
     fn an_import_outlasts_any_throttling_and_a_short_outage_but_no_other_error() {
@@ -81,10 +105,10 @@ mod tests {
         let down = Error::Unavailable {
             last: String::new(),
         };
-        let mut retries = Retries::new();
+        let mut retries = Retries::new(Arc::new(Silent));
         let start = Instant::now();
         assert_eq!(retries.reason_to_wait(&down, start), None);
-        retries.note_progress();
+        retries.record_progress();
 
         let mut waits = |error: &Error, minutes| {
             let now = start + Duration::from_mins(minutes);

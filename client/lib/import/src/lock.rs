@@ -7,6 +7,7 @@
 //! A task of its own renews the lease, so that slow batches do not delay that. It also takes a lost
 //! lease again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::{
@@ -17,6 +18,8 @@ use candor_runtime::Backoff;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+
+use crate::Reporter;
 
 const TTL: Duration = Duration::from_secs(20);
 const RENEW_EVERY: Duration = Duration::from_secs(4);
@@ -30,33 +33,36 @@ const WRITE_TIME_MIN: Duration = Duration::from_secs(5);
 
 /// The lease as one renewal left it.
 #[derive(Clone, Copy)]
-pub(super) struct Lease {
+pub(crate) struct Lease {
     /// A renewal keeps the version. A new one shows that another import could run in between.
-    pub(super) version: u64,
+    pub(crate) version: u64,
     /// The end of the time for writes, as a ledger time and by this machine's clock.
-    pub(super) not_after: Micros,
+    pub(crate) not_after: Micros,
     usable_until: Instant,
     /// The time by which `not_after` has certainly passed.
-    pub(super) over_by: Instant,
+    pub(crate) expired_by: Instant,
 }
 
 /// `None` while another import has the lease.
 type Status = Result<Option<Lease>, Error>;
 
-pub(super) struct ImportLock {
+pub(crate) struct ImportLock {
     holder: Holder,
     status: watch::Receiver<Status>,
+    /// The renewing task, and the sender whose drop stops it. `None` after the release.
     renewal: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
 
 #[derive(Clone)]
 struct Holder {
     client: Client,
+    /// The cached output. It is random, so that it conflicts with that of any other import.
     name: String,
+    reporter: Arc<dyn Reporter>,
 }
 
 impl Lease {
-    pub(super) fn remaining(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.usable_until.saturating_duration_since(Instant::now())
     }
 
@@ -67,14 +73,16 @@ impl Lease {
 
 impl ImportLock {
     /// Starts to acquire the lease.
-    pub(super) fn start(client: &Client) -> Self {
+    pub(crate) fn start(client: &Client, reporter: &Arc<dyn Reporter>) -> Self {
         let holder = Holder {
             client: client.clone(),
             name: format!("{:032x}", rand::random::<u128>()),
+            reporter: Arc::clone(reporter),
         };
+
         let (publish, status) = watch::channel(Ok(None));
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(holder.clone().keep(publish, stopped));
+        let task = tokio::spawn(holder.clone().keep_renewing(publish, stopped));
         Self {
             holder,
             status,
@@ -86,10 +94,12 @@ impl ImportLock {
     ///
     /// # Errors
     /// The reason why the last attempt to get it failed. The attempts go on.
-    pub(super) async fn lease(&self) -> Result<Lease, Error> {
+    pub(crate) async fn lease(&self) -> Result<Lease, Error> {
         let mut status = self.status.clone();
         loop {
-            if let Some(lease) = status.borrow_and_update().clone()?.filter(Lease::is_usable) {
+            if let Some(lease) = status.borrow_and_update().clone()?
+                && lease.is_usable()
+            {
                 return Ok(lease);
             }
             let renewed = status.changed().await;
@@ -98,7 +108,7 @@ impl ImportLock {
     }
 
     /// Ends the lease. It also waits for a seal, which covers every record added before.
-    pub(super) async fn release(&mut self) -> Result<(), Error> {
+    pub(crate) async fn release(&mut self) -> Result<(), Error> {
         // A renewal that is in flight could arrive after the release, and would block other imports.
         if let Some((stop, task)) = self.renewal.take() {
             drop(stop);
@@ -118,44 +128,57 @@ impl ImportLock {
 }
 
 impl Holder {
-    async fn keep(self, status: watch::Sender<Status>, mut stopped: oneshot::Receiver<()>) {
+    async fn keep_renewing(
+        self,
+        status: watch::Sender<Status>,
+        mut stopped: oneshot::Receiver<()>,
+    ) {
         // Every attempt is a ledger entry.
         let mut backoff = Backoff::new(RETRY_EVERY, TTL / 2);
         let mut is_waiting = false;
         loop {
-            let sent = Instant::now();
-            let renewed = self.renew(sent).await;
-            let next = if let Ok(Some(_)) = renewed {
+            let sent_at = Instant::now();
+            let renewed = self.renew(sent_at).await;
+            let next_attempt = if let Ok(Some(_)) = renewed {
                 backoff.reset();
-                sent + RENEW_EVERY
+                sent_at + RENEW_EVERY
             } else {
                 Instant::now() + backoff.next_delay()
             };
-            let was_waiting = std::mem::replace(&mut is_waiting, matches!(renewed, Ok(None)));
+
+            let was_waiting = is_waiting;
+            is_waiting = matches!(renewed, Ok(None));
             if is_waiting && !was_waiting {
-                eprintln!("waiting for another import of this tenant to finish");
+                self.reporter
+                    .notice("waiting for another import of this tenant to finish");
             }
 
+            // A failed renewal does not matter while the last lease is still usable.
             let is_held = matches!(&*status.borrow(), Ok(Some(lease)) if lease.is_usable());
             if renewed.is_ok() || !is_held {
                 drop(status.send_replace(renewed));
             }
-            if tokio::time::timeout_at(next, &mut stopped).await.is_ok() {
+
+            if tokio::time::timeout_at(next_attempt, &mut stopped)
+                .await
+                .is_ok()
+            {
                 return;
             }
         }
     }
 
-    async fn renew(&self, sent: Instant) -> Status {
+    async fn renew(&self, sent_at: Instant) -> Status {
         let attested = match self.set(TTL, WaitFor::Committed).await {
             Err(Error::Conflict { .. }) => return Ok(None),
             attested => attested?,
         };
+
         Ok(Some(Lease {
             version: attested.version,
             not_after: Micros(attested.expires.0.saturating_sub(SKEW_MS * 1_000)),
-            usable_until: sent + TTL.saturating_sub(Duration::from_millis(SKEW_MS)),
-            over_by: Instant::now() + TTL,
+            usable_until: sent_at + TTL.saturating_sub(Duration::from_millis(SKEW_MS)),
+            expired_by: Instant::now() + TTL,
         }))
     }
 

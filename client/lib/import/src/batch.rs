@@ -10,8 +10,8 @@ use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::input::Input;
-use super::summary::Position;
+use crate::input::Input;
+use crate::summary::Position;
 
 /// A batch ends at whichever of these it reaches first. The SDK then sends it in one call, so after
 /// a failure no later record is added.
@@ -20,49 +20,54 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// Model events are held back and sorted by time, this many at once.
 const MODEL_EVENTS_MAX: usize = 10_000;
+const MODEL_EVENT_BYTES_MAX: usize = 8 * BATCH_BYTES;
+
+/// The number of batches that the reader may be ahead.
+const QUEUED_BATCHES_MAX: usize = 2;
 
 #[derive(Default)]
-pub(super) struct Batch {
+pub(crate) struct Batch {
     /// Its position among the batches.
-    pub(super) number: u64,
-    pub(super) records: Vec<NewRecord>,
+    pub(crate) number: u64,
+    pub(crate) records: Vec<NewRecord>,
     /// One for each record.
-    pub(super) origins: Vec<Origin>,
-    pub(super) tally: Tally,
+    pub(crate) sources: Vec<RowSource>,
+    pub(crate) stats: RowStats,
     bytes: usize,
 }
 
 /// The rows that were read for a batch, and what became of those that have no record.
 #[derive(Default)]
-pub(super) struct Tally {
-    pub(super) rows: u64,
-    pub(super) skipped: u64,
-    pub(super) rejected: Vec<(Position, String)>,
-    pub(super) notes: Vec<String>,
+pub(crate) struct RowStats {
+    pub(crate) rows: u64,
+    pub(crate) skipped: u64,
+    pub(crate) rejected: Vec<(Position, String)>,
+    pub(crate) notes: Vec<String>,
 }
 
-pub(super) struct Origin {
-    pub(super) position: Position,
+pub(crate) struct RowSource {
+    pub(crate) position: Position,
     /// The row, if this is its own record and not its review or outcome.
-    pub(super) row: Option<Row>,
+    pub(crate) row: Option<Row>,
     /// Whether the record has lost contents that were erased.
-    pub(super) is_redacted: bool,
+    pub(crate) is_redacted: bool,
     /// Whether an attempt to add the record has an unknown outcome.
-    pub(super) may_be_added: bool,
+    pub(crate) may_be_added: bool,
 }
 
-/// Its methods break if the upload has ended.
+/// Groups records into batches. Its methods return `Break` once the receiver is gone.
 struct Batcher<'s> {
     sender: &'s mpsc::Sender<Batch>,
     batch: Batch,
-    events: Batch,
+    model_events: Batch,
 }
 
 /// Starts a pass over all files. The thread ends with the last batch, or when the receiver is dropped.
-pub(super) fn start(
+pub(crate) fn start(
     inputs: &Arc<[Input]>,
 ) -> (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>) {
-    let ((sender, batches), inputs) = (mpsc::channel(2), Arc::clone(inputs));
+    let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+    let inputs = Arc::clone(inputs);
     let reader = tokio::task::spawn_blocking(move || read(&inputs, &sender));
     (batches, reader)
 }
@@ -72,13 +77,14 @@ fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
     let mut batcher = Batcher {
         sender,
         batch: Batch::default(),
-        events: Batch::default(),
+        model_events: Batch::default(),
     };
     for (file, input) in inputs.iter().enumerate() {
-        input.each_row(|row, mapped| batcher.add_row(file, row, mapped))?;
+        input.for_each_row(|row, mapped| batcher.add_row(file, row, mapped))?;
     }
 
-    let _ = batcher.add_events();
+    // Nothing is left to stop if the receiver is gone.
+    let _ = batcher.flush_model_events();
     let _ = batcher.send();
     Ok(())
 }
@@ -90,93 +96,110 @@ impl Batcher<'_> {
         row: Row,
         mapped: Result<MappedRow, String>,
     ) -> ControlFlow<()> {
-        let line = row.line;
-        let position = Position { file, line };
+        let position = Position {
+            file,
+            line: row.line,
+        };
+
+        // Only the first record gets the row: the others are its review and its outcome.
         let mut row = Some(row);
-        for record in self.batch.tally.count(position, mapped) {
-            let origin = Origin {
+        for record in self.batch.stats.count(position, mapped) {
+            let source = RowSource {
                 position,
                 row: row.take(),
                 is_redacted: false,
                 may_be_added: false,
             };
             if record.kind == "model" {
-                self.events.push(record, origin);
+                self.model_events.push(record, source);
             } else {
-                self.add(record, origin)?;
+                self.add(record, source)?;
             }
         }
 
-        if self.events.records.len() >= MODEL_EVENTS_MAX || self.events.bytes >= 8 * BATCH_BYTES {
-            self.add_events()?;
+        if self.model_events.records.len() >= MODEL_EVENTS_MAX
+            || self.model_events.bytes >= MODEL_EVENT_BYTES_MAX
+        {
+            self.flush_model_events()?;
         }
-        if usize::try_from(self.batch.tally.rows).is_ok_and(|rows| rows < BATCH_RECORDS) {
+
+        if usize::try_from(self.batch.stats.rows).is_ok_and(|rows| rows < BATCH_RECORDS) {
             return ControlFlow::Continue(());
         }
         self.send()
     }
 
-    fn add(&mut self, record: NewRecord, origin: Origin) -> ControlFlow<()> {
-        let bytes = self.batch.bytes + size_of_row(&record, &origin);
+    fn add(&mut self, record: NewRecord, source: RowSource) -> ControlFlow<()> {
+        let bytes = self.batch.bytes + row_bytes(&record, &source);
         if self.batch.records.len() >= BATCH_RECORDS || bytes > BATCH_BYTES {
             self.send()?;
         }
-        self.batch.push(record, origin);
+        self.batch.push(record, source);
         ControlFlow::Continue(())
     }
 
-    fn add_events(&mut self) -> ControlFlow<()> {
-        let events = mem::take(&mut self.events);
-        let mut events: Vec<_> = events.records.into_iter().zip(events.origins).collect();
+    fn flush_model_events(&mut self) -> ControlFlow<()> {
+        let events = mem::take(&mut self.model_events);
+        let mut events: Vec<_> = events.records.into_iter().zip(events.sources).collect();
         events.sort_by_cached_key(|(record, _)| {
             Some(record.record.get("occurred")?.as_str()?.to_owned())
         });
+
         events
             .into_iter()
-            .try_for_each(|(record, origin)| self.add(record, origin))
+            .try_for_each(|(record, source)| self.add(record, source))
     }
 
     fn send(&mut self) -> ControlFlow<()> {
         let next = Batch::numbered(self.batch.number + 1);
-        self.sender
-            .blocking_send(mem::replace(&mut self.batch, next))
-            .map_or(ControlFlow::Break(()), ControlFlow::Continue)
+        let full = mem::replace(&mut self.batch, next);
+        match self.sender.blocking_send(full) {
+            Ok(()) => ControlFlow::Continue(()),
+            Err(_) => ControlFlow::Break(()),
+        }
     }
 }
 
-impl Tally {
+impl RowStats {
     /// Counts a row, and returns its records.
     fn count(&mut self, position: Position, mapped: Result<MappedRow, String>) -> Vec<NewRecord> {
         self.rows += 1;
         let records = mapped.and_then(|mapped| {
-            self.skipped += u64::from(mapped.records.is_empty());
+            if mapped.records.is_empty() {
+                self.skipped += 1;
+            }
             self.notes.extend(mapped.notes);
             new_records(&mapped.records)
         });
-        records
-            .map_err(|error| self.rejected.push((position, error)))
-            .unwrap_or_default()
+
+        match records {
+            Ok(records) => records,
+            Err(error) => {
+                self.rejected.push((position, error));
+                Vec::new()
+            }
+        }
     }
 }
 
 impl Batch {
-    pub(super) fn numbered(number: u64) -> Self {
+    pub(crate) fn numbered(number: u64) -> Self {
         Self {
             number,
             ..Self::default()
         }
     }
 
-    pub(super) fn push(&mut self, record: NewRecord, origin: Origin) {
-        self.bytes += size_of_row(&record, &origin);
+    pub(crate) fn push(&mut self, record: NewRecord, source: RowSource) {
+        self.bytes += row_bytes(&record, &source);
         self.records.push(record);
-        self.origins.push(origin);
+        self.sources.push(source);
     }
 }
 
-fn size_of_row(record: &NewRecord, origin: &Origin) -> usize {
+fn row_bytes(record: &NewRecord, source: &RowSource) -> usize {
     let contents = record.contents.iter().map(|content| content.value.len());
-    let json = origin.row.as_ref().and_then(|row| row.json.as_ref());
+    let json = source.row.as_ref().and_then(|row| row.json.as_ref());
     contents.sum::<usize>() + json.map_or(0, String::len)
 }
 
