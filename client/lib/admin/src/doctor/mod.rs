@@ -70,7 +70,7 @@ pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
 
 impl Installation<'_> {
     async fn examine(&self) -> Vec<Finding> {
-        let mut findings = self.nodes.findings();
+        let mut findings = self.nodes.findings(self.options.skip);
         if let Some(tls) = &self.cluster.tls {
             findings.extend(certificates::check_files(tls));
         }

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use candor_client::operator::messages::{GetStatusResponse, NodeHealth};
+use candor_client::operator::{AlarmCode, NodeStatus};
 use candor_ledger::time::Micros;
 use futures::future::join_all;
 use indicatif::DecimalBytes;
 
 use super::certificates::{self, Validity};
 use super::now;
-use super::report::{Check, Finding, Status};
+use super::report::{Check, Finding};
 use crate::Cluster;
 
 /// The time that a node gets to respond.
@@ -21,56 +22,17 @@ const SKEW_MAX_MS: u64 = 2_000;
 /// The smallest cluster that survives the loss of a node.
 const VOTERS_MIN: usize = 3;
 
+const ALARMS: &str = "see docs/operate/monitoring.md, Alarms";
 const CLOCKS: &str = "fix time synchronisation (NTP): docs/operate/troubleshooting.md, Clocks";
 const DISKS: &str = "free some space, or enlarge the disk: docs/operate/troubleshooting.md, Disks";
 const UPGRADE: &str = "upgrade the node: docs/operate/upgrades.md";
 
-/// For a word in an alarm: the check that it belongs to, how bad it is, and what to do.
-const ALARMS: [(&str, Check, Status, &str); 9] = [
-    (
-        "archive",
-        Check::Nodes,
-        Status::Failed,
-        "see docs/operate/archive.md, Failures",
-    ),
-    (
-        "damaged",
-        Check::Disk,
-        Status::Failed,
-        "see docs/operate/troubleshooting.md, Damaged files",
-    ),
-    ("clock", Check::Clocks, Status::Failed, CLOCKS),
-    ("disk is nearly full", Check::Disk, Status::Failed, DISKS),
-    (
-        "disk",
-        Check::Disk,
-        Status::Warning,
-        "check the disk for other users and for failure",
-    ),
-    (
-        "new certificates",
-        Check::Certificates,
-        Status::Warning,
-        "correct the new files",
-    ),
-    (
-        "token file",
-        Check::Nodes,
-        Status::Warning,
-        "give every node the same token file",
-    ),
-    (
-        "catching up",
-        Check::Nodes,
-        Status::Warning,
-        "wait until it has caught up",
-    ),
-    (
-        "",
-        Check::Nodes,
-        Status::Failed,
-        "see docs/operate/monitoring.md, Alarms",
-    ),
+/// The checks under which alarms are listed.
+const ALARM_CHECKS: [Check; 4] = [
+    Check::Nodes,
+    Check::Disk,
+    Check::Clocks,
+    Check::Certificates,
 ];
 
 /// The responses of all members.
@@ -80,7 +42,7 @@ struct Probe {
     address: String,
     /// This machine's time before the request and after the response.
     round_trip: (Micros, Micros),
-    response: Result<GetStatusResponse, String>,
+    response: Result<NodeStatus, String>,
 }
 
 impl Nodes {
@@ -140,6 +102,7 @@ impl Nodes {
         self.0
             .iter()
             .filter_map(|probe| probe.response.as_ref().ok())
+            .map(|response| &response.status)
     }
 
     /// Returns the status of the node that knows most.
@@ -152,8 +115,12 @@ impl Nodes {
         self.statuses().filter_map(|status| status.health.as_ref())
     }
 
-    pub(super) fn findings(&self) -> Vec<Finding> {
-        let mut findings: Vec<_> = self.0.iter().flat_map(Probe::findings).collect();
+    pub(super) fn findings(&self, skipped: &[Check]) -> Vec<Finding> {
+        let mut findings: Vec<_> = self
+            .0
+            .iter()
+            .flat_map(|probe| probe.findings(skipped))
+            .collect();
         if let Some(view) = self.newest_status() {
             findings.extend([self.membership(view), self.rules(view)]);
         }
@@ -220,7 +187,7 @@ impl Probe {
             // The first request includes the handshake, which would blur the clock's offset.
             operator.status().await?;
             let before = now();
-            let status = operator.status().await?;
+            let status = operator.status_with_alarms().await?;
             anyhow::Ok(((before, now()), status))
         };
 
@@ -236,16 +203,16 @@ impl Probe {
     }
 
     fn id(&self) -> Option<u64> {
-        Some(self.response.as_ref().ok()?.node_id)
+        Some(self.response.as_ref().ok()?.status.node_id)
     }
 
-    fn findings(&self) -> Vec<Finding> {
+    fn findings(&self, skipped: &[Check]) -> Vec<Finding> {
         let unknown = |message: &str, action| {
             let checks = [Check::Certificates, Check::Clocks, Check::Disk];
             checks.map(|check| check.unknown(message, action))
         };
-        let status = match &self.response {
-            Ok(status) => status,
+        let NodeStatus { status, alarms, .. } = match &self.response {
+            Ok(response) => response,
             Err(error) => {
                 let message = format!("{} gave no status", self.address);
                 let action = "start it, or correct its address, certificate or your token; \
@@ -257,19 +224,24 @@ impl Probe {
         };
         let node = format!("node {}", status.node_id);
 
-        // The measurements below say the same, with figures.
-        let is_measured = |alarm: &&String| {
-            let starts = ["this node's certificate", "the disk is nearly full"];
-            status.health.is_some() && starts.iter().any(|start| alarm.starts_with(start))
-        };
-        let alarms = status.trouble.iter().filter(|alarm| !is_measured(alarm));
-        let mut findings: Vec<_> = alarms.filter_map(|it| alarm(&node, it)).collect();
+        let mut findings = Vec::new();
+        for alarm in alarms {
+            // The measurements below say the same, with figures.
+            if status.health.is_some() && alarm.code.is_some_and(is_measured) {
+                continue;
+            }
+            let message = format!("{node}: {}", alarm.message);
+            findings.push(match alarm.code {
+                Some(code) => rate_alarm(code, message),
+                None => rate_alarm_without_code(message, skipped),
+            });
+        }
 
         findings.extend(match &status.health {
             Some(health) => [
-                certificate(&node, health),
-                clock(&node, Micros(health.time_us), self.round_trip),
-                disk(&node, health),
+                check_certificate(&node, health),
+                check_clock(&node, Micros(health.time_us), self.round_trip),
+                check_disk(&node, health),
             ],
             None => unknown(
                 &format!("{node} runs a release that does not report this"),
@@ -280,12 +252,54 @@ impl Probe {
     }
 }
 
-fn alarm(node: &str, alarm: &str) -> Option<Finding> {
-    let (_, check, status, action) = ALARMS.iter().find(|(word, ..)| alarm.contains(word))?;
-    Some(check.problem(*status, format!("{node}: {alarm}"), action))
+/// Returns whether a node's health has the figures behind an alarm.
+fn is_measured(code: AlarmCode) -> bool {
+    matches!(
+        code,
+        AlarmCode::CertificateExpired | AlarmCode::CertificateExpiring | AlarmCode::DiskFull
+    )
 }
 
-fn certificate(node: &str, health: &NodeHealth) -> Finding {
+fn rate_alarm(code: AlarmCode, message: String) -> Finding {
+    let inspect_disk = "check the disk for other users and for failure";
+    match code {
+        AlarmCode::ArchiveDamaged | AlarmCode::ArchiveUnavailable => {
+            Check::Nodes.failed(message, "see docs/operate/archive.md, Failures")
+        }
+        AlarmCode::LedgerDamaged | AlarmCode::RaftLogDamaged | AlarmCode::ValueDamaged => {
+            Check::Disk.failed(
+                message,
+                "see docs/operate/troubleshooting.md, Damaged files",
+            )
+        }
+        AlarmCode::ClockStepped | AlarmCode::ClockUnsure | AlarmCode::LedgerTimeAhead => {
+            Check::Clocks.failed(message, CLOCKS)
+        }
+        AlarmCode::DiskFull => Check::Disk.failed(message, DISKS),
+        AlarmCode::DiskStalled => Check::Disk.failed(message, inspect_disk),
+        AlarmCode::DiskSlow => Check::Disk.warning(message, inspect_disk),
+        AlarmCode::CertificateReloadFailed => {
+            Check::Certificates.warning(message, "correct the new files")
+        }
+        AlarmCode::TokenFilesDiffer => {
+            Check::Nodes.warning(message, "give every node the same token file")
+        }
+        AlarmCode::CatchingUp => Check::Nodes.warning(message, "wait until it has caught up"),
+        _ => Check::Nodes.failed(message, ALARMS),
+    }
+}
+
+/// Assumes the worst of an alarm from a node of another release. It could belong to any of
+/// [`ALARM_CHECKS`], so it is left out only if all of them are skipped.
+fn rate_alarm_without_code(message: String, skipped: &[Check]) -> Finding {
+    let check = ALARM_CHECKS
+        .into_iter()
+        .find(|check| !skipped.contains(check))
+        .unwrap_or(Check::Nodes);
+    check.failed(message, ALARMS)
+}
+
+fn check_certificate(node: &str, health: &NodeHealth) -> Finding {
     match health
         .certificate_not_before_s
         .zip(health.certificate_not_after_s)
@@ -305,7 +319,7 @@ fn certificate(node: &str, health: &NodeHealth) -> Finding {
 }
 
 /// Compares a node's time with the period in which it was read.
-fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding {
+fn check_clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding {
     let time = time.as_millis();
     let before = before.as_millis();
     let after = after.as_millis();
@@ -333,7 +347,7 @@ fn clock(node: &str, time: Micros, (before, after): (Micros, Micros)) -> Finding
     }
 }
 
-fn disk(node: &str, health: &NodeHealth) -> Finding {
+fn check_disk(node: &str, health: &NodeHealth) -> Finding {
     let free = health.disk_free_bytes;
     let reserve = health.disk_reserve_bytes;
     let state = format!("{node} has {} free", DecimalBytes(free));
@@ -356,6 +370,7 @@ fn disk(node: &str, health: &NodeHealth) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::doctor::{Report, Status};
 
     #[test]
     fn a_clock_is_ok_only_if_the_round_trip_rules_out_a_large_offset() {
@@ -371,10 +386,39 @@ mod tests {
             let before = Micros::from_millis(10_000);
             let after = Micros::from_millis(after_ms);
             assert_eq!(
-                clock("", time, (before, after)).status,
+                check_clock("", time, (before, after)).status,
                 expected,
                 "{time_ms}"
             );
+        }
+    }
+
+    #[test]
+    fn a_stalled_disk_is_a_failure_and_only_four_alarms_are_warnings() {
+        let rate = |code| rate_alarm(code, String::new());
+        assert_eq!(rate(AlarmCode::DiskStalled).check, Check::Disk);
+
+        let warnings = [
+            AlarmCode::CatchingUp,
+            AlarmCode::CertificateReloadFailed,
+            AlarmCode::DiskSlow,
+            AlarmCode::TokenFilesDiffer,
+        ];
+        for code in AlarmCode::ALL {
+            let expected = if warnings.contains(code) {
+                Status::Warning
+            } else {
+                Status::Failed
+            };
+            assert_eq!(rate(*code).status, expected, "{code:?}");
+        }
+    }
+
+    #[test]
+    fn an_alarm_without_a_code_is_a_failure_whichever_check_is_skipped() {
+        for skipped in Check::ALL.chunks(1) {
+            let finding = rate_alarm_without_code(String::new(), skipped);
+            assert_eq!(Report::new(vec![finding], skipped).status(), Status::Failed);
         }
     }
 
@@ -383,9 +427,9 @@ mod tests {
         let probe = Probe {
             address: String::new(),
             round_trip: (now(), now()),
-            response: Ok(GetStatusResponse::default()),
+            response: Ok(NodeStatus::default()),
         };
-        let findings = Nodes(vec![probe]).findings();
+        let findings = Nodes(vec![probe]).findings(&[]);
         assert_eq!(findings.len(), 5);
         assert!(
             findings
