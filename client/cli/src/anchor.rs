@@ -105,8 +105,9 @@ fn keygen(
         None => block_on(async { Ok(connection.client()?.origin().to_owned()) })
             .context("the origin is unknown: pass `--origin`")?,
     };
-    let public = anchor::create_head_key(&origin, out)?.to_string();
-    output.print(json!({ "origin": origin, "key": public }), || {
-        public.clone()
+
+    let verifier_key = anchor::create_head_key(&origin, out)?.to_string();
+    output.print(json!({ "origin": origin, "key": verifier_key }), || {
+        verifier_key.clone()
     })
 }

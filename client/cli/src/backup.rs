@@ -166,6 +166,7 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
         scratch: args.scratch.clone(),
         accept_retained: args.accept_retained,
     };
+
     let created = backup::create(&settings, tls, &location, &options, &progress()).await?;
     for warning in &created.warnings {
         eprintln!("warning: {warning}");
@@ -192,11 +193,14 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 fn describe(created: &Created) -> String {
     let backup = created.backup;
-    let counts = [backup.entries, created.new_entries, created.new_outputs];
-    let ([total, entries, outputs], generation) = (counts.map(Count), backup.generation);
+    let total = Count(backup.entries);
+    let entries = Count(created.new_entries);
+    let outputs = Count(created.new_outputs);
+    let generation = backup.generation;
     let mut lines = vec![format!(
         "proved; entries: {total}, new: {entries}; new outputs: {outputs}; generation: {generation}"
     )];
+
     let repaired = |damage| format!("repaired: {damage}");
     lines.extend(created.repaired.iter().map(repaired));
     if created.rehearsed {
@@ -209,31 +213,34 @@ fn describe(created: &Created) -> String {
 
 async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
     let (status, generations) = backup::list(&Storage::open(&args.location, false)?).await?;
-    let fields_of = |it: &Generation| {
-        let created = time_text(it.created());
-        json!({"generation": it.number, "entries": it.entries, "created": created})
+    let generation_json = |generation: &Generation| {
+        let created = time_text(generation.created());
+        json!({"generation": generation.number, "entries": generation.entries, "created": created})
     };
     let fields = json!({
-        "generations": generations.iter().map(fields_of).collect::<Vec<_>>(),
+        "generations": generations.iter().map(generation_json).collect::<Vec<_>>(),
         "verified": time_text(status.verified),
         "rehearsed": time_text(status.rehearsed),
     });
+
     output.print(fields, || {
-        let seconds = |time: Option<Micros>, otherwise: &str| match time_text(time) {
+        let format_time = |time: Option<Micros>, fallback: &str| match time_text(time) {
+            // The first 19 characters end with the seconds.
             Some(text) => format!("{:.19} UTC", text.replace('T', " ")),
-            None => otherwise.to_owned(),
+            None => fallback.to_owned(),
         };
+
         let mut table = Table::new();
         table.load_style(NOTHING);
         table.set_header(["generation", "created", "entries"]);
-        for it in &generations {
-            let created = seconds(it.created(), "unknown");
-            let entries = Count(it.entries);
-            table.add_row([it.number.to_string(), created, entries.to_string()]);
+        for generation in &generations {
+            let created = format_time(generation.created(), "unknown");
+            let entries = Count(generation.entries);
+            table.add_row([generation.number.to_string(), created, entries.to_string()]);
         }
 
-        let [verified, rehearsed] =
-            [status.verified, status.rehearsed].map(|it| seconds(it, "never"));
+        let verified = format_time(status.verified, "never");
+        let rehearsed = format_time(status.rehearsed, "never");
         let table = table.trim_fmt();
         format!("{table}\nverified in full: {verified}\nrestored on trial: {rehearsed}")
     })
@@ -243,6 +250,7 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     let policy = args.trust.policy()?;
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
     let verified = backup::verify(&location, &policy, &progress()).await?;
+
     let backup = verified.backup;
     let fields = json!({
         "generation": backup.generation,
@@ -268,6 +276,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
         generation: args.generation,
         reapply_from: &args.reapply_from,
     };
+
     let restored = backup::restore(&location, &policy, request, &progress()).await?;
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
@@ -286,14 +295,14 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
     output.print(fields, || {
         let entries = Count(backup.entries);
         let outputs = Count(restored.outputs);
+        let missing = missing_note(backup.missing_outputs);
+        let reapplied = match restored.entries_to_reapply {
+            0 => String::new(),
+            count => format!("\nlater erasures and revocations to reapply at startup: {count}"),
+        };
         format!("proved and restored to `{folder}`; entries: {entries}; outputs: {outputs}")
-            + &missing_note(backup.missing_outputs)
-            + &match restored.entries_to_reapply {
-                0 => String::new(),
-                count => {
-                    format!("\nlater erasures and revocations to reapply at startup: {count}")
-                }
-            }
+            + &missing
+            + &reapplied
     })
 }
 

@@ -217,10 +217,10 @@ fn issue(
     let certificate = params.signed_by(&key, authority)?;
 
     let key_file = destination.join(format!("{stem}.key"));
-    let written = AtomicWrite::new(&key_file)
+    AtomicWrite::new(&key_file)
         .private()
-        .write(key.serialize_pem());
-    written.with_context(|| cannot("write", &key_file))?;
+        .write(key.serialize_pem())
+        .with_context(|| cannot("write", &key_file))?;
     write(&destination.join(format!("{stem}.crt")), &certificate.pem())?;
 
     let ca_certificate = read_text(&folder.join(CA_CERTIFICATE))?;

@@ -36,6 +36,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
                 settings.check_certificate()?;
                 check_archive(file, &settings)?;
                 unique.add(file, &settings)?;
+
                 let config = &settings.config;
                 lines.push(format!(
                     "ok: node {}, clients on {}",
@@ -77,6 +78,7 @@ impl<'a> UniqueSettings<'a> {
             let folder = settings.folder.display();
             bail!("`{name}`: `node.folder` is `{folder}`, which is not a directory");
         }
+
         if let Some(other) = self.ids.insert(config.node.id, file) {
             let id = config.node.id;
             let other = other.display();
@@ -96,7 +98,9 @@ impl<'a> UniqueSettings<'a> {
             let endpoint = (host.to_owned(), address);
             let other = self.addresses.insert(endpoint, file);
             // Port 0 selects any free port.
-            if let Some(other) = other.filter(|_| address.port() != 0) {
+            if address.port() != 0
+                && let Some(other) = other
+            {
                 let other = other.display();
                 bail!("`{name}`: `{key}` is {address}, which `{other}` already uses");
             }

@@ -126,40 +126,62 @@ fn explain(id: &str, error: io::Error) -> anyhow::Error {
     }
 }
 
+/// A dead letter in the list. The order of the fields sorts the oldest first.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct ListRow {
+    received: String,
+    id: String,
+    subject: String,
+    kind: String,
+    reason: String,
+}
+
 fn list(letters: &DeadLetters, output: Output) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     for id in letters.ids()? {
         match letters.read(&id) {
-            Ok(letter) => rows.push([
-                letter.received,
+            Ok(letter) => rows.push(ListRow {
+                received: letter.received,
                 id,
-                letter.subject,
-                letter.kind,
-                letter.reason,
-            ]),
+                subject: letter.subject,
+                kind: letter.kind,
+                reason: letter.reason,
+            }),
             // The gateway has just erased it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
                 let reason = format!("the file is unreadable: {error}");
-                rows.push([String::new(), id, String::new(), String::new(), reason]);
+                rows.push(ListRow {
+                    id,
+                    reason,
+                    ..ListRow::default()
+                });
             }
         }
     }
-
     rows.sort();
+
     let queued = letters.queued().ids()?;
-    let listed = rows.iter().map(|[received, id, subject, kind, reason]| {
-        json!({ "id": id, "received": received, "subject": subject, "kind": kind, "reason": reason })
+    let listed = rows.iter().map(|row| {
+        json!({
+            "id": row.id,
+            "received": row.received,
+            "subject": row.subject,
+            "kind": row.kind,
+            "reason": row.reason,
+        })
     });
     let fields = json!({ "dead_letters": listed.collect::<Vec<_>>(), "queued": queued });
+
     output.print(fields, || {
         let mut text = Lines::default();
-        for [received, id, subject, _, reason] in &rows {
-            let subject = preview(subject);
-            let reason = preview(reason);
+        for row in &rows {
             text.push(format_args!(
-                "{id}  {}  {subject}  {reason}",
-                escaped(received)
+                "{}  {}  {}  {}",
+                row.id,
+                escaped(&row.received),
+                preview(&row.subject),
+                preview(&row.reason)
             ));
         }
 
@@ -175,6 +197,7 @@ fn list(letters: &DeadLetters, output: Output) -> anyhow::Result<ExitCode> {
 fn show(letters: &DeadLetters, id: &str, output: Output) -> anyhow::Result<ExitCode> {
     let file = letters.file(id)?;
     let letter = letters.read(id).map_err(|error| explain(id, error))?;
+
     let mut fields = serde_json::to_value(&letter)?;
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("id".to_owned(), id.into());
@@ -186,6 +209,7 @@ fn show(letters: &DeadLetters, id: &str, output: Output) -> anyhow::Result<ExitC
             Value::String(text) => text.clone(),
             other => other.to_string(),
         };
+
         let mut text = Lines::default();
         for (label, value) in [
             ("file", &*file.to_string_lossy()),

@@ -91,14 +91,21 @@ pub(crate) struct Arguments {
 impl Arguments {
     fn options(&self) -> Options {
         let mut options = Options::default();
-        (options.dir, options.fresh) = (self.dir.clone(), self.fresh);
-        (options.nodes, options.base_port) = (self.nodes, self.base_port);
-        (options.demo, options.prices) = (!self.no_demo, self.price_in.zip(self.price_out));
+        options.dir.clone_from(&self.dir);
+        options.fresh = self.fresh;
+        options.nodes = self.nodes;
+        options.base_port = self.base_port;
+
+        options.demo = !self.no_demo;
+        options.prices = self.price_in.zip(self.price_out);
         options.sample_data =
             self.sample_data || (self.console && !self.no_demo && !self.no_sample_data);
-        (options.serve, options.anchor, options.console) =
-            (!self.exit, !self.no_anchor, self.console);
-        (options.gateway, options.upstream) = (self.gateway, self.upstream.clone());
+
+        options.serve = !self.exit;
+        options.anchor = !self.no_anchor;
+        options.console = self.console;
+        options.gateway = self.gateway;
+        options.upstream.clone_from(&self.upstream);
         options
     }
 }
@@ -108,6 +115,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
     if cfg!(debug_assertions) {
         eprintln!("note: this is a debug build; a release build is several times faster");
     }
+
     let options = arguments.options();
     let dev = Dev::prepare(&options, &Terminal)?;
     match session::block_on(async { Box::pin(dev.run(candor_runtime::stop_signal()?)).await }) {

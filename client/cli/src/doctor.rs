@@ -141,8 +141,12 @@ fn exit_code(report: &Report) -> u8 {
 
 fn report_json(report: &Report) -> Value {
     let findings = report.findings().iter().map(|finding| {
-        json!({ "check": finding.check.name(), "status": finding.status.name(),
-                "message": finding.message, "action": finding.action })
+        json!({
+            "check": finding.check.name(),
+            "status": finding.status.name(),
+            "message": finding.message,
+            "action": finding.action,
+        })
     });
     json!({
         "status": report.status().name(),
@@ -152,8 +156,9 @@ fn report_json(report: &Report) -> Value {
 }
 
 fn report_text(report: &Report) -> String {
-    let groups = report.findings().chunk_by(|a, b| a.status == b.status);
-    let counts = groups
+    let counts = report
+        .findings()
+        .chunk_by(|a, b| a.status == b.status)
         .filter_map(|group| Some(format!("{} {}", group.len(), group.first()?.status.name())));
     let verdict = match report.status() {
         Status::Skipped => "Nothing was checked",

@@ -139,13 +139,21 @@ enum Timestamp {
 impl Arguments {
     fn options(&self) -> Options {
         let mut options = Options::default();
-        (options.cursor, options.out) = (self.cursor.clone(), self.out.clone());
-        (options.from, options.skip_to) = (self.from, self.skip_to);
-        (options.once, options.allow_hidden) = (self.once, self.allow_hidden);
+        options.cursor.clone_from(&self.cursor);
+        options.out.clone_from(&self.out);
+        options.from = self.from;
+        options.skip_to = self.skip_to;
+        options.once = self.once;
+        options.allow_hidden = self.allow_hidden;
         options.otlp = self.otlp.options();
+
         options.batch_size = self.batch_size.into();
         options.poll_interval = self.poll_interval;
-        options.checkpoint_interval = (!self.no_checkpoints).then_some(self.checkpoint_interval);
+        options.checkpoint_interval = if self.no_checkpoints {
+            None
+        } else {
+            Some(self.checkpoint_interval)
+        };
         options.retry_for = self.retry_for;
         options
     }
@@ -188,7 +196,14 @@ async fn feed(args: &Arguments) -> anyhow::Result<()> {
         signal.await;
         tokio::spawn(exit_after_grace());
     };
-    feed::run(&client, &args.options(), std::io::stdout(), stop, print).await
+    feed::run(
+        &client,
+        &args.options(),
+        std::io::stdout(),
+        stop,
+        print_event,
+    )
+    .await
 }
 
 /// A write to a full pipe cannot be cancelled. The cursor is safe at any moment.
@@ -198,7 +213,7 @@ async fn exit_after_grace() {
     std::process::exit(1);
 }
 
-fn print(event: Event) {
+fn print_event(event: Event) {
     let line = match event {
         Event::Started {
             origin,

@@ -98,6 +98,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
             return Err(Usage(message.to_owned()).into());
         }
     };
+
     config.listen = args.listen.unwrap_or(config.listen);
     config.folder = args.folder.unwrap_or(config.folder);
     for route in &mut config.routes {
@@ -109,12 +110,13 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     } else {
         "http"
     };
+
     start_log();
     block_on(async {
         let stop = candor_runtime::stop_signal()?;
-        let ready =
+        let on_ready =
             |address| eprintln!("gateway listening: set `base_url` to {scheme}://{address}/v1");
-        Ok(candor_gateway::serve(config, stop, ready).await?)
+        Ok(candor_gateway::serve(config, stop, on_ready).await?)
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -122,16 +124,21 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
 fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
     let backlog =
         Journal::read_backlog(folder).with_context(|| format!("`{}`", folder.display()))?;
-    let open = backlog.open.iter().map(|(call, start)| {
-        let start: serde_json::Value = serde_json::from_str(start).unwrap_or_default();
-        (call, start)
-    });
-    let open: Vec<_> = open.collect();
+    let open: Vec<_> = backlog
+        .open
+        .iter()
+        .map(|(call, start)| {
+            let start: serde_json::Value = serde_json::from_str(start).unwrap_or_default();
+            (call, start)
+        })
+        .collect();
+
     let listed: Vec<_> = open
         .iter()
         .map(|(call, start)| json!({ "call": call, "began": start }))
         .collect();
     let fields = json!({ "without_outcome": listed, "waiting_for_the_ledger": backlog.waiting });
+
     output.print(fields, || {
         let mut text = Lines::default();
         for (call, start) in &open {

@@ -205,8 +205,11 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
 fn report_json(report: &Report<'_>) -> Value {
     let hosts = report.plan.hosts.iter().map(|host| {
         json!({
-            "name": host.name, "node_id": host.node_id, "roles": host.roles,
-            "directory": report.path(&host.directory()), "changed": report.is_changed(host),
+            "name": host.name,
+            "node_id": host.node_id,
+            "roles": host.roles,
+            "directory": report.path(&host.directory()),
+            "changed": report.is_changed(host),
         })
     });
     let offline = report.offline_paths().map(|(path, _)| path);

@@ -96,6 +96,7 @@ impl JudgeArgs {
         if timeline.is_register() || !(is_requested || timeline.approvals().has_mandate()) {
             return (fields, text);
         }
+
         let judgement = timeline.judge(&self.approvers);
         if let Some(fields) = fields.as_object_mut() {
             fields.insert("judgement".to_owned(), judgement.to_json());
@@ -153,23 +154,30 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
 /// A percentage is the likely cause. It is no error, because a mandate can ask for a review of every
 /// decision in this way.
 fn has_confidence_above_one(mandate: &Value) -> bool {
-    let bounds = mandate.get("bounds").and_then(Value::as_array);
-    let bounds = bounds.into_iter().flatten();
-    let number = |it: &Value| it.as_f64().or_else(|| it.as_str()?.parse().ok());
+    let bounds = mandate
+        .get("bounds")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    let number = |value: &Value| value.as_f64().or_else(|| value.as_str()?.parse().ok());
     bounds
-        .filter(|bound| bound.get("field").is_some_and(|it| it == "confidence"))
+        .filter(|bound| {
+            bound
+                .get("field")
+                .is_some_and(|field| field == "confidence")
+        })
         .flat_map(|bound| ["min", "max"].map(|end| bound.get(end).and_then(number)))
         .any(|limit| limit.is_some_and(|limit| limit > 1.0))
 }
 
 fn read_json(path: &Path) -> anyhow::Result<Value> {
-    let json = candor_records::json::parse(&session::read_text(path)?);
-    json.map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
+    candor_records::json::parse(&session::read_text(path)?)
+        .map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
 }
 
 fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
     let unreadable = || format!("cannot read `{}`", args.file.display());
-    let column = |spec: &str| {
+    let read_column = |spec: &str| {
         let (field, column) = spec.split_once('=').unwrap_or((spec, spec));
         let mut values = Vec::new();
         let file = File::open(&args.file)?;
@@ -177,17 +185,18 @@ fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
         anyhow::Ok((field.to_owned(), values))
     };
     let invalid = |spec: &str, error: String| anyhow!("`{spec}`: {}", escaped(&error));
+
     let mut bins = Vec::new();
     let mut limits = Vec::new();
     for spec in &args.bins {
-        let (field, values) = column(spec).with_context(unreadable)?;
+        let (field, values) = read_column(spec).with_context(unreadable)?;
         let histogram = Histogram::of(&field, &values).map_err(|error| invalid(spec, error))?;
         bins.push(histogram.to_json());
     }
 
     let low = args.low.iter().map(|spec| (spec, Tail::Low));
     for (spec, tail) in low.chain(args.high.iter().map(|spec| (spec, Tail::High))) {
-        let (field, values) = column(spec).with_context(unreadable)?;
+        let (field, values) = read_column(spec).with_context(unreadable)?;
         let limit = Limit::of(&field, &values, tail, args.alpha);
         limits.push(limit.map_err(|error| invalid(spec, error))?.to_json());
     }

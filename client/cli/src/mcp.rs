@@ -12,6 +12,9 @@ use crate::common::error::Usage;
 use crate::common::log::start_log;
 use crate::common::session::{Connection, block_on};
 
+/// Shells report the death by a signal as this number plus the signal's.
+const SIGNAL_STATUS_BASE: i32 = 128;
+
 /// Run an MCP server over stdio, and record its tool calls.
 ///
 /// In your MCP client's settings, put `candor mcp --` before the server's command. Messages pass
@@ -52,6 +55,7 @@ pub(crate) fn run(args: Arguments) -> anyhow::Result<ExitCode> {
     let folder = args.folder.or_else(default_folder).ok_or_else(|| {
         Usage("there is no home directory for the journal: pass `--folder DIR`".to_owned())
     })?;
+
     let mut command = args.command.into_iter();
     let program = command.next().unwrap_or_default();
     let mut settings = StdioSettings::new(program, command.collect(), folder);
@@ -62,16 +66,17 @@ pub(crate) fn run(args: Arguments) -> anyhow::Result<ExitCode> {
     if args.best_effort {
         settings.recording = Recording::BestEffort;
     }
-
     settings.validate().map_err(Usage)?;
+
     start_log();
     let status = block_on(async {
         let stop = candor_runtime::stop_signal()?;
         Ok(serve_stdio(settings, args.connection.client()?, stop).await?)
     })?;
 
-    // As a shell reports a signal.
-    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    let code = status
+        .code()
+        .or(status.signal().map(|signal| SIGNAL_STATUS_BASE + signal));
     let code = code.and_then(|code| u8::try_from(code).ok());
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }

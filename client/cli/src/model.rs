@@ -27,6 +27,7 @@ const GIT_PATHS: [&str; 4] = [".git", ".gitattributes", ".github", ".gitignore"]
 
 /// More threads than this only make a disk seek.
 const THREADS_MAX: usize = 8;
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Work with the files of a model that you serve yourself.
 #[derive(Subcommand)]
@@ -112,6 +113,7 @@ fn record_deployed(
         &candor_records::schema_of("model"),
         &fields,
     )?;
+
     session::block_on(async {
         let client = args.connection.client()?;
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
@@ -130,9 +132,13 @@ fn list_files(root: &Path, ignore: &[PathBuf]) -> anyhow::Result<Vec<(PathBuf, u
         return Err(Usage(message).into());
     }
 
-    let git = GIT_PATHS.iter().map(Path::new);
-    let ignored = git.chain(ignore.iter().map(PathBuf::as_path));
-    let ignored: Vec<_> = ignored.map(|path| root.join(path)).collect();
+    let ignored: Vec<_> = GIT_PATHS
+        .iter()
+        .map(Path::new)
+        .chain(ignore.iter().map(PathBuf::as_path))
+        .map(|path| root.join(path))
+        .collect();
+
     let mut files = Vec::new();
     walk(root, &ignored, &mut Vec::new(), &mut files)?;
     ensure!(!files.is_empty(), "`{}` has no files", root.display());
@@ -159,19 +165,19 @@ fn walk(
     if !metadata.is_dir() {
         bail!(
             "`{}` is neither a file nor a directory: remove it, or pass --ignore",
-            shown(path)
+            display_path(path)
         );
     }
 
-    let real = fs::canonicalize(path).with_context(context)?;
-    if ancestors.contains(&real) {
+    let canonical = fs::canonicalize(path).with_context(context)?;
+    if ancestors.contains(&canonical) {
         bail!(
             "`{}` links to a directory that contains it: remove it, or pass --ignore",
-            shown(path)
+            display_path(path)
         );
     }
 
-    ancestors.push(real);
+    ancestors.push(canonical);
     for entry in fs::read_dir(path).with_context(context)? {
         walk(
             &entry.with_context(context)?.path(),
@@ -186,32 +192,34 @@ fn walk(
 
 fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
     let progress = progress_bar(files.iter().map(|(_, len)| len).sum(), "bytes");
-    let next = AtomicUsize::new(0);
+    let next_index = AtomicUsize::new(0);
     let work = || {
         let mut digests = Vec::new();
         loop {
-            let at = next.fetch_add(1, Ordering::Relaxed);
-            let Some((path, _)) = files.get(at) else {
+            let index = next_index.fetch_add(1, Ordering::Relaxed);
+            let Some((path, _)) = files.get(index) else {
                 return anyhow::Ok(digests);
             };
             digests.push((
-                at,
+                index,
                 hash_file(path, &progress).with_context(|| cannot_read(path))?,
             ));
         }
     };
+
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let digests = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads.min(THREADS_MAX))
             .map(|_| scope.spawn(work))
             .collect();
-        let results = workers
+        workers
             .into_iter()
-            .map(|worker| worker.join().expect("invariant: hashing does not panic"));
-        results.collect::<anyhow::Result<Vec<_>>>()
+            .map(|worker| worker.join().expect("invariant: hashing does not panic"))
+            .collect::<anyhow::Result<Vec<_>>>()
     });
     progress.finish_and_clear();
 
+    // The threads finish in any order, and the checksum needs that of the files.
     let mut digests = digests?.concat();
     digests.sort_unstable();
     let mut root = Sha256::new();
@@ -224,8 +232,8 @@ fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
 fn hash_file(path: &Path, progress: &ProgressBar) -> std::io::Result<[u8; 32]> {
     let file = File::open(path)?;
     let mut hasher = Sha256::new();
-    let mut chunk = Vec::with_capacity(1 << 20);
-    while (&file).take(1 << 20).read_to_end(&mut chunk)? > 0 {
+    let mut chunk = Vec::new();
+    while (&file).take(CHUNK_BYTES).read_to_end(&mut chunk)? > 0 {
         hasher.update(&chunk);
         progress.inc(u64::try_from(chunk.len()).unwrap_or(0));
         chunk.clear();
@@ -234,11 +242,11 @@ fn hash_file(path: &Path, progress: &ProgressBar) -> std::io::Result<[u8; 32]> {
 }
 
 fn cannot_read(path: &Path) -> String {
-    format!("cannot read `{}`", shown(path))
+    format!("cannot read `{}`", display_path(path))
 }
 
 /// Formats a path for the terminal. A downloaded model's file names may contain anything.
-fn shown(path: &Path) -> String {
+fn display_path(path: &Path) -> String {
     candor_ledger::escape::escaped(&path.to_string_lossy()).to_string()
 }
 
@@ -251,10 +259,15 @@ mod tests {
 
     #[test]
     fn the_checksum_is_the_digest_of_model_signing() {
-        let root = tempfile::tempdir().unwrap();
-        let root = root.path();
-        let of = |ignore: &[PathBuf]| checksum(&list_files(root, ignore)?);
-        assert!(of(&[]).unwrap_err().to_string().contains("no files"));
+        let folder = tempfile::tempdir().unwrap();
+        let root = folder.path();
+        let checksum_without = |ignore: &[PathBuf]| checksum(&list_files(root, ignore)?);
+        assert!(
+            checksum_without(&[])
+                .unwrap_err()
+                .to_string()
+                .contains("no files")
+        );
 
         // Sorting whole paths would put `a/b` after `a-b` and `a.b`.
         let files = [
@@ -272,12 +285,17 @@ mod tests {
         symlink("a/b", root.join("link")).unwrap();
         // Computed by model-signing 1.1.1.
         let expected = "sha256:bc7d3c6f0bc2279288f7287404e4fc0437c87caa6ad3ac58aa8e52c0dab4653f";
-        assert_eq!(of(&[]).unwrap(), expected);
+        assert_eq!(checksum_without(&[]).unwrap(), expected);
 
         symlink(".", root.join("a/loop")).unwrap();
-        assert!(of(&[]).unwrap_err().to_string().contains("a/loop"));
-        assert_eq!(of(&["./a/loop/".into()]).unwrap(), expected);
+        assert!(
+            checksum_without(&[])
+                .unwrap_err()
+                .to_string()
+                .contains("a/loop")
+        );
+        assert_eq!(checksum_without(&["./a/loop/".into()]).unwrap(), expected);
         fs::write(root.join("B"), "5").unwrap();
-        assert_ne!(of(&["a/loop".into()]).unwrap(), expected);
+        assert_ne!(checksum_without(&["a/loop".into()]).unwrap(), expected);
     }
 }

@@ -51,8 +51,10 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         None => trace::embedded()?,
     };
     let mut options = ReplayOptions::new(args.clients, args.ttl);
-    (options.rate, options.real_time) = (args.rate, args.real_time);
+    options.rate = args.rate;
+    options.real_time = args.real_time;
     options.acked.clone_from(&args.acked);
+
     session::block_on(async {
         let client = args.connection.client()?;
         let bar = progress_bar(requests.len().try_into()?, "replay");
@@ -101,6 +103,7 @@ fn to_text(stats: &ReplayStats) -> String {
     ));
     text.push(format_args!("get        {}", Latencies(&stats.gets)));
     text.push(format_args!("set sealed {}", Latencies(&stats.sets)));
+
     if stats.retried > 0 {
         let retries = Count(stats.retried);
         text.push(format_args!(

@@ -82,14 +82,15 @@ fn drain(args: &DrainArgs, output: Output) -> anyhow::Result<ExitCode> {
     } else {
         session::block_on(async { send(args) })?
     };
+
     let after = survey(&args.folder)?;
     let sent = before.records.saturating_sub(after.abandoned.records);
     if let Some(backlog) = problems.backlog {
-        let left = after.abandoned.records;
+        let remaining = after.abandoned.records;
         let sent = Count(sent);
         bail!(
             "records left in the spool: {}; sent: {sent}. {backlog}",
-            Count(left)
+            Count(remaining)
         );
     }
 
@@ -99,6 +100,7 @@ fn drain(args: &DrainArgs, output: Output) -> anyhow::Result<ExitCode> {
         after.foreign.first().unwrap_or(&args.folder).display(),
         Count(sent)
     );
+
     let mut fields = to_json(&after);
     if let Some(fields) = fields.as_object_mut() {
         fields.insert("sent".to_owned(), sent.into());
@@ -130,23 +132,26 @@ fn send(args: &DrainArgs) -> anyhow::Result<Problems> {
     let client = args.connection.client()?;
     let spool = Spool::open(&args.folder, u64::MAX, client, Handle::current())?;
     let ticket = spool.start_flush()?;
+
     let mut pending = spool.status().pending_bytes;
-    let mut since = Instant::now();
+    let mut last_progress = Instant::now();
     let backlog = loop {
         let is_done = spool.wait(ticket, POLL_INTERVAL)?;
         if let Some(warning) = spool.take_warning() {
             eprintln!("warning: {}", escaped(&warning));
         }
 
-        let left = spool.status().pending_bytes;
+        let remaining = spool.status().pending_bytes;
         if is_done {
             break None;
-        } else if left < pending {
-            (pending, since) = (left, Instant::now());
-        } else if since.elapsed() >= args.wait {
+        } else if remaining < pending {
+            pending = remaining;
+            last_progress = Instant::now();
+        } else if last_progress.elapsed() >= args.wait {
             break Some(spool.describe_backlog());
         }
     };
+
     spool.close()?;
     Ok(Problems {
         dead_letters: spool.status().dead_letters,
@@ -155,15 +160,25 @@ fn send(args: &DrainArgs) -> anyhow::Result<Problems> {
 }
 
 fn to_json(survey: &SpoolSurvey) -> Value {
-    let backlog = |it: &SpoolBacklog| {
-        json!({ "records": it.records, "damaged_lines": it.damaged_lines, "bytes": it.bytes,
-                "oldest": it.oldest.map(|time| time.to_string()) })
+    let backlog_json = |backlog: &SpoolBacklog| {
+        json!({
+            "records": backlog.records,
+            "damaged_lines": backlog.damaged_lines,
+            "bytes": backlog.bytes,
+            "oldest": backlog.oldest.map(|time| time.to_string()),
+        })
     };
-    let paths =
-        |paths: &[PathBuf]| -> Value { paths.iter().map(|it| it.display().to_string()).collect() };
+    let paths = |paths: &[PathBuf]| -> Value {
+        paths
+            .iter()
+            .map(|path| path.display().to_string())
+            .collect()
+    };
     json!({
-        "abandoned": backlog(&survey.abandoned), "running": backlog(&survey.running),
-        "damaged_files": paths(&survey.damaged_files), "of_other_users": paths(&survey.foreign),
+        "abandoned": backlog_json(&survey.abandoned),
+        "running": backlog_json(&survey.running),
+        "damaged_files": paths(&survey.damaged_files),
+        "of_other_users": paths(&survey.foreign),
     })
 }
 
@@ -178,6 +193,7 @@ fn to_text(survey: &SpoolSurvey) -> String {
     };
     let total = Count(abandoned.records + running.records);
     text.push(format_args!("records{scope} waiting: {total}"));
+
     for (backlog, owner) in [
         (
             abandoned,

@@ -49,11 +49,17 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>)
     let verified = block_on(async {
         let location = backup::Location::open(&dir.to_string_lossy(), None, false)?;
         Box::pin(backup::verify(&location, policy, &|_, _| ())).await
-    });
-    let verified = verified.map_err(|error| {
+    })
+    .map_err(|error| {
         let problem = escaped(&format!("{error:#}")).to_string();
-        Finding::new(fault_of(&problem), "backup-not-proved", "backup", problem)
+        Finding::new(
+            classify_failure(&problem),
+            "backup-not-proved",
+            "backup",
+            problem,
+        )
     })?;
+
     let entries = verified.backup.entries;
     let outputs = verified.outputs;
     let missing = verified.backup.missing_outputs;
@@ -63,7 +69,7 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>)
 }
 
 /// Classifies the failure of a backup's audit, which has only a message.
-fn fault_of(problem: &str) -> Fault {
+fn classify_failure(problem: &str) -> Fault {
     const CONTRADICTIONS: [&str; 4] = [
         " is corrupt",
         "but its manifest lists",
@@ -73,7 +79,7 @@ fn fault_of(problem: &str) -> Fault {
     if problem.starts_with("policy not met: ") {
         Fault::PolicyNotMet
     } else if problem.starts_with("tampered: ")
-        || CONTRADICTIONS.iter().any(|it| problem.contains(it))
+        || CONTRADICTIONS.iter().any(|phrase| problem.contains(phrase))
     {
         Fault::Tampered
     } else {

@@ -77,11 +77,14 @@ pub(crate) struct Arguments {
 /// Runs `candor export`.
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mut draft = Draft::create(&args.out)?;
-    let (report, id) = session::block_on(async {
+    let (report, digest) = session::block_on(async {
         let client = args.connection.client()?;
         // Fetch the checkpoint first: the log may prune it later.
         let checkpoint = client.checkpoint(None).await?;
-        let mut bounds = (args.from, args.to);
+        let mut bounds = Bounds {
+            from: args.from,
+            to: args.to,
+        };
         if let Some(period) = client.caller().await?.and_then(|caller| caller.period) {
             bounds = within_period(bounds, &period, checkpoint.sealed())?;
         }
@@ -91,8 +94,8 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
     // Evidence that the log misbehaved is kept, but the command still fails.
     let is_clean = report.findings.is_empty();
-    output.print(report_json(&report, &args.out, &id), || {
-        report_text(&report, &args.out, &id)
+    output.print(report_json(&report, &args.out, &digest), || {
+        report_text(&report, &args.out, &digest)
     })?;
     Ok(if is_clean {
         ExitCode::SUCCESS
@@ -114,16 +117,21 @@ pub(crate) async fn write_complete(
     anchors: &AnchorArgs,
 ) -> anyhow::Result<String> {
     let mut draft = Draft::create(out)?;
-    let (report, id) = write(client, checkpoint, (None, None), anchors, &mut draft).await?;
+    let (report, digest) =
+        write(client, checkpoint, Bounds::default(), anchors, &mut draft).await?;
     draft.finish()?;
     if let Some(finding) = report.findings.first() {
         bail!("the export in `{}` has a finding: {finding}", out.display());
     }
-    Ok(format!("sha3-256:{id}"))
+    Ok(format!("sha3-256:{digest}"))
 }
 
 /// The first and the last entry that were asked for.
-type Bounds = (Option<Bound>, Option<Bound>);
+#[derive(Clone, Copy, Default)]
+struct Bounds {
+    from: Option<Bound>,
+    to: Option<Bound>,
+}
 
 async fn write(
     client: &Client,
@@ -132,18 +140,18 @@ async fn write(
     anchors: &AnchorArgs,
     draft: &mut Draft,
 ) -> anyhow::Result<(ExportReport, String)> {
-    let signed = Signed::fetch(client, checkpoint).await?;
+    let signed = CheckpointProofs::fetch(client, checkpoint).await?;
     let (from, to) = resolve_range(client, &signed.checkpoint, bounds).await?;
-    let is_open = bounds.1.is_none();
-    let (to, outside) = anchor_range(client, &signed, (from, to), is_open, anchors).await?;
-    let export = fetch(client, &signed.checkpoint, (from, to), draft).await?;
+    let is_open_ended = bounds.to.is_none();
+    let (to, outside) = anchor_range(client, &signed, from, to, is_open_ended, anchors).await?;
+    let export = fetch(client, &signed.checkpoint, from, to, draft).await?;
     draft.complete(export, &signed, &outside, &client.current_policy())
 }
 
 /// Keeps an export within a token's period. Beyond it, the tenant's entries would pass for those of
 /// other tenants, and the export would look complete without them.
 fn within_period(
-    (from, to): Bounds,
+    Bounds { from, to }: Bounds,
     period: &RangeInclusive<Micros>,
     sealed: Micros,
 ) -> anyhow::Result<Bounds> {
@@ -157,18 +165,27 @@ fn within_period(
         );
         return Err(Usage(error).into());
     }
-    let end = (end < sealed).then_some(Bound::Time(end));
-    Ok((from.or(Some(Bound::Time(start))), to.or(end)))
+
+    // A period that is not over yet ends at the checkpoint.
+    let default_to = if end < sealed {
+        Some(Bound::Time(end))
+    } else {
+        None
+    };
+    Ok(Bounds {
+        from: from.or(Some(Bound::Time(start))),
+        to: to.or(default_to),
+    })
 }
 
 /// A checkpoint with the receipts that tie it to an auditor's policy.
-struct Signed {
+struct CheckpointProofs {
     checkpoint: Arc<VerifiedCheckpoint>,
     genesis: Receipt,
     changes: Vec<Receipt>,
 }
 
-impl Signed {
+impl CheckpointProofs {
     async fn fetch(client: &Client, checkpoint: Arc<VerifiedCheckpoint>) -> anyhow::Result<Self> {
         let genesis = client.receipt_under(Seq(0), &checkpoint).await?.receipt();
         Ok(Self {
@@ -207,14 +224,17 @@ impl Renewal {
     pub(super) async fn finish(
         self,
         client: &Client,
-        (old, old_outside): (&Export, &OutsideProofs),
+        old: &Export,
+        old_outside: &OutsideProofs,
         options: Option<&AnchorOptions>,
     ) -> anyhow::Result<()> {
         let mut draft = self.draft;
         let mut export = old.clone();
         let path = draft.folder.join(ENTRIES_FILE);
-        let written = self.entries.and_then(|file| file.into_inner()?.sync_all());
-        written.with_context(|| format!("cannot write `{}`", path.display()))?;
+        self.entries
+            .and_then(|file| file.into_inner()?.sync_all())
+            .with_context(|| format!("cannot write `{}`", path.display()))?;
+
         let mut range = Frontier::from_nodes(TreeSize(old.from.0), old.frontier.clone())?;
         for line in BufReader::new(File::open(&path)?).split(b'\n') {
             let line = line?;
@@ -222,15 +242,18 @@ impl Renewal {
         }
 
         let range = Head::new(&old.origin, range.size(), range.root());
-        let signed = Signed::fetch(client, client.checkpoint(None).await?).await?;
+        let signed = CheckpointProofs::fetch(client, client.checkpoint(None).await?).await?;
         let tree = Head::of(signed.checkpoint.checkpoint());
-        (export.size, export.path) = (tree.size, client.renew_path(&range, &tree).await?);
+        export.size = tree.size;
+        export.path = client.renew_path(&range, &tree).await?;
+
         let mut outside = OutsideProofs::default();
         if let Some(options) = options {
             let anchors = client.anchors_across(&tree, old.from..=old.to, &signed.changes, options);
             outside = anchors.await?.proofs;
             client.carry_over(old_outside, &tree, &mut outside).await?;
         }
+
         draft.complete(export, &signed, &outside, &client.current_policy())?;
         draft.finish()
     }
@@ -259,6 +282,7 @@ impl Draft {
         let mut partial = name.to_owned();
         partial.push(".partial");
         let folder = out.with_file_name(partial);
+
         fs::create_dir(&folder).with_context(|| {
             let folder = folder.display();
             format!("cannot create `{folder}` (if an interrupted export left it behind, delete it)")
@@ -286,7 +310,7 @@ impl Draft {
     fn complete(
         &mut self,
         mut export: Export,
-        signed: &Signed,
+        signed: &CheckpointProofs,
         outside: &OutsideProofs,
         policy: &Policy,
     ) -> anyhow::Result<(ExportReport, String)> {
@@ -295,19 +319,20 @@ impl Draft {
         self.write(GENESIS_FILE, &signed.genesis.encode())?;
         self.write(POLICY_FILE, policy.to_text().as_bytes())?;
         self.write(README_FILE, readme(&export, checkpoint).as_bytes())?;
+
         export.files = std::mem::take(&mut self.digests);
         let description = export.render();
         self.write_undigested(EXPORT_FILE, description.as_bytes())?;
+
         if !outside.is_empty() {
             self.write_undigested(OUTSIDE_FILE, outside.render().as_bytes())?;
         }
-
         if !signed.changes.is_empty() {
-            let texts = signed
+            let texts: Vec<String> = signed
                 .changes
                 .iter()
-                .map(|it| String::from_utf8(it.encode()));
-            let texts: Vec<String> = texts.collect::<Result<_, _>>()?;
+                .map(|change| String::from_utf8(change.encode()))
+                .collect::<Result<_, _>>()?;
             self.write_undigested(MEMBERS_FILE, &serde_json::to_vec(&texts)?)?;
         }
 
@@ -342,11 +367,12 @@ impl Drop for Draft {
 async fn resolve_range(
     client: &Client,
     checkpoint: &Arc<VerifiedCheckpoint>,
-    (from, to): Bounds,
+    Bounds { from, to }: Bounds,
 ) -> anyhow::Result<(Seq, Seq)> {
     let size = checkpoint.size();
     let sealed = checkpoint.sealed();
     let last = size.last().context("the ledger is empty")?;
+
     let from = match from {
         None => Seq(0),
         Some(Bound::Seq(seq)) => seq,
@@ -361,6 +387,7 @@ async fn resolve_range(
             located.before.unwrap_or(Seq(0))
         }
     };
+
     let to = match to {
         None => last,
         Some(Bound::Seq(seq)) => seq,
@@ -374,13 +401,13 @@ async fn resolve_range(
             })?
         }
     };
+
     if from > to {
         return Err(Usage(format!(
             "the range is empty: --from (entry {from}) is after --to (entry {to})"
         ))
         .into());
     }
-
     if to > last {
         let error = format!("--to (entry {to}) is not sealed yet: the last sealed entry is {last}");
         return Err(Usage(error).into());
@@ -394,9 +421,10 @@ async fn resolve_range(
 /// open range that needs witnesses therefore ends where they do.
 async fn anchor_range(
     client: &Client,
-    signed: &Signed,
-    (from, mut to): (Seq, Seq),
-    is_open: bool,
+    signed: &CheckpointProofs,
+    from: Seq,
+    mut to: Seq,
+    is_open_ended: bool,
     anchors: &AnchorArgs,
 ) -> anyhow::Result<(Seq, OutsideProofs)> {
     if anchors.no_anchors {
@@ -407,7 +435,8 @@ async fn anchor_range(
     let tree = Head::of(checkpoint.checkpoint());
     let options = anchors.options()?;
     let needs_witnesses = options.wait.is_some() || client.policy().witnessed().is_some();
-    if needs_witnesses && is_open {
+
+    if needs_witnesses && is_open_ended {
         let last = client
             .last_activity(from, checkpoint)
             .await?
@@ -416,7 +445,11 @@ async fn anchor_range(
             .witnessed_heads(&tree, last, &options)
             .await?
             .witnessed;
-        to = witnessed.last().filter(|end| *end >= from).unwrap_or(to);
+        if let Some(end) = witnessed.last()
+            && end >= from
+        {
+            to = end;
+        }
         if to < last {
             eprintln!(
                 "warning: the entries after {to} are not witnessed yet and were left out: pass \
@@ -425,8 +458,9 @@ async fn anchor_range(
         }
     }
 
-    let anchors = client.anchors_across(&tree, from..=to, &signed.changes, &options);
-    let anchors = anchors.await?;
+    let anchors = client
+        .anchors_across(&tree, from..=to, &signed.changes, &options)
+        .await?;
     if needs_witnesses && !anchors.witnessed.covers(to) {
         eprintln!(
             "warning: entry {to} is not witnessed yet, so an audit will refuse this export: pass \
@@ -440,22 +474,24 @@ async fn anchor_range(
 async fn fetch(
     client: &Client,
     checkpoint: &Arc<VerifiedCheckpoint>,
-    (from, to): (Seq, Seq),
+    from: Seq,
+    to: Seq,
     draft: &Draft,
 ) -> anyhow::Result<Export> {
     let path = draft.folder.join(ENTRIES_FILE);
     let write_error = || format!("cannot write `{}`", path.display());
     let mut file = BufWriter::new(File::create_new(&path).with_context(write_error)?);
     let mut range = client.range(from, to, Arc::clone(checkpoint))?;
+
     let progress = output::progress_bar(to.0 - from.0 + 1, "entries");
-    let mut is_hidden = false;
+    let mut has_hidden = false;
     while let Some(page) = range.page().await? {
         progress.inc(u64::try_from(page.len()).unwrap_or(0));
         for item in page {
             let written = match item {
                 RangeItem::Entry(line) => file.write_all(&line),
                 RangeItem::Hidden(leaf) => {
-                    is_hidden = true;
+                    has_hidden = true;
                     file.write_all(hidden_line(leaf).as_bytes())
                 }
             };
@@ -469,7 +505,8 @@ async fn fetch(
     file.flush()
         .and_then(|()| file.get_ref().sync_all())
         .with_context(write_error)?;
-    let tenant = if is_hidden { client.tenant() } else { "" };
+
+    let tenant = if has_hidden { client.tenant() } else { "" };
     Ok(Export {
         origin: client.origin().to_owned(),
         tenant: tenant.to_owned(),
@@ -501,11 +538,11 @@ fn verify(folder: &Path, export: Export, policy: &Policy) -> anyhow::Result<Expo
     Ok(check.finish(&ExpectedExport::default()))
 }
 
-fn report_json(report: &ExportReport, out: &Path, id: &str) -> serde_json::Value {
+fn report_json(report: &ExportReport, out: &Path, digest: &str) -> serde_json::Value {
     let findings = report.findings.iter().map(ToString::to_string);
     json!({
         "folder": out.display().to_string(),
-        "export": format!("sha3-256:{id}"),
+        "export": format!("sha3-256:{digest}"),
         "origin": report.origin,
         "tenant": report.tenant,
         "from": report.from.0,
@@ -520,7 +557,7 @@ fn report_json(report: &ExportReport, out: &Path, id: &str) -> serde_json::Value
     })
 }
 
-fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
+fn report_text(report: &ExportReport, out: &Path, digest: &str) -> String {
     let mut text = output::Lines::default();
     let from = report.from;
     let to = report.to;
@@ -539,7 +576,7 @@ fn report_text(report: &ExportReport, out: &Path, id: &str) -> String {
         report.shown
     ));
     text.push(format_args!(
-        "digest     sha3-256:{id} (of export.json; identifies the complete export)"
+        "digest     sha3-256:{digest} (of export.json; identifies the complete export)"
     ));
     text.push(format_args!(
         "verify     candor audit export {folder} --trust POLICY"

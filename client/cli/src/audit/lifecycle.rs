@@ -69,8 +69,9 @@ impl CheckedLifecycle {
         let mut previous: Option<&Entry> = None;
         let mut gaps = 0;
         for event in &self.trail.entries {
-            let (n, seq) = previous.map_or((0, None), |entry| (entry.n, Some(entry.seq)));
-            if event.entry.n != n + 1 || event.entry.subject_prev != seq {
+            let expected_n = previous.map_or(1, |entry| entry.n + 1);
+            let expected_prev = previous.map(|entry| entry.seq);
+            if event.entry.n != expected_n || event.entry.subject_prev != expected_prev {
                 gaps += 1;
             }
             previous = Some(&event.entry);
@@ -91,7 +92,7 @@ impl CheckedLifecycle {
         seqs.len()
     }
 
-    fn sealed(&self) -> usize {
+    fn sealed_count(&self) -> usize {
         self.trail
             .entries
             .iter()
@@ -105,23 +106,26 @@ impl CheckedLifecycle {
         for event in &self.trail.entries {
             text.push(event_line(&self.trail, event, full));
         }
-        self.footer(&mut text);
+        self.push_footer(&mut text);
         text.into_text()
     }
 
-    fn footer(&self, text: &mut Lines) {
+    fn push_footer(&self, text: &mut Lines) {
         let total = self.trail.entries.len();
-        let sealed = self.sealed();
-        let verdict = match (self.is_valid(), sealed) {
-            (_, 0) => "NOT PROVED YET",
-            (true, _) => "VALID",
-            (false, _) => "NOT VALID",
+        let sealed = self.sealed_count();
+        let verdict = if sealed == 0 {
+            "NOT PROVED YET"
+        } else if self.is_valid() {
+            "VALID"
+        } else {
+            "NOT VALID"
         };
         text.push(format_args!(
             "Chain integrity: {verdict} ({total} entries, {} gaps, {} hash mismatches)",
             self.gaps(),
             self.mismatches()
         ));
+
         if sealed < total {
             let newest = match total - sealed {
                 1 => "the newest event is".to_owned(),
@@ -134,7 +138,7 @@ impl CheckedLifecycle {
 
         let Some(report) = &self.report else { return };
         for note in &report.notes {
-            note_lines(text, note);
+            push_checkpoint_lines(text, note);
         }
         for finding in &report.findings {
             text.push(format_args!("  finding     {finding}"));
@@ -171,19 +175,20 @@ impl CheckedLifecycle {
                     "sealed": note.sealed.map(|time| time.to_string()),
                     "keyset": note.keyset,
                     "verdict": note.judgement.verdict.as_str(),
-                    "signatures": names(&note.signatures, Algorithm::name),
+                    "signatures": algorithm_names(&note.signatures, Algorithm::name),
                     "vouched": note.vouched.iter().map(|node| node.0).collect::<Vec<_>>(),
                     "witnessed": note.witnessed,
                 })
             });
+
         let report = self.report.as_ref();
         Ok(json!({
             "origin": self.trail.origin,
             "tenant": self.trail.tenant,
             "subject": self.trail.subject.to_string(),
-            "valid": self.is_valid() && self.sealed() > 0,
+            "valid": self.is_valid() && self.sealed_count() > 0,
             "entries": self.trail.entries.len(),
-            "sealed": self.sealed(),
+            "sealed": self.sealed_count(),
             "gaps": self.gaps(),
             "hash_mismatches": self.mismatches(),
             "checkpoints": notes.collect::<Vec<_>>(),
@@ -198,7 +203,7 @@ impl CheckedLifecycle {
     }
 }
 
-fn note_lines(text: &mut Lines, note: &NoteReport) {
+fn push_checkpoint_lines(text: &mut Lines, note: &NoteReport) {
     let size = note.size.map_or("?".to_owned(), |size| size.to_string());
     let sealed = note.sealed.map_or("?".to_owned(), |time| time.to_string());
     text.push(format_args!(
@@ -215,7 +220,7 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
     };
     text.push(format_args!(
         "  signatures  {}",
-        join(names(&note.signatures, Algorithm::title))
+        join(algorithm_names(&note.signatures, Algorithm::title))
     ));
 
     let nodes = join(note.vouched.iter().map(ToString::to_string).collect());
@@ -226,7 +231,10 @@ fn note_lines(text: &mut Lines, note: &NoteReport) {
     ));
 }
 
-fn names(algorithms: &[Algorithm], name: impl Fn(Algorithm) -> &'static str) -> Vec<String> {
+fn algorithm_names(
+    algorithms: &[Algorithm],
+    name: impl Fn(Algorithm) -> &'static str,
+) -> Vec<String> {
     algorithms
         .iter()
         .map(|algorithm| name(*algorithm).to_owned())
@@ -256,9 +264,10 @@ fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
     } else {
         " (not sealed yet)"
     };
+
     format!(
         "{} {label:<9} {subject} {details}{position}{unsealed}",
-        time(entry.time, full)
+        format_time(entry.time, full)
     )
 }
 
@@ -268,7 +277,7 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
         Body::Write(write) => ("WRITE", write_text(trail, event, write)),
         Body::ReadAsOf(read) => {
             let as_of = match read.time {
-                Some(as_of) => time(as_of, true),
+                Some(as_of) => format_time(as_of, true),
                 None => format!("size {}", read.as_of),
             };
             ("AS_OF", format!("client={actor} as_of={}", quoted(&as_of)))
@@ -350,6 +359,7 @@ fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
             escaped(&fields.computation_type)
         ),
     };
+
     let is_earlier = |other: &&TrailEntry| other.entry.seq < event.entry.seq;
     let is_renewal = trail.entries.iter().filter(is_earlier).any(
         |other| matches!(&other.entry.body, Body::Write(earlier) if earlier.version == write.version),
@@ -402,8 +412,8 @@ fn is_write_verified(trail: &AuditTrail, event: &TrailEntry) -> bool {
 }
 
 fn quoted(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
     }
     format!("\"{}\"", escaped(text))
@@ -414,7 +424,7 @@ fn abbreviate(digits: &str) -> String {
 }
 
 /// Formats a timestamp, truncated to seconds unless `full` is set.
-fn time(time: Micros, full: bool) -> String {
+fn format_time(time: Micros, full: bool) -> String {
     let text = time.to_string();
     match text.split_once('.') {
         Some((seconds, _)) if !full => format!("{seconds}Z"),

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use candor_client::{
-    AuditTrail, ChangeOptions, Client, GetOptions, Lookup, Moment, TenantKey, Verified,
+    AuditTrail, ChangeOptions, Client, ErrorCode, GetOptions, Lookup, Moment, TenantKey, Verified,
     VerifiedCheckpoint, WaitFor,
 };
 use candor_ledger::entry::{Subject, Verdict};
@@ -158,15 +158,18 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
     let (timeline, policy) = session::block_on(async {
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
-        let timeline = Timeline::read((&client, &args.connection), &subject, args.as_of).await?;
+        let timeline = Timeline::read(&client, &args.connection, &subject, args.as_of).await?;
         Ok((timeline, client.current_policy()))
     })?;
-    let form = match (args.report, args.full) {
-        (true, _) => Format::Report,
-        (_, true) => Format::FullLines,
-        _ => Format::Lines,
+
+    let format = if args.report {
+        Format::Report
+    } else if args.full {
+        Format::FullLines
+    } else {
+        Format::Lines
     };
-    let rendered = timeline.render(&policy, form)?;
+    let rendered = timeline.render(&policy, format)?;
     output.print(rendered.fields, || rendered.text)?;
 
     // A compliance report states its own verdict, so the exit status does not repeat it.
@@ -194,8 +197,13 @@ impl EvidenceArgs {
 /// Runs `candor evidence`.
 pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<ExitCode> {
     if let Some(old) = args.file_to_renew()? {
-        let flags = (&args.anchors, &args.connection);
-        return renew::run((old, args.out.as_deref()), flags, output);
+        return renew::run(
+            old,
+            args.out.as_deref(),
+            &args.anchors,
+            &args.connection,
+            output,
+        );
     }
 
     let mut settings = args.connection.settings()?;
@@ -220,18 +228,21 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
             ))
             .into()),
             subject => Ok((
-                subject_evidence((&client, &args.connection), &subject).await?,
+                subject_evidence(&client, &args.connection, &subject).await?,
                 None,
             )),
         }
     })?;
+
     let disclosed = value
         .map(|value| DisclosedValue::new(&value, key.as_deref(), args.plain_text.as_deref()))
         .transpose()?;
+
     let file = session::block_on(async {
         let client = args.connection.client()?;
         args.anchors.attach(&client, evidence).await
     })?;
+
     let text = file.render();
     let evidence = file.evidence;
     let Some(path) = &args.out else {
@@ -243,6 +254,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     };
 
     write_file(path, text.as_bytes())?;
+
     let entries = evidence.entries.len();
     let size = evidence.size;
     let fields = json!({
@@ -254,8 +266,8 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     });
     output.print(fields, || {
         let path = path.display();
-        let suffix = if entries == 1 { "y" } else { "ies" };
-        let wrote = format!("wrote {path}: {entries} entr{suffix} as of size {size}");
+        let noun = if entries == 1 { "entry" } else { "entries" };
+        let wrote = format!("wrote {path}: {entries} {noun} as of size {size}");
         match disclosed {
             None => format!("{wrote}; the value is not included"),
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
@@ -278,10 +290,8 @@ pub(crate) async fn fingerprint_evidence(
         match client.look_up(fingerprint, None, options).await? {
             Lookup::Hit(verified) => value = Some(*verified),
             Lookup::Miss(missed) => {
-                bail!(
-                    "cannot include the value: cache miss ({})",
-                    crate::cache::describe_miss(&missed.reason).0
-                )
+                let (reason, _) = crate::cache::describe_miss(&missed.reason);
+                bail!("cannot include the value: cache miss ({reason})")
             }
         }
     }
@@ -294,11 +304,14 @@ pub(crate) async fn fingerprint_evidence(
 
 /// Fetches the evidence for a subject that has no cached value.
 async fn subject_evidence(
-    (client, connection): (&Client, &Connection),
+    client: &Client,
+    connection: &Connection,
     subject: &Subject,
 ) -> anyhow::Result<Evidence> {
     let trail = match (client.auditlog(&subject.to_string()).await, subject) {
-        (Err(error), Subject::Decision(id)) if error.code() == "UNKNOWN_FINGERPRINT" => {
+        (Err(error), Subject::Decision(id))
+            if error.error_code() == Some(ErrorCode::UnknownFingerprint) =>
+        {
             let results = CachedResults::find(client, connection, id).await?;
             if results.subjects.is_empty() && !results.is_partial {
                 return Err(error.into());
@@ -314,6 +327,7 @@ async fn subject_evidence(
         }
         (trail, _) => trail?,
     };
+
     require_entries(&trail)?;
     Ok(trail.evidence(&[])?)
 }
@@ -335,16 +349,16 @@ impl DisclosedValue {
         key: Option<&TenantKey>,
         plain_text: Option<&Path>,
     ) -> anyhow::Result<Self> {
-        let about = value.provenance();
-        let decrypted = key.map(|key| key.open(&about.media_type, value.value()));
+        let provenance = value.provenance();
+        let decrypted = key.map(|key| key.open(&provenance.media_type, value.value()));
         if let (Some(path), Some(decrypted)) = (plain_text, &decrypted) {
             let (_, bytes) = decrypted.as_ref().map_err(Clone::clone)?;
             write_file(path, bytes)?;
         }
 
         Ok(Self {
-            write_seq: about.write_seq,
-            media_type: about.media_type.clone(),
+            write_seq: provenance.write_seq,
+            media_type: provenance.media_type.clone(),
             len: value.value().len(),
             is_encrypted: decrypted.is_some_and(|decrypted| decrypted.is_ok()),
             plain_text: plain_text.map(Path::to_owned),
@@ -377,6 +391,7 @@ impl fmt::Display for DisclosedValue {
             "the evidence discloses the value of entry {seq}: {len} bytes of \
                  `{media_type}`, {form}"
         )?;
+
         match &self.plain_text {
             None => Ok(()),
             Some(path) => write!(
@@ -401,6 +416,7 @@ pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Resul
             }
         })
     })?;
+
     let note = latest.note().encode();
     let old = old.map(|old| old.size());
     let fields = checkpoint_json(&latest, &note, old);
@@ -413,6 +429,7 @@ pub(crate) fn checkpoint(args: &CheckpointArgs, output: Output) -> anyhow::Resul
 pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCode> {
     let key = AttestKey::parse_secret_text(&read_secret(&args.key)?)
         .with_context(|| format!("`{}`", args.key.display()))?;
+
     session::block_on(async {
         let client = args.connection.client()?;
         let subject = client.subject(&args.subject).await?;
@@ -423,8 +440,10 @@ pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCo
             require_entries(&trail)?;
             lifecycle::check(trail, &client.current_policy())?.finding()
         };
+
         let options = ChangeOptions::default();
         let recorded = client.attest(&subject, finding, &key, options).await?;
+
         let fields = json!({
             "subject": subject.to_string(),
             "finding": finding.as_str(),
@@ -456,13 +475,13 @@ fn checkpoint_json(
     note: &str,
     old: Option<TreeSize>,
 ) -> serde_json::Value {
-    let text = checkpoint.checkpoint();
+    let body = checkpoint.checkpoint();
     json!({
-        "origin": text.origin,
+        "origin": body.origin,
         "size": checkpoint.size().0,
-        "root": text.root.to_string(),
-        "chain": text.chain.to_string(),
-        "keyset": hex::encode(text.keyset),
+        "root": body.root.to_string(),
+        "chain": body.chain.to_string(),
+        "keyset": hex::encode(body.keyset),
         "sealed": checkpoint.sealed().to_string(),
         "vouched": checkpoint.vouched().iter().map(|node| node.0).collect::<Vec<_>>(),
         "witnessed": checkpoint.witnessed(),
@@ -474,8 +493,11 @@ fn checkpoint_json(
 }
 
 fn checkpoint_text(checkpoint: &VerifiedCheckpoint, old: Option<TreeSize>) -> String {
-    let nodes = checkpoint.vouched().iter().map(ToString::to_string);
-    let nodes: Vec<_> = nodes.collect();
+    let nodes: Vec<_> = checkpoint
+        .vouched()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
     let mut text = Lines::default();
     text.push(format_args!(
         "verified: size {}, sealed {}; all three log signatures are valid; cosigned by \

@@ -73,6 +73,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         let proof = tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?;
         Ok((recorded, Some(proof)))
     })?;
+
     let (text, summary) = match witnessed {
         Some(proof) => (proof.encode(), describe(&proof)?),
         None => (receipt_text(&recorded)?, recorded_text(&recorded)),
@@ -80,6 +81,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     if let Some(path) = &args.entry_out {
         write_file(path, &recorded.line)?;
     }
+
     let fields = json!({ "entry": recorded_json(&recorded), "receipt": text });
     output.print_data(text.as_bytes(), args.out.as_deref(), fields, || summary)
 }

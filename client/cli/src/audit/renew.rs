@@ -21,17 +21,20 @@ use crate::common::output::{Output, write_data, write_file};
 use crate::common::session::{self, Connection};
 
 /// A file that was verified, with its description.
-struct Opened {
+struct VerifiedFile {
     file: Renewable,
     kind: &'static str,
+    /// The requirements of the policy that the file does not meet.
     unmet: Vec<Finding>,
 }
 
 /// Renews a file or an export. The result must go elsewhere: the old one shows what the log signed
 /// at the time, which the new one does not.
 pub(super) fn run(
-    (path, out): (&Path, Option<&Path>),
-    (anchors, connection): (&AnchorArgs, &Connection),
+    path: &Path,
+    out: Option<&Path>,
+    anchors: &AnchorArgs,
+    connection: &Connection,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let is_old = |out: &Path| {
@@ -46,13 +49,18 @@ pub(super) fn run(
     }
 
     let options = anchors.options()?;
-    let options = (!anchors.no_anchors).then_some(&options);
+    let options = if anchors.no_anchors {
+        None
+    } else {
+        Some(&options)
+    };
     let renewed = session::block_on(async {
         let client = connection.client()?;
         // The client follows rotations as it reads, and the old file may be under later keys.
         client.checkpoint(None).await?;
-        renew(&client, (path, out), options).await
+        renew(&client, path, out, options).await
     });
+
     let Some((fields, summary)) = renewed.map_err(explain)? else {
         return Ok(ExitCode::SUCCESS);
     };
@@ -62,16 +70,23 @@ pub(super) fn run(
 /// Writes the renewal. Returns its summary as JSON and as text, unless it went to standard output.
 async fn renew(
     client: &Client,
-    (path, out): (&Path, Option<&Path>),
+    path: &Path,
+    out: Option<&Path>,
     options: Option<&AnchorOptions>,
 ) -> anyhow::Result<Option<(Value, String)>> {
-    let cannot = || format!("cannot renew `{}`", path.display());
+    // An export's lines are copied while they are verified.
     let mut copy = match out {
         Some(out) if path.is_dir() => Some(export::Renewal::create(out)?),
         _ => None,
     };
-    let mut on_line = |line: &[u8]| copy.iter_mut().for_each(|copy| copy.push(line));
-    let old = open(client, path, &mut on_line).with_context(cannot)?;
+    let mut on_line = |line: &[u8]| {
+        if let Some(copy) = &mut copy {
+            copy.push(line);
+        }
+    };
+    let old = open(client, path, &mut on_line)
+        .with_context(|| format!("cannot renew `{}`", path.display()))?;
+
     let bytes = match &old.file {
         Renewable::CompleteAnswer(file) => {
             let file = client.renew_index_evidence(file, options).await?;
@@ -85,11 +100,11 @@ async fn renew(
             let (Some(copy), Some(out)) = (copy, out) else {
                 return Err(Usage("an export needs `--out DIR`".to_owned()).into());
             };
-            copy.finish(client, (export, outside), options).await?;
+            copy.finish(client, export, outside, options).await?;
             return summary(client, old.kind, out).map(Some);
         }
         Renewable::Receipt(receipt) => {
-            if options.is_some_and(|it| it.wait.is_some() || !it.since.is_empty()) {
+            if options.is_some_and(|options| options.wait.is_some() || !options.since.is_empty()) {
                 let error = "a receipt has no room for what `--wait-for-witness` and `--since` add: \
                      use `candor receipt --tlog-proof`, or `candor evidence SUBJECT`";
                 return Err(Usage(error.to_owned()).into());
@@ -99,6 +114,7 @@ async fn renew(
         Renewable::Report(page) => client.renew_report(page, options).await?.into_bytes(),
         Renewable::TlogProof(proof) => renew_tlog_proof(client, proof, options).await?,
     };
+
     let Some(out) = out else {
         write_data(&bytes, false)?;
         return Ok(None);
@@ -107,10 +123,14 @@ async fn renew(
     summary(client, old.kind, out).map(Some)
 }
 
-fn open(client: &Client, path: &Path, on_line: &mut dyn FnMut(&[u8])) -> anyhow::Result<Opened> {
+fn open(
+    client: &Client,
+    path: &Path,
+    on_line: &mut dyn FnMut(&[u8]),
+) -> anyhow::Result<VerifiedFile> {
     let opened = Renewable::open(path, &client.current_policy(), on_line);
     let (file, kind, unmet) = opened.map_err(|problem| anyhow!(problem))?;
-    Ok(Opened { file, kind, unmet })
+    Ok(VerifiedFile { file, kind, unmet })
 }
 
 async fn renew_tlog_proof(
@@ -142,7 +162,11 @@ fn summary(client: &Client, old_kind: &str, out: &Path) -> anyhow::Result<(Value
         }
     }
 
-    let (subject, entries, size) = contents(&new.file);
+    let Scope {
+        subject,
+        entries,
+        size,
+    } = Scope::from_file(&new.file);
     let fields = json!({
         "file": path.to_string(),
         "subject": subject,
@@ -150,34 +174,55 @@ fn summary(client: &Client, old_kind: &str, out: &Path) -> anyhow::Result<(Value
         "size": size.map(|size| size.0),
         "value": null,
     });
-    let what = match entries {
+
+    let description = match entries {
         _ if new.kind != old_kind => format!("the evidence inside {old_kind}"),
         Some(1) => "1 entry".to_owned(),
         Some(entries) => format!("{entries} entries"),
         None => new.kind.to_owned(),
     };
-    let size = size.map(|size| format!(" as of size {size}"));
-    let size = size.unwrap_or_default();
+    let size = size
+        .map(|size| format!(" as of size {size}"))
+        .unwrap_or_default();
     Ok((
         fields,
-        format!("wrote {path}: {what}{size}; keep the old file too"),
+        format!("wrote {path}: {description}{size}; keep the old file too"),
     ))
 }
 
-/// Returns a file's subject, number of entries and tree size, as far as its kind states them.
-fn contents(file: &Renewable) -> (Option<&str>, Option<usize>, Option<TreeSize>) {
-    let size_of = |note: &str| Head::parse_prefix(note).ok().map(|head| head.size);
-    match file {
-        Renewable::CompleteAnswer(file) => (None, Some(file.entries.len()), size_of(&file.note)),
-        Renewable::Evidence(file) => {
-            let evidence = &file.evidence;
-            let entries = evidence.entries.len();
-            (Some(&evidence.subject), Some(entries), Some(evidence.size))
+/// A file's subject, number of entries and tree size, as far as its kind states them.
+#[derive(Default)]
+struct Scope<'a> {
+    subject: Option<&'a str>,
+    entries: Option<usize>,
+    size: Option<TreeSize>,
+}
+
+impl<'a> Scope<'a> {
+    fn from_file(file: &'a Renewable) -> Self {
+        match file {
+            Renewable::CompleteAnswer(file) => Self::under_note(file.entries.len(), &file.note),
+            Renewable::Evidence(file) => Self {
+                subject: Some(&file.evidence.subject),
+                entries: Some(file.evidence.entries.len()),
+                size: Some(file.evidence.size),
+            },
+            Renewable::Export(export, _) => Self {
+                size: Some(export.size),
+                ..Self::default()
+            },
+            Renewable::Receipt(receipt) => Self::under_note(1, &receipt.note().text),
+            Renewable::TlogProof(file) => Self::under_note(1, &file.proof.note.text),
+            Renewable::Report(_) => Self::default(),
         }
-        Renewable::Export(export, _) => (None, None, Some(export.size)),
-        Renewable::Receipt(it) => (None, Some(1), size_of(&it.note().text)),
-        Renewable::TlogProof(it) => (None, Some(1), size_of(&it.proof.note.text)),
-        Renewable::Report(_) => (None, None, None),
+    }
+
+    fn under_note(entries: usize, note: &str) -> Self {
+        Self {
+            subject: None,
+            entries: Some(entries),
+            size: Head::parse_prefix(note).ok().map(|head| head.size),
+        }
     }
 }
 

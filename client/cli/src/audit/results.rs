@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_client::{
-    Client, Error, IndexOptions, IndexQuery, RangeItem, Search, VerifiedCheckpoint,
+    Client, Error, ErrorCode, IndexOptions, IndexQuery, RangeItem, Search, VerifiedCheckpoint,
 };
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
@@ -46,10 +46,13 @@ impl CachedResults {
             checkpoint: client.checkpoint(None).await?,
             writes: BTreeMap::new(),
         };
+
+        // Each source is tried only if those before it may have missed a result.
         let is_searched = is_permitted(finder.search_nodes().await)?;
         let is_covered = (is_searched && starts_indexing(&client.entry(Seq(0)).await?.entry))
             || finder.search_index(connection).await?
             || is_permitted(finder.scan(is_searched).await)?;
+
         let mut subjects = Vec::new();
         for subject in finder.writes.into_values() {
             if !subjects.contains(&subject) {
@@ -83,7 +86,9 @@ impl Finder<'_> {
         };
         let mut page = self.client.find_records(&search).await?;
         loop {
-            page.entries.into_iter().for_each(|it| self.add(it.entry));
+            for recorded in page.entries {
+                self.add(recorded.entry);
+            }
             match page.next {
                 Some(next) => page = self.client.find_more(&next).await?,
                 None => return Ok(()),
@@ -95,7 +100,7 @@ impl Finder<'_> {
     async fn search_index(&mut self, connection: &Connection) -> anyhow::Result<bool> {
         let variable = std::env::var("CANDOR_INDEX").ok();
         let configured = candor_client::Connection::read(&connection.file()?)?.index;
-        let Some(endpoint) = variable.filter(|it| !it.is_empty()).or(configured) else {
+        let Some(endpoint) = variable.filter(|value| !value.is_empty()).or(configured) else {
             return Ok(false);
         };
 
@@ -108,6 +113,7 @@ impl Finder<'_> {
             }
             file => file?,
         };
+
         for source in file.entries {
             self.add(Entry::parse(source.line.as_bytes())?);
         }
@@ -121,6 +127,7 @@ impl Finder<'_> {
         let mut range = self
             .client
             .range(Seq(0), last, Arc::clone(&self.checkpoint))?;
+
         let progress = output::progress_bar(size.0, "entries");
         let mut is_done = false;
         while !is_done && let Some(page) = range.page().await? {
@@ -140,6 +147,7 @@ impl Finder<'_> {
                 }
             }
         }
+
         progress.finish_and_clear();
         Ok(())
     }
@@ -166,7 +174,7 @@ fn starts_indexing(entry: &Entry) -> bool {
 
 /// Tells a call that the token's rights forbid from one that succeeded.
 fn is_permitted(result: anyhow::Result<()>) -> anyhow::Result<bool> {
-    let is_denial = |error: &Error| error.code() == "PERMISSION_DENIED";
+    let is_denial = |error: &Error| error.error_code() == Some(ErrorCode::PermissionDenied);
     match result {
         Err(error) if error.downcast_ref().is_some_and(is_denial) => Ok(false),
         result => result.map(|()| true),

@@ -2,7 +2,7 @@
 //! the results cached for it.
 
 use anyhow::bail;
-use candor_client::{AuditTrail, Client, ComplianceReport, Error, Moment, PastTrail};
+use candor_client::{AuditTrail, Client, ComplianceReport, Error, ErrorCode, Moment, PastTrail};
 use candor_ledger::entry::Subject;
 use candor_ledger::policy::Policy;
 use serde_json::Value;
@@ -43,7 +43,8 @@ pub(crate) struct RenderedTimeline {
 impl Timeline {
     /// Reads a subject's lifecycle, either current or as of a point in time.
     pub(crate) async fn read(
-        (client, connection): (&Client, &Connection),
+        client: &Client,
+        connection: &Connection,
         subject: &Subject,
         as_of: Option<Moment>,
     ) -> anyhow::Result<Self> {
@@ -52,13 +53,13 @@ impl Timeline {
         };
 
         let own = match Self::read_own(client, subject, as_of).await {
-            Err(error) if error.code() == "UNKNOWN_FINGERPRINT" => None,
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => None,
             own => Some(own?),
         };
-        let listed = CachedResults::find(client, connection, id).await?;
-        if own.is_none() && listed.subjects.is_empty() {
+        let cached = CachedResults::find(client, connection, id).await?;
+        if own.is_none() && cached.subjects.is_empty() {
             let tenant = client.tenant();
-            let caveat = listed.caveat();
+            let caveat = cached.caveat();
             bail!(
                 "`{subject}` has no entries, and no sealed results of tenant `{tenant}` were found \
                  for it ({caveat})"
@@ -66,9 +67,10 @@ impl Timeline {
         }
 
         let mut results = Vec::new();
-        for result in &listed.subjects {
+        for result in &cached.subjects {
             results.push(Self::read_own(client, result, as_of).await?);
         }
+
         let empty = || Self {
             trail: AuditTrail {
                 origin: client.origin().to_owned(),
@@ -81,7 +83,7 @@ impl Timeline {
             results: None,
         };
         Ok(Self {
-            results: Some((listed, results)),
+            results: Some((cached, results)),
             ..own.unwrap_or_else(empty)
         })
     }
@@ -107,7 +109,11 @@ impl Timeline {
     }
 
     /// Verifies the timeline as an auditor would, and renders it.
-    pub(crate) fn render(self, policy: &Policy, form: Format) -> anyhow::Result<RenderedTimeline> {
+    pub(crate) fn render(
+        self,
+        policy: &Policy,
+        format: Format,
+    ) -> anyhow::Result<RenderedTimeline> {
         let Self {
             trail,
             past,
@@ -119,12 +125,13 @@ impl Timeline {
                 text: point_in_time::text(&past),
                 is_valid: true,
             },
-            past => render_trail(trail, past.as_ref(), policy, form)?,
+            past => render_trail(trail, past.as_ref(), policy, format)?,
         };
-        if let Some((listed, results)) = results {
+
+        if let Some((cached, results)) = results {
             let mut fields = Vec::new();
             for result in results {
-                let result = result.render(policy, form)?;
+                let result = result.render(policy, format)?;
                 if !rendered.text.is_empty() {
                     rendered.text.push('\n');
                 }
@@ -136,7 +143,8 @@ impl Timeline {
             if !fields.is_empty() {
                 insert(&mut rendered.fields, "valid", rendered.is_valid.into());
             }
-            let caveat = listed.caveat();
+
+            let caveat = cached.caveat();
             let count = fields.len();
             rendered.text = format!(
                 "{}\n\nCached results: {count}; {caveat}",
@@ -146,7 +154,7 @@ impl Timeline {
             insert(
                 &mut rendered.fields,
                 "results_partial",
-                listed.is_partial.into(),
+                cached.is_partial.into(),
             );
             insert(&mut rendered.fields, "results_caveat", caveat.into());
         }
@@ -158,10 +166,12 @@ fn render_trail(
     trail: AuditTrail,
     past: Option<&PastTrail>,
     policy: &Policy,
-    form: Format,
+    format: Format,
 ) -> anyhow::Result<RenderedTimeline> {
     let is_empty = trail.entries.is_empty();
-    let report = (form == Format::Report).then(|| ComplianceReport::of(trail.clone()).to_string());
+    let report =
+        (format == Format::Report).then(|| ComplianceReport::of(trail.clone()).to_string());
+
     let checked = lifecycle::check(trail, policy)?;
     let mut fields = checked.to_json()?;
     if let Some(past) = past {
@@ -172,7 +182,7 @@ fn render_trail(
         _ if is_empty => String::new(),
         Some(report) => report,
         None => {
-            checked.text(form == Format::FullLines)
+            checked.text(format == Format::FullLines)
                 + &past.map(point_in_time::text).unwrap_or_default()
         }
     };

@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use candor_client::{
-    Client, Error, Fields, FieldsWithParameters, GetOptions, HARDWARE_UNDISCLOSED, Lookup, SetItem,
+    Attested, Client, Error, Fields, FieldsWithParameters, GetOptions, HARDWARE_UNDISCLOSED,
+    Lookup, SetItem,
 };
 use clap::Args;
 use serde::Deserialize;
@@ -64,47 +65,58 @@ pub(crate) fn run(args: &Arguments) -> anyhow::Result<ExitCode> {
     } else {
         session::read_text(&args.file)?
     };
-    let lines = text
-        .lines()
-        .zip(1..)
-        .filter(|(line, _)| !line.trim().is_empty());
-    let lines = lines.map(|(line, number)| {
-        let line: BatchItem =
-            serde_json::from_str(line).map_err(|error| Usage(format!("line {number}: {error}")))?;
-        let fields = line
-            .fields()
-            .map_err(|error| Usage(format!("line {number}: {error}")))?;
-        Ok((line, fields))
-    });
-    let lines: Vec<(BatchItem, FieldsWithParameters)> = lines.collect::<Result<_, Usage>>()?;
+    let lines = parse_lines(&text)?;
+
     let outcomes = session::block_on(async {
         let client = args.connection.client()?;
         Ok(execute(&client, &lines).await?)
     })?;
-    let is_missing = outcomes
+
+    let has_miss = outcomes
         .iter()
         .any(|outcome| outcome.get("output") == Some(&Value::Null));
-    let failed = outcomes
+    let has_error = outcomes
         .iter()
         .any(|outcome| outcome.get("error").is_some());
+
     let mut text = Lines::default();
     for outcome in outcomes {
         text.push(outcome);
     }
-
     write_data(text.into_text().as_bytes(), false)?;
-    Ok(match (failed, is_missing) {
-        (true, _) => ExitCode::FAILURE,
-        (false, true) => ExitCode::from(CACHE_MISS),
-        (false, false) => ExitCode::SUCCESS,
+
+    Ok(if has_error {
+        ExitCode::FAILURE
+    } else if has_miss {
+        ExitCode::from(CACHE_MISS)
+    } else {
+        ExitCode::SUCCESS
     })
+}
+
+fn parse_lines(text: &str) -> Result<Vec<(BatchItem, FieldsWithParameters)>, Usage> {
+    let mut items = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        if line.trim().is_empty() {
+            continue;
+        }
+
+        let item: BatchItem =
+            serde_json::from_str(line).map_err(|error| Usage(format!("line {number}: {error}")))?;
+        let fields = item
+            .fields()
+            .map_err(|error| Usage(format!("line {number}: {error}")))?;
+        items.push((item, fields));
+    }
+    Ok(items)
 }
 
 async fn execute(
     client: &Client,
     lines: &[(BatchItem, FieldsWithParameters)],
 ) -> Result<Vec<Value>, Error> {
-    let (mut gets, mut sets): (Vec<&(dyn Fields + Sync)>, _) = (Vec::new(), Vec::new());
+    let mut gets: Vec<&(dyn Fields + Sync)> = Vec::new();
+    let mut sets = Vec::new();
     for (line, fields) in lines {
         match &line.output {
             None => gets.push(fields),
@@ -122,19 +134,37 @@ async fn execute(
         .get_batch(&gets, GetOptions::default())
         .await?
         .into_iter();
-    let error_json = |error: Error| json!({ "error": error.code(), "message": error.to_string() });
+
+    // Each list of outcomes is in the order of its lines, so this restores the input's order.
     let outcomes = lines.iter().filter_map(|(line, _)| {
-        Some(if line.output.is_some() {
-            sets.next()?.map_or_else(error_json, |set| {
-                let seq = set.recorded.seq().0;
-                json!({ "fingerprint": set.fingerprint.to_string(), "version": set.version, "seq": seq })
-            })
+        if line.output.is_some() {
+            sets.next().map(set_json)
         } else {
-            gets.next()?.map_or_else(error_json, |lookup| match lookup {
-                Lookup::Hit(hit) => json!({ "output": String::from_utf8_lossy(hit.value()) }),
-                Lookup::Miss(missed) => json!({ "output": null, "reason": missed.reason.as_str() }),
-            })
-        })
+            gets.next().map(lookup_json)
+        }
     });
     Ok(outcomes.collect())
+}
+
+fn set_json(outcome: Result<Attested, Error>) -> Value {
+    match outcome {
+        Ok(set) => json!({
+            "fingerprint": set.fingerprint.to_string(),
+            "version": set.version,
+            "seq": set.recorded.seq().0,
+        }),
+        Err(error) => error_json(&error),
+    }
+}
+
+fn lookup_json(outcome: Result<Lookup, Error>) -> Value {
+    match outcome {
+        Ok(Lookup::Hit(hit)) => json!({ "output": String::from_utf8_lossy(hit.value()) }),
+        Ok(Lookup::Miss(missed)) => json!({ "output": null, "reason": missed.reason.as_str() }),
+        Err(error) => error_json(&error),
+    }
+}
+
+fn error_json(error: &Error) -> Value {
+    json!({ "error": error.code(), "message": error.to_string() })
 }

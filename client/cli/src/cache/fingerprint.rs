@@ -141,7 +141,7 @@ impl Fields for ValidatedFields {
 
 impl FieldArgs {
     /// Returns whether any flag that identifies a computation was given.
-    pub(crate) fn any(&self) -> bool {
+    pub(crate) fn has_identifying_flag(&self) -> bool {
         self.pattern != Pattern::Exact
             || self.model_name.is_some()
             || self.model_version.is_some()
@@ -155,15 +155,15 @@ impl FieldArgs {
     ///
     /// # Errors
     /// Fails if a flag is missing, invalid or not part of the pattern. The error names the flag.
-    pub(crate) fn conditions(&self) -> anyhow::Result<ValidatedFields> {
+    pub(crate) fn validate(&self) -> anyhow::Result<ValidatedFields> {
         self.reject_unused_flags()?;
         self.check_parameters()?;
         if let Some(file) = &self.request {
-            return conditions(&self.request_fields(file)?);
+            return validate(&self.request_fields(file)?);
         }
 
         match self.pattern {
-            Pattern::Exact => conditions(&self.exact()?),
+            Pattern::Exact => validate(&self.exact_fields()?),
             Pattern::Semantic => {
                 let original = text_or_digest(
                     self.original_prompt.as_deref(),
@@ -171,9 +171,9 @@ impl FieldArgs {
                 );
                 let original = require(original, "--original-prompt or --original-prompt-hash")?;
                 let similarity = require(self.similarity.clone(), "--similarity")?;
-                conditions(&self.exact()?.semantic(original, similarity))
+                validate(&self.exact_fields()?.semantic(original, similarity))
             }
-            Pattern::ResultOnly => conditions(&ResultOnlyFields {
+            Pattern::ResultOnly => validate(&ResultOnlyFields {
                 model_version: require(self.model_version.clone(), "--model-version")?,
                 computation_type: require(self.computation_type.clone(), "--computation-type")?,
                 parameters: self.parameters(),
@@ -182,7 +182,7 @@ impl FieldArgs {
         }
     }
 
-    fn exact(&self) -> anyhow::Result<FieldsWithParameters> {
+    fn exact_fields(&self) -> anyhow::Result<FieldsWithParameters> {
         let prompt = match &self.prompt_file {
             Some(file) => Some(prompt_digest(&self.read_prompt(file)?)),
             None => text_or_digest(self.prompt.as_deref(), self.prompt_hash.as_deref()),
@@ -191,6 +191,7 @@ impl FieldArgs {
             self.system_prompt.as_deref(),
             self.system_prompt_hash.as_deref(),
         );
+
         let fields = FingerprintFields {
             model_name: require(self.model_name.clone(), "--model-name")?,
             model_version: require(self.model_version.clone(), "--model-version")?,
@@ -209,10 +210,11 @@ impl FieldArgs {
         let hardware = require(self.hardware_class.clone(), "--hardware-class")?;
         let body = session::read_text(file)?;
         let mut fields = FieldsWithParameters::of_request(body, version, hardware)?;
+
         for parameter in &self.parameters {
-            let before = fields.parameters.clone();
+            let count_before = fields.parameters.len();
             fields.parameters = parameter.add_to(fields.parameters);
-            if fields.parameters.len() == before.len() {
+            if fields.parameters.len() == count_before {
                 let name = &parameter.name;
                 let error = format!("`--param {name}` conflicts with `{name}` in the request file");
                 return Err(Usage(error).into());
@@ -225,12 +227,14 @@ impl FieldArgs {
     fn read_prompt(&self, file: &Path) -> anyhow::Result<Vec<u8>> {
         let path = file.display();
         let bytes = std::fs::read(file).with_context(|| format!("cannot read `{path}`"))?;
-        let inner = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
-        let end = inner.iter().rposition(|byte| !b"\r\n".contains(byte));
-        let inner = inner.get(..end.map_or(0, |end| end + 1)).unwrap_or(inner);
+        let mut trimmed = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes);
+        while let [rest @ .., b'\r' | b'\n'] = trimmed {
+            trimmed = rest;
+        }
+
         if text::read(&bytes) == Err(TextError::Utf16) {
             eprintln!("note: `{path}` is UTF-16 or binary and is hashed as is; save it as UTF-8");
-        } else if inner.windows(2).any(|two| two == b"\r\n") {
+        } else if trimmed.windows(2).any(|pair| pair == b"\r\n") {
             eprintln!(
                 "note: `{path}` has CRLF line endings; the same text with LF has a different \
                  fingerprint"
@@ -238,9 +242,9 @@ impl FieldArgs {
         }
 
         if self.trim {
-            return Ok(inner.to_vec());
+            return Ok(trimmed.to_vec());
         }
-        if inner.len() < bytes.len() {
+        if trimmed.len() < bytes.len() {
             eprintln!(
                 "note: the byte-order mark or trailing newline in `{path}` is part of the \
                      prompt; use `--trim` to strip it"
@@ -252,7 +256,9 @@ impl FieldArgs {
     fn parameters(&self) -> Parameters {
         self.parameters
             .iter()
-            .fold(Parameters::new(), |all, parameter| parameter.add_to(all))
+            .fold(Parameters::new(), |parameters, parameter| {
+                parameter.add_to(parameters)
+            })
     }
 
     /// Warns about non-canonical numbers and rejects duplicate names, since only one value per name
@@ -268,24 +274,19 @@ impl FieldArgs {
         }
 
         let mut names = BTreeSet::new();
-        match self
-            .parameters
-            .iter()
-            .find(|parameter| !names.insert(&parameter.name))
-        {
-            Some(duplicate) => Err(Usage(format!(
-                "`--param {}` is given twice",
-                duplicate.name
-            ))),
-            None => Ok(()),
+        for Parameter { name, .. } in &self.parameters {
+            if !names.insert(name) {
+                return Err(Usage(format!("`--param {name}` is given twice")));
+            }
         }
+        Ok(())
     }
 
     /// Rejects flags that the pattern has no field for, which would otherwise be ignored silently.
     fn reject_unused_flags(&self) -> Result<(), Usage> {
         let semantic = self.pattern == Pattern::Semantic;
         let result_only = self.pattern == Pattern::ResultOnly;
-        for (given, allowed, flag) in [
+        for (is_set, is_allowed, flag) in [
             (
                 self.original_prompt.is_some(),
                 semantic,
@@ -319,7 +320,7 @@ impl FieldArgs {
             (self.temperature.is_some(), !result_only, "--temperature"),
             (self.top_p.is_some(), !result_only, "--top-p"),
         ] {
-            if given && !allowed {
+            if is_set && !is_allowed {
                 let pattern = self.pattern.to_possible_value();
                 let pattern = pattern.as_ref().map_or("", |value| value.get_name());
                 return Err(Usage(format!(
@@ -332,12 +333,12 @@ impl FieldArgs {
 }
 
 impl Parameter {
-    fn add_to(&self, all: Parameters) -> Parameters {
+    fn add_to(&self, parameters: Parameters) -> Parameters {
         let name = self.name.clone();
         match &self.value {
-            ParameterValue::Bool(value) => all.with(name, *value),
-            ParameterValue::Int(value) => all.with(name, *value),
-            ParameterValue::Text(value) => all.with(name, value.as_str()),
+            ParameterValue::Bool(value) => parameters.with(name, *value),
+            ParameterValue::Int(value) => parameters.with(name, *value),
+            ParameterValue::Text(value) => parameters.with(name, value.as_str()),
         }
     }
 }
@@ -347,7 +348,7 @@ pub(crate) fn prompt_digest(bytes: &[u8]) -> String {
     TaggedDigest::sha3(sha3_256(bytes)).to_string()
 }
 
-fn conditions(fields: &dyn Fields) -> anyhow::Result<ValidatedFields> {
+fn validate(fields: &dyn Fields) -> anyhow::Result<ValidatedFields> {
     Ok(ValidatedFields {
         fields: fields.to_fingerprint_fields()?,
         semantic: fields.semantic_match()?,
@@ -387,6 +388,7 @@ fn parse_parameter(text: &str) -> Result<Parameter, String> {
         },
         _ => ParameterValue::Text(value.to_owned()),
     };
+
     let is_non_canonical =
         |number: &Decimal| matches!(&value, ParameterValue::Text(text) if text != number.as_str());
     Ok(Parameter {
@@ -416,7 +418,7 @@ mod tests {
     }
 
     fn error_message(flags: &str) -> String {
-        parse_flags(flags).conditions().err().unwrap().to_string()
+        parse_flags(flags).validate().err().unwrap().to_string()
     }
 
     const EXACT: &str = "--model-name m --model-version 1 --prompt hello --hardware-class c";
@@ -443,7 +445,7 @@ mod tests {
             .with_parameters(parameters)
             .to_fingerprint_fields()
             .unwrap();
-        let by_flags = parse_flags(&flags).conditions().unwrap().fields;
+        let by_flags = parse_flags(&flags).validate().unwrap().fields;
         assert_eq!(by_flags.fingerprint(), by_sdk.fingerprint());
     }
 
@@ -468,7 +470,7 @@ mod tests {
         }
         let written = |n: &str| {
             let fields = parse_flags(&format!("{EXACT} --param n={n}"))
-                .exact()
+                .exact_fields()
                 .unwrap();
             fields.parameters.to_text()
         };
@@ -491,13 +493,7 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             path.display().to_string()
         };
-        let fingerprint = |words: &str| {
-            parse_flags(words)
-                .conditions()
-                .unwrap()
-                .fields
-                .fingerprint()
-        };
+        let fingerprint = |words: &str| parse_flags(words).validate().unwrap().fields.fingerprint();
         let request = |name: &str, max_tokens: u32| {
             let body = format!(r#"{{"model":"m","prompt":"x","max_tokens":{max_tokens}}}"#);
             let path = file(name, &body);
@@ -536,7 +532,7 @@ mod tests {
         assert!(error_message(&format!("{result_only} --prompt x")).contains("--prompt"));
         assert!(
             parse_flags(&format!("{result_only} --computation-type score"))
-                .conditions()
+                .validate()
                 .is_ok()
         );
     }

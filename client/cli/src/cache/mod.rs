@@ -223,7 +223,7 @@ pub(crate) struct SupersedeModelArgs {
 
 /// Runs `candor set`.
 pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let conditions = args.fields.conditions()?;
+    let fields = args.fields.validate()?;
     let mut options = SetOptions {
         media_type: args.media_type.clone(),
         told: args.metadata.to_metadata()?,
@@ -238,7 +238,7 @@ pub(crate) fn set(args: &SetArgs, output: Output) -> anyhow::Result<ExitCode> {
     let finish = finish_reason(options.media_type.as_deref().unwrap_or_default(), &value);
     session::block_on(async {
         let client = args.connection.client()?;
-        let attested = client.set(&conditions, value, args.ttl, options).await?;
+        let attested = client.set(&fields, value, args.ttl, options).await?;
         output.print(attested_json(&attested, finish.as_deref()), || {
             attested_text(&attested, finish.as_deref())
         })
@@ -252,23 +252,25 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
         max_age: args.max_age,
         timeout: None,
     };
-    if args.fingerprint.is_some() && args.fields.any() {
+    if args.fingerprint.is_some() && args.fields.has_identifying_flag() {
         let error = "pass either a fingerprint or the fingerprint flags, not both";
         return Err(Usage(error.to_owned()).into());
     }
 
-    let conditions = match args.fingerprint {
+    let fields = match args.fingerprint {
         Some(_) => None,
-        None => Some(args.fields.conditions()?),
+        None => Some(args.fields.validate()?),
     };
+
     session::block_on(async {
         let client = args.connection.client()?;
-        let fingerprint = match (&conditions, &args.fingerprint) {
-            (Some(conditions), _) => client.fingerprint(conditions)?,
+        let fingerprint = match (&fields, &args.fingerprint) {
+            (Some(fields), _) => client.fingerprint(fields)?,
             (None, text) => {
                 session::fingerprint(&client, text.as_deref().unwrap_or_default()).await?
             }
         };
+
         let out = args.out.as_deref();
         if let Some(moment) = args.as_of {
             return point_in_time::print(
@@ -278,8 +280,8 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
             );
         }
 
-        let lookup = match &conditions {
-            Some(conditions) => client.get(conditions, options).await?,
+        let lookup = match &fields {
+            Some(fields) => client.get(fields, options).await?,
             None => client.look_up(fingerprint, None, options).await?,
         };
         match lookup {
@@ -342,10 +344,11 @@ fn change_output(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let output_hash = parse_output_hash(output_hash)?;
-    let revokes = op == Op::CacheRevoke;
+    let is_revocation = op == Op::CacheRevoke;
+
     reason.change(async |client, reason, options| {
         let fingerprint = session::fingerprint(&client, fingerprint).await?;
-        let source_op = if revokes {
+        let source_op = if is_revocation {
             Op::CacheWrite
         } else {
             Op::CacheRevoke
@@ -354,7 +357,8 @@ fn change_output(
             Some(hash) => hash,
             None => newest_output(&client, fingerprint, source_op).await?,
         };
-        let (action, outcome) = if revokes {
+
+        let (action, outcome) = if is_revocation {
             (
                 "revoked",
                 client.revoke(fingerprint, hash, reason, options).await?,
@@ -365,6 +369,7 @@ fn change_output(
                 client.reinstate(fingerprint, hash, reason, options).await?,
             )
         };
+
         let hash = TaggedDigest::sha3(outcome.output_hash).to_string();
         let fields = json!({
             "fingerprint": fingerprint.to_string(),
@@ -424,6 +429,7 @@ impl ReasonArgs {
         if self.text.trim().is_empty() {
             return Err(Usage("`--reason` must not be empty".to_owned()).into());
         }
+
         let options = ChangeOptions {
             wait_for: Some(self.wait.into()),
             timeout: None,
@@ -477,22 +483,23 @@ fn attested_text(attested: &Attested, finish_reason: Option<&str>) -> String {
 }
 
 fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow::Result<ExitCode> {
-    let about = verified.provenance();
-    let finish = verified.finish_reason();
-    let finish =
-        finish.map(|reason| format!("; finish reason {}", describe_finish_reason(&reason)));
+    let provenance = verified.provenance();
+    let finish = verified
+        .finish_reason()
+        .map(|reason| format!("; finish reason {}", describe_finish_reason(&reason)));
+
     output.print_data(verified.value(), out, hit_json(verified, out), || {
         format!(
             "hit: version {} by {}, written {} (entry {}), expires {}; verified against the \
                  checkpoint of size {} sealed {}; lookup recorded as entry {}{}",
-            about.version,
-            escaped(&about.writer),
-            about.written,
-            about.write_seq,
-            about.expires,
-            about.as_of.size,
-            about.as_of.sealed,
-            about.read_seq,
+            provenance.version,
+            escaped(&provenance.writer),
+            provenance.written,
+            provenance.write_seq,
+            provenance.expires,
+            provenance.as_of.size,
+            provenance.as_of.sealed,
+            provenance.read_seq,
             finish.unwrap_or_default(),
         )
     })
@@ -500,33 +507,35 @@ fn print_hit(verified: &Verified, out: Option<&Path>, output: Output) -> anyhow:
 
 fn hit_json(verified: &Verified, out: Option<&Path>) -> Value {
     use base64::prelude::{BASE64_STANDARD, Engine as _};
-    let about = verified.provenance();
-    let value = out
-        .is_none()
-        .then(|| BASE64_STANDARD.encode(verified.value()));
+    let provenance = verified.provenance();
+    let value = match out {
+        Some(_) => None,
+        None => Some(BASE64_STANDARD.encode(verified.value())),
+    };
+
     json!({
         "outcome": "hit",
-        "fingerprint": about.fingerprint.to_string(),
-        "version": about.version,
-        "media_type": about.media_type,
+        "fingerprint": provenance.fingerprint.to_string(),
+        "version": provenance.version,
+        "media_type": provenance.media_type,
         "value_base64": value,
         "value_file": out.map(|path| path.display().to_string()),
         "value_len": verified.value().len(),
-        "write_seq": about.write_seq.0,
-        "writer": about.writer,
-        "written": about.written.to_string(),
-        "expires": about.expires.to_string(),
-        "read_seq": about.read_seq.0,
-        "read_sealed": about.read_sealed,
+        "write_seq": provenance.write_seq.0,
+        "writer": provenance.writer,
+        "written": provenance.written.to_string(),
+        "expires": provenance.expires.to_string(),
+        "read_seq": provenance.read_seq.0,
+        "read_sealed": provenance.read_sealed,
         "checkpoint": {
-            "size": about.as_of.size.0,
-            "sealed": about.as_of.sealed.to_string(),
+            "size": provenance.as_of.size.0,
+            "sealed": provenance.as_of.sealed.to_string(),
         },
         "told": {
             "finish_reason": verified.finish_reason(),
-            "input_tokens": about.input_tokens,
-            "output_tokens": about.output_tokens,
-            "latency_ms": about.latency_ms,
+            "input_tokens": provenance.input_tokens,
+            "output_tokens": provenance.output_tokens,
+            "latency_ms": provenance.latency_ms,
         },
     })
 }
@@ -605,16 +614,16 @@ async fn newest_output(
     op: Op,
 ) -> anyhow::Result<[u8; 32]> {
     let trail = client.auditlog(&fingerprint.to_string()).await?;
-    let mut newest_first = trail
+    let output = trail
         .entries
         .iter()
         .rev()
-        .filter(|event| event.entry.op() == op);
-    let output = newest_first.find_map(|event| match &event.entry.body {
-        Body::Write(write) => Some(write.output_hash),
-        Body::Revoke(revoked) => Some(revoked.output_hash),
-        _ => None,
-    });
+        .filter(|event| event.entry.op() == op)
+        .find_map(|event| match &event.entry.body {
+            Body::Write(write) => Some(write.output_hash),
+            Body::Revoke(revoked) => Some(revoked.output_hash),
+            _ => None,
+        });
     output.with_context(|| format!("{fingerprint} has no `{op}` entry: pass `--output-hash`"))
 }
 
@@ -626,11 +635,11 @@ fn parse_model(text: &str) -> Result<Model, String> {
     // Accept a name with spaces or non-ASCII characters; the SDK escapes it for the ledger.
     let parts: Vec<&str> = text.split('/').collect();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
-    let part = |part: &str| part.replace("%2F", "/").replace("%25", "%");
+    let unescape = |part: &str| part.replace("%2F", "/").replace("%25", "%");
     match *parts {
         [name, version] if !(is_plain || name.is_empty() || version.is_empty()) => Ok(Model {
-            name: part(name),
-            version: part(version),
+            name: unescape(name),
+            version: unescape(version),
         }),
         _ => Err(
             "expected NAME/VERSION, with `/` and `%` inside a part written as `%2F` and `%25`"

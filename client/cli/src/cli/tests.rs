@@ -65,8 +65,10 @@ fn the_help_lists_every_command_once_under_a_task_and_recording_first() {
         assert!(help.starts_with("Record "), "{help}");
         let (_, list) = help.split_once("\nRecord:\n").unwrap();
         let (list, _) = list.split_once("\nOptions:\n").unwrap();
-        let rows = list.lines().filter_map(|line| line.strip_prefix("  "));
-        let listed = rows.map(|row| row.split_once("  ").unwrap().0);
+        let listed = list
+            .lines()
+            .filter_map(|line| line.strip_prefix("  "))
+            .map(|row| row.split_once("  ").unwrap().0);
         assert_eq!(listed.collect::<Vec<_>>(), in_order);
     }
 }
@@ -78,8 +80,11 @@ fn the_examples_in_the_help_are_valid_command_lines() {
     let mut count = 0;
     while let Some(command) = commands.pop() {
         commands.extend(command.get_subcommands());
-        let help = command.get_after_help().map(ToString::to_string);
-        let help = help.unwrap_or_default().replace("\\\n", "");
+        let help = command
+            .get_after_help()
+            .map(ToString::to_string)
+            .unwrap_or_default()
+            .replace("\\\n", "");
         for line in help.lines().filter(|line| line.starts_with("  candor ")) {
             let without_redirect = line.split(" > ").next().unwrap();
             parse(without_redirect).unwrap_or_else(|error| panic!("{line}: {error}"));

@@ -35,7 +35,7 @@ fn may_promote_later(error: &Error) -> bool {
 
 pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
-    let joining = cluster.to(new)?;
+    let joining = cluster.operator(new)?;
     let identity = joining.identity().await?;
     if !identity.has_log_keys {
         bail!("the new node has no log keys: run `candor keys install`, then restart it");
@@ -52,8 +52,13 @@ pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow:
     }
 
     let (genesis, agreed_digest) = agreed_genesis(cluster, &leader).await?;
-    let members = leader.status().await?.members.into_iter();
-    let members = members.filter_map(|member| member.node).collect();
+    let members = leader
+        .status()
+        .await?
+        .members
+        .into_iter()
+        .filter_map(|member| member.node)
+        .collect();
     let stored_digest = joining.prepare_to_join(genesis, members).await?;
     if stored_digest != agreed_digest {
         bail!(
@@ -125,7 +130,7 @@ async fn agreed_genesis(cluster: &Cluster, leader: &Operator) -> anyhow::Result<
     let mut agreeing = 0;
     for node in members.iter().filter_map(|member| member.node.as_ref()) {
         let quick = cluster.with_timeout_at_most(PROBE_TIMEOUT);
-        match quick.to(&node.client_address)?.identity().await {
+        match quick.operator(&node.client_address)?.identity().await {
             Ok(identity) if identity.genesis_digest == digest => agreeing += 1,
             Ok(identity)
                 if identity.node.as_ref().map(|reported| reported.node_id)

@@ -18,7 +18,7 @@ pub(super) async fn accept(cluster: &Cluster, output: Output) -> anyhow::Result<
 
     for node in members.into_iter().filter_map(|member| member.node) {
         let id = node.node_id;
-        let accepted = cluster.to(&node.client_address)?.accept_clock().await;
+        let accepted = cluster.operator(&node.client_address)?.accept_clock().await;
         let accepted = accepted.map_err(|error| error.to_string());
         match &accepted {
             Ok(Some(step_ms)) => text.push(format_args!(

@@ -23,7 +23,7 @@ pub(super) async fn init(cluster: &Cluster, former: Option<Former>) -> anyhow::R
     let mut operators = Vec::new();
     let mut identities = Vec::new();
     for address in &cluster.nodes {
-        let operator = cluster.to(address)?;
+        let operator = cluster.operator(address)?;
         identities.push(fetch_identity(&operator, address, deadline).await?);
         operators.push(operator);
     }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-pub(crate) use candor_admin::Cluster;
+use candor_admin::Cluster;
 use candor_admin::cluster::{POLL_INTERVAL, PROBE_TIMEOUT};
 use candor_client::operator::messages::{GetIdentityResponse, Node};
 use clap::{Args, Subcommand};
@@ -178,22 +178,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                     policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
                 write_policy(&policy, out.as_deref())
             }
-            Command::Remove { id } => {
-                let leader = cluster.leader().await?;
-                let response = leader.remove_node(id).await?;
-                let fields =
-                    json!({ "node_id": id, "seq": response.seq, "voters": response.voters });
-                output.print(fields, || match response.seq {
-                    0 => format!(
-                        "node {id} was already removed; voters {:?}",
-                        response.voters
-                    ),
-                    seq => format!(
-                        "removed node {id} (entry {seq}); voters {:?}",
-                        response.voters
-                    ),
-                })
-            }
+            Command::Remove { id } => remove_node(&cluster, id, output).await,
             Command::RevokeToken(args) => revoke_token::revoke(&cluster, args, output).await,
             Command::Settle => {
                 let nodes = cluster.leader().await?.settle().await?;
@@ -231,9 +216,25 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     })
 }
 
+async fn remove_node(cluster: &Cluster, id: u64, output: Output) -> anyhow::Result<ExitCode> {
+    let leader = cluster.leader().await?;
+    let response = leader.remove_node(id).await?;
+    let fields = json!({ "node_id": id, "seq": response.seq, "voters": response.voters });
+    output.print(fields, || match response.seq {
+        0 => format!(
+            "node {id} was already removed; voters {:?}",
+            response.voters
+        ),
+        seq => format!(
+            "removed node {id} (entry {seq}); voters {:?}",
+            response.voters
+        ),
+    })
+}
+
 async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
-    let node = member_from_identity(&cluster.to(to)?.identity().await?)?;
+    let node = member_from_identity(&cluster.operator(to)?.identity().await?)?;
     leader.move_node(node.clone()).await?;
 
     let Node {
@@ -342,8 +343,8 @@ impl ClusterFlags {
 fn address(text: &str) -> Result<String, String> {
     let rest = ["https://", "http://"]
         .into_iter()
-        .find_map(|scheme| text.strip_prefix(scheme));
-    let rest = rest.unwrap_or(text);
+        .find_map(|scheme| text.strip_prefix(scheme))
+        .unwrap_or(text);
     let rest = rest.strip_suffix('/').unwrap_or(rest);
 
     let (host, port) = rest.rsplit_once(':').unwrap_or_default();
@@ -356,6 +357,9 @@ fn address(text: &str) -> Result<String, String> {
 
 /// Extracts the member description from a node's identity.
 fn member_from_identity(identity: &GetIdentityResponse) -> anyhow::Result<Node> {
-    let node = identity.node.clone().filter(|node| node.node_id > 0);
-    node.context("the node did not report its ID")
+    identity
+        .node
+        .clone()
+        .filter(|node| node.node_id > 0)
+        .context("the node did not report its ID")
 }

@@ -101,13 +101,16 @@ pub(super) async fn update(
 
 /// Returns the log of the reported policy, unless the trusted one is for other logs.
 fn shared_origin<'a>(trusted: &Policy, reported: &'a Policy) -> Option<&'a str> {
-    let mut origins = reported.keysets().iter().map(KeySet::origin);
-    origins.find(|origin| {
-        trusted
-            .keysets()
-            .iter()
-            .any(|keyset| keyset.origin() == *origin)
-    })
+    reported
+        .keysets()
+        .iter()
+        .map(KeySet::origin)
+        .find(|origin| {
+            trusted
+                .keysets()
+                .iter()
+                .any(|keyset| keyset.origin() == *origin)
+        })
 }
 
 /// Warns about a policy that one compromised machine can meet.

@@ -170,15 +170,17 @@ impl Recovery {
         };
         let keys: Vec<_> = self.before.iter().map(key).collect::<anyhow::Result<_>>()?;
         let former = format!("former {} {}", self.seq, keys.join(" "));
-        let policy = policy.with_members(&self.after);
-        let policy = policy.with_context(|| format!("the policy has no room for {self}"))?;
+        let policy = policy
+            .with_members(&self.after)
+            .with_context(|| format!("the policy has no room for {self}"))?;
 
         // A change just before the recovery has left a line that reaches as far.
         if policy.former_at(TreeSize(self.seq.0)).is_some() {
             return Ok(policy);
         }
-        let policy = policy.with_lines(&former);
-        policy.map_err(|error| anyhow!("cannot add the former members: {}", error.problem))
+        policy
+            .with_lines(&former)
+            .map_err(|error| anyhow!("cannot add the former members: {}", error.problem))
     }
 }
 

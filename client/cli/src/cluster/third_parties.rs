@@ -71,8 +71,10 @@ impl OutsideArgs {
                 .map(|checker| format!("checker {checker}")),
         );
 
-        let parties = self.witnesses.iter().chain(&self.checkers);
-        let names: Vec<_> = parties
+        let names: Vec<_> = self
+            .witnesses
+            .iter()
+            .chain(&self.checkers)
             .filter_map(|party| party.split_whitespace().next())
             .collect();
         let majority = (names.len() / 2 + 1).to_string();
@@ -99,8 +101,11 @@ impl OutsideArgs {
 
 /// Returns the `tsa` line for a PEM file, named after the file.
 fn authority_line(path: &Path) -> anyhow::Result<String> {
-    let name = path.file_stem().unwrap_or_default().to_string_lossy();
-    let name = name.replace(char::is_whitespace, "-");
+    let name = path
+        .file_stem()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .replace(char::is_whitespace, "-");
     Ok(format!("tsa {name} {}", base64(&read_certificate(path)?)))
 }
 

@@ -87,8 +87,9 @@ fn archive_code(error: &Error) -> Option<&'static str> {
     let (Error::Rejected { code: last, .. } | Error::Unavailable { last }) = error else {
         return None;
     };
-    let codes = ["ARCHIVE_DAMAGED", "ARCHIVE_UNAVAILABLE"];
-    codes.into_iter().find(|code| last.starts_with(code))
+    ["ARCHIVE_DAMAGED", "ARCHIVE_UNAVAILABLE"]
+        .into_iter()
+        .find(|code| last.starts_with(code))
 }
 
 /// Returns the lines to print below the error message.

@@ -20,9 +20,11 @@ pub(crate) fn install(log_key: &Path, folder: &Path) -> anyhow::Result<String> {
              configuration instead",
         log_key.display()
     );
+
     let text = read_secret(log_key)?;
     let keys = SigningKeys::parse_secret_text(&text)
         .with_context(|| format!("`{}`", log_key.display()))?;
+
     let target = folder.join(LOG_KEY_PATH);
     if let Some(parent) = target.parent() {
         fs::create_dir_all(parent)?;
@@ -39,6 +41,7 @@ pub(super) fn encrypt(file: &Path, passphrase_file: &Path, out: &Path) -> anyhow
     SigningKeys::parse_secret_text(&text).with_context(|| format!("`{}`", file.display()))?;
     let passphrase = encrypted::passphrase_in(&passphrase)
         .with_context(|| format!("`{}`", passphrase_file.display()))?;
+
     write_secret(out, &encrypted::encrypt(&text, passphrase)?)?;
     eprintln!(
         "wrote {}; the original `{}` is still unencrypted",

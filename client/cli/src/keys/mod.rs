@@ -141,11 +141,11 @@ fn generate(
     tenant: Option<&str>,
     out: &Path,
 ) -> anyhow::Result<()> {
-    for (given, allowed, flag) in [
+    for (is_set, is_allowed, flag) in [
         (origin.is_some(), purpose == Purpose::Log, "--origin"),
         (tenant.is_some(), purpose == Purpose::Tenant, "--tenant"),
     ] {
-        if given && !allowed {
+        if is_set && !is_allowed {
             return Err(Usage(format!("`{flag}` cannot be used with this `--purpose`")).into());
         }
     }
@@ -162,6 +162,7 @@ fn generate(
             TenantKey::generate(tenant, &mut fill_random)?.to_secret_text()
         }
     };
+
     write_secret(out, &text)?;
     eprintln!("wrote {}; keep it secret and back it up", out.display());
     Ok(())

@@ -22,19 +22,19 @@ pub(super) struct RingFile {
 }
 
 pub(super) fn read_ring(path: &Path, wrapping: &Wrapping) -> anyhow::Result<KeyRing> {
-    let ring = KeyRing::parse_secret_text(&wrapping.read(path)?);
-    ring.with_context(|| format!("`{}`", path.display()))
+    KeyRing::parse_secret_text(&wrapping.read(path)?)
+        .with_context(|| format!("`{}`", path.display()))
 }
 
 impl RingFile {
     pub(super) fn lock(name: &Path, wrapping: Wrapping) -> anyhow::Result<Self> {
-        let cannot = || format!("cannot change `{}`", name.display());
-        let path = name.canonicalize().with_context(cannot)?;
-        let lock = file::lock(&path.with_added_extension("lock")).with_context(cannot)?;
+        let cannot_change = || format!("cannot change `{}`", name.display());
+        let path = name.canonicalize().with_context(cannot_change)?;
+        let lock = file::lock(&path.with_added_extension("lock")).with_context(cannot_change)?;
         Ok(Self {
             _lock: lock
                 .context("another command is changing it")
-                .with_context(cannot)?,
+                .with_context(cannot_change)?,
             name: name.to_owned(),
             path,
             wrapping,
@@ -51,16 +51,18 @@ impl RingFile {
 
     /// Replaces the ring with one that has all its keys. The file keeps its owner and mode.
     pub(super) fn write(&self, ring: &KeyRing) -> anyhow::Result<()> {
-        let (old, name) = (self.read()?, self.name());
-        let is_kept = |id: &String| ring.key(id).is_some() && ring.check(id) == old.check(id);
+        let old = self.read()?;
+        let name = self.name();
+        let is_preserved = |id: &String| ring.key(id).is_some() && ring.check(id) == old.check(id);
         ensure!(
-            old.ids().iter().all(is_kept),
+            old.ids().iter().all(is_preserved),
             "`{name}` has changed in the meantime: run the command again"
         );
+
         let bytes = self.wrapping.encode(&ring.to_secret_text())?;
         let write = || {
-            let like = fs::metadata(&self.path)?;
-            AtomicWrite::new(&self.path).like(&like).write(&*bytes)
+            let metadata = fs::metadata(&self.path)?;
+            AtomicWrite::new(&self.path).like(&metadata).write(&*bytes)
         };
         write().with_context(|| format!("cannot write `{name}`"))
     }
@@ -73,16 +75,17 @@ impl RingFile {
             let key = TenantKey::generate(tenant, &mut fill_random)?;
             self.wrapping.create(&path, &key.to_secret_text())?;
         }
-        let key = TenantKey::parse_secret_text(&self.wrapping.read(&path)?);
-        Ok(Arc::new(
-            key.with_context(|| format!("`{}`", path.display()))?,
-        ))
+
+        let key = TenantKey::parse_secret_text(&self.wrapping.read(&path)?)
+            .with_context(|| format!("`{}`", path.display()))?;
+        Ok(Arc::new(key))
     }
 
     pub(super) fn forget_next_key(&self) -> anyhow::Result<()> {
         let path = self.next_path();
-        let removed = fs::remove_file(&path).and_then(|()| file::sync_parent(&path));
-        removed.with_context(|| format!("cannot remove `{}`", path.display()))
+        fs::remove_file(&path)
+            .and_then(|()| file::sync_parent(&path))
+            .with_context(|| format!("cannot remove `{}`", path.display()))
     }
 
     fn next_path(&self) -> PathBuf {

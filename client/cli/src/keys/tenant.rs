@@ -87,7 +87,7 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
     session::block_on(async {
         let (connection, headline) = match command {
             Command::Auditor { out, ring, config } => {
-                return auditor(&out, ring, config.as_deref());
+                return write_auditor_ring(&out, ring, config.as_deref());
             }
             Command::Show { connection } => (connection, None),
             Command::Rotate { lost, connection } => {
@@ -108,11 +108,13 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
                 connection,
             } => {
                 let mut change = Change::default();
-                (change.strict, change.fold_case) = (strict, fold_case);
+                change.strict = strict;
+                change.fold_case = fold_case;
                 connection.client()?.change_register(change).await?;
                 (connection, None)
             }
         };
+
         show(&connection.client()?, headline, output).await
     })
 }
@@ -120,15 +122,21 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
 async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<String> {
     let (path, wrapping) = configured_ring(&connection.file()?)?;
     let file = RingFile::lock(&path, wrapping)?;
-    let (ring, client) = (file.read()?, connection.client()?);
+    let ring = file.read()?;
+    let client = connection.client()?;
     let current = Arc::clone(ring.current().ok_or(KeyError::Auditor)?);
-    let register = register_of(&client).await?;
+    let register = require_register(&client).await?;
 
     // A rotation from an outdated copy would leave nobody with all keys.
     let is_missing = |key: &&RegisteredKey| !ring.holds(key) && !lost.contains(&key.id);
-    let missing = register.keys().iter().filter(is_missing);
-    let missing: Vec<_> = missing.map(|key| Gap::MissingKey(key.id.clone())).collect();
+    let missing: Vec<_> = register
+        .keys()
+        .iter()
+        .filter(is_missing)
+        .map(|key| Gap::MissingKey(key.id.clone()))
+        .collect();
     LostKeys::explain(Gap::ensure_no_missing_key(&missing).map_err(Into::into))?;
+
     let next = file.next_key(ring.tenant())?;
     let ring = ring.with_last(Arc::clone(&next))?;
 
@@ -137,6 +145,7 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
     register_all(&client, &register, &ring).await?;
     file.write(&ring)?;
     file.forget_next_key()?;
+
     Ok(format!(
         "rotated to tenant key {}\n\
          Back up `{}`, copy it to every client of the tenant, and restart those that run. Until then \
@@ -147,22 +156,26 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
     ))
 }
 
-async fn register(connection: &Connection, given: Option<&Path>) -> anyhow::Result<String> {
+async fn register(connection: &Connection, key_file: Option<&Path>) -> anyhow::Result<String> {
     let (path, wrapping) = configured_ring(&connection.file()?)?;
     let client = connection.client()?;
-    let register = register_of(&client).await?;
-    let keys = match given {
-        Some(given) => read_ring(given, &Wrapping::default())?,
+    let register = require_register(&client).await?;
+    let keys = match key_file {
+        Some(key_file) => read_ring(key_file, &Wrapping::default())?,
         None => read_ring(&path, &wrapping)?,
     };
+
     let own = client.key_ring().and_then(KeyRing::current);
-    own.and(keys.current()).ok_or(KeyError::Auditor)?;
-    if let Some(given) = given {
+    if own.is_none() || keys.current().is_none() {
+        return Err(KeyError::Auditor.into());
+    }
+
+    if let Some(key_file) = key_file {
         let file = RingFile::lock(&path, wrapping)?;
         let merged = merge(file.read()?, &keys).with_context(|| {
-            let given = given.display();
+            let key_file = key_file.display();
             let tenant = client.tenant();
-            format!("`{given}` does not fit the key ring of tenant `{tenant}`")
+            format!("`{key_file}` does not fit the key ring of tenant `{tenant}`")
         })?;
         if let Some(ring) = merged {
             file.write(&ring)?;
@@ -171,8 +184,10 @@ async fn register(connection: &Connection, given: Option<&Path>) -> anyhow::Resu
 
     register_all(&client, &register, &keys).await?;
     // Once there is a key, the client's own no longer registers itself.
-    if let Some(own) = own.filter(|_| register.keys().is_empty()) {
-        let register = register_of(&client).await?;
+    if register.keys().is_empty()
+        && let Some(own) = own
+    {
+        let register = require_register(&client).await?;
         register_all(&client, &register, &KeyRing::from(Arc::clone(own))).await?;
     }
     Ok(format!("registered tenant key {}", keys.ids().join(", ")))
@@ -185,8 +200,13 @@ fn merge(mut ring: KeyRing, keys: &KeyRing) -> anyhow::Result<Option<KeyRing>> {
     for key in full_keys(keys) {
         ring = ring.with_last(Arc::clone(key))?;
     }
+
     let ring = ring.with_last(current)?;
-    Ok((ring.ids().len() > count).then_some(ring))
+    if ring.ids().len() > count {
+        Ok(Some(ring))
+    } else {
+        Ok(None)
+    }
 }
 
 fn full_keys(ring: &KeyRing) -> impl Iterator<Item = &Arc<TenantKey>> {
@@ -200,6 +220,7 @@ async fn register_all(client: &Client, register: &Register, ring: &KeyRing) -> a
             ensure!(ring.holds(known), "another key has the ID `{id}` already");
             continue;
         }
+
         let mut change = Change::default();
         change.key = ring.check(&id).map(|check| RegisteredKey::new(&id, check));
         client.change_register(change).await?;
@@ -208,7 +229,7 @@ async fn register_all(client: &Client, register: &Register, ring: &KeyRing) -> a
 }
 
 async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
-    let register = register_of(client).await?;
+    let register = require_register(client).await?;
     let headline = format!("retired tenant key {id}");
     if register.key(&id).is_none() {
         let id = escaped(&id);
@@ -224,13 +245,18 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
         own.is_none_or(|own| own.id() != id) && register.keys().iter().any(is_other),
         "tenant key `{id}` is the one that writes: run `candor keys tenant rotate` first"
     );
+
     let mut change = Change::default();
     change.retire = Some(id);
     client.change_register(change).await?;
     Ok(headline)
 }
 
-fn auditor(out: &Path, ring: Option<PathBuf>, config: Option<&Path>) -> anyhow::Result<ExitCode> {
+fn write_auditor_ring(
+    out: &Path,
+    ring: Option<PathBuf>,
+    config: Option<&Path>,
+) -> anyhow::Result<ExitCode> {
     let (path, wrapping) = match ring {
         Some(path) => (path, Wrapping::default()),
         None => configured_ring(&candor_client::find_config(config)?)?,
@@ -244,36 +270,69 @@ fn auditor(out: &Path, ring: Option<PathBuf>, config: Option<&Path>) -> anyhow::
     Ok(ExitCode::SUCCESS)
 }
 
+/// One key in the output of `show`.
+struct KeyRow {
+    id: String,
+    state: &'static str,
+    in_ring: bool,
+    /// Whether this client writes with it.
+    is_current: bool,
+}
+
+/// Lists the registered keys, and then those that only the ring has.
+fn key_rows(register: &Register, ring: Option<&KeyRing>) -> Vec<KeyRow> {
+    let current = ring.and_then(KeyRing::current).map(|key| key.id());
+    let row = |id: String, state, in_ring| KeyRow {
+        is_current: in_ring && current.as_ref() == Some(&id),
+        id,
+        state,
+        in_ring,
+    };
+
+    let mut rows = Vec::new();
+    for key in register.keys() {
+        let state = if register.is_usable(&key.id) {
+            "registered"
+        } else {
+            "retired"
+        };
+        let in_ring = ring.is_some_and(|ring| ring.holds(key));
+        rows.push(row(key.id.clone(), state, in_ring));
+    }
+
+    for id in ring.map(KeyRing::ids).unwrap_or_default() {
+        if register.key(&id).is_none() {
+            rows.push(row(id, "unregistered", true));
+        }
+    }
+    rows
+}
+
 async fn show(
     client: &Client,
     headline: Option<String>,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let found = client.register().await?;
-    let register = found.clone().unwrap_or_default();
-    let ring = client.key_ring();
-    let current = ring.and_then(KeyRing::current).map(|key| key.id());
-    let registered = register.keys().iter().map(|key| {
-        let is_usable = register.is_usable(&key.id);
-        let state = if is_usable { "registered" } else { "retired" };
-        (key.id.clone(), state, ring.is_some_and(|it| it.holds(key)))
+    let register = client.register().await?;
+    let can_register = register.is_some();
+    let register = register.unwrap_or_default();
+
+    let keys = key_rows(&register, client.key_ring());
+    let listed = keys.iter().map(|key| {
+    json!({ "id": key.id, "state": key.state, "in_ring": key.in_ring, "writes": key.is_current })
     });
-    let others = ring.map(KeyRing::ids).unwrap_or_default().into_iter();
-    let others = others.filter(|id| register.key(id).is_none());
-    let keys: Vec<_> = registered
-        .chain(others.map(|id| (id, "unregistered", true)))
-        .map(|(id, state, is_held)| (is_held && current.as_ref() == Some(&id), id, state, is_held))
-        .collect();
-    let listed = keys.iter().map(|(writes, id, state, is_held)| {
-        json!({ "id": id, "state": state, "in_ring": is_held, "writes": writes })
-    });
+
     let setting = |value: bool| register.exists().then_some(value);
     let strict = setting(register.is_strict());
     let fold_case = setting(register.folds_case());
     let fields = json!({
-        "tenant": client.tenant(), "can_register": found.is_some(),
-        "keys": listed.collect::<Vec<_>>(), "strict": strict, "fold_case": fold_case,
+        "tenant": client.tenant(),
+        "can_register": can_register,
+        "keys": listed.collect::<Vec<_>>(),
+        "strict": strict,
+        "fold_case": fold_case,
     });
+
     output.print(fields, || {
         let mut text = Lines::default();
         if let Some(headline) = &headline {
@@ -281,27 +340,29 @@ async fn show(
         }
 
         text.push(format_args!("tenant     {}", escaped(client.tenant())));
-        for (writes, id, state, is_held) in &keys {
-            let note = match (writes, is_held) {
-                (true, _) => ", current",
-                (false, true) => "",
-                (false, false) => ", missing from this client's ring",
+        for key in &keys {
+            let note = if key.is_current {
+                ", current"
+            } else if key.in_ring {
+                ""
+            } else {
+                ", missing from this client's ring"
             };
-            text.push(format_args!("key        {id}  {state}{note}"));
+            text.push(format_args!("key        {}  {}{note}", key.id, key.state));
         }
 
         match strict.zip(fold_case) {
             Some((strict, fold_case)) => {
                 text.push(format_args!("strict     {strict}\nfold case  {fold_case}"));
             }
-            None if found.is_some() => text.push("register   none until its first use"),
+            None if can_register => text.push("register   none until its first use"),
             None => text.push(format_args!("register   {}", KeyError::NoRegister)),
         }
         text.into_text()
     })
 }
 
-async fn register_of(client: &Client) -> Result<Register, candor_client::Error> {
+async fn require_register(client: &Client) -> Result<Register, candor_client::Error> {
     Ok(client.register().await?.ok_or(KeyError::NoRegister)?)
 }
 

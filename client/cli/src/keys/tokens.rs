@@ -4,16 +4,16 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::text;
-use candor_ledger::time::Micros;
 use candor_node::api::tokens::{is_line_of, name_line};
 use candor_node::principal::{Right, Tokens, new_token, token_line};
 use candor_storage::file::{AtomicWrite, sync_parent};
 use clap::Args;
 
+use crate::common::admin::time_after;
 use crate::common::duration;
 use crate::common::error::Usage;
 use crate::common::output::write_data;
@@ -98,9 +98,11 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
         .split(',')
         .map(|word| Right::parse(word).ok_or_else(|| Usage(format!("unknown right `{word}`"))))
         .collect::<Result<Vec<_>, _>>()?;
+
     let mut random = [0; 32];
     fill_random(&mut random);
     let token = new_token(random);
+
     let line = match &args.certificate_name {
         Some(name) => name_line(name, tenant, actor, &rights),
         None => token_line(&token, tenant, actor, &rights),
@@ -114,9 +116,9 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
     if let Some(out) = &args.out {
         write_secret(out, &format!("{token}\n"))?;
     }
-
     append(&args.file, &format!("{newline}{line}"))
         .with_context(|| format!("cannot write `{}`", args.file.display()))?;
+
     if args.out.is_none() && args.certificate_name.is_none() {
         write_data(token.as_bytes(), true)?;
         eprintln!("save this token now: it is not stored and cannot be shown again");
@@ -143,6 +145,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
             .is_none_or(|selected| selected == tenant);
         !credential.starts_with('#') && is_tenant && args.actor.as_deref() == Some(actor)
     };
+
     let text = read_text(file)?;
     let (revoked, remaining): (Vec<&str>, Vec<&str>) =
         text.lines().partition(|line| is_revoked(line));
@@ -155,8 +158,11 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
     let file = &fs::canonicalize(file)?;
     let metadata = fs::metadata(file)?;
     let text: String = remaining.iter().flat_map(|line| [line, "\n"]).collect();
-    let written = AtomicWrite::new(file).like(&metadata).write(text);
-    written.with_context(|| format!("cannot write `{}`", file.display()))?;
+    AtomicWrite::new(file)
+        .like(&metadata)
+        .write(text)
+        .with_context(|| format!("cannot write `{}`", file.display()))?;
+
     eprintln!(
         "revoked: removed {} of {} lines",
         revoked.len(),
@@ -166,13 +172,9 @@ pub(super) fn revoke(args: &RevokeArgs) -> anyhow::Result<()> {
 }
 
 fn format_limits(args: &TokenArgs) -> String {
-    let until = args.expires.map(|lifetime| {
-        let now = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
-        let end = u64::try_from((now + lifetime).as_micros()).unwrap_or(u64::MAX);
-        format!(" until={}", Micros(end).min(Micros::MAX))
-    });
+    let until = args
+        .expires
+        .map(|lifetime| format!(" until={}", time_after(lifetime)));
     let rate = args.rate.map(|rate| format!(" rate={rate}"));
     let bytes = args.max_bytes.map(|bytes| format!(" bytes={bytes}"));
     [until, rate, bytes].into_iter().flatten().collect()
@@ -190,12 +192,12 @@ fn missing_newline(file: &Path) -> anyhow::Result<&'static str> {
 }
 
 fn append(file: &Path, text: &str) -> io::Result<()> {
-    let mut opened = OpenOptions::new()
+    let mut handle = OpenOptions::new()
         .create(true)
         .append(true)
         .mode(0o600)
         .open(file)?;
-    opened.write_all(text.as_bytes())?;
-    opened.sync_all()?;
+    handle.write_all(text.as_bytes())?;
+    handle.sync_all()?;
     sync_parent(file)
 }

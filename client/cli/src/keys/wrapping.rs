@@ -25,8 +25,9 @@ impl Wrapping {
         let Some(command) = &self.unwrap else {
             return read_secret(path);
         };
-        let text = fs::read(path).and_then(|wrapped| command.unwrap_key(&wrapped));
-        text.with_context(|| format!("cannot unwrap `{}`", path.display()))
+        fs::read(path)
+            .and_then(|wrapped| command.unwrap_key(&wrapped))
+            .with_context(|| format!("cannot unwrap `{}`", path.display()))
     }
 
     /// Returns the bytes that store the text of a key file.
@@ -34,17 +35,19 @@ impl Wrapping {
         let Some(unwrap) = &self.unwrap else {
             return Ok(Zeroizing::new(text.into()));
         };
+
         let setting = self.wrap_setting;
-        let wrap = self.wrap.as_ref();
-        let wrap =
-            wrap.with_context(|| format!("new keys must be wrapped too: set `{setting}`"))?;
+        let wrap = self
+            .wrap
+            .as_ref()
+            .with_context(|| format!("new keys must be wrapped too: set `{setting}`"))?;
         let wrapped = wrap.wrap_key(text, unwrap);
         Ok(Zeroizing::new(wrapped.context("cannot wrap the keys")?))
     }
 
     /// Stores the text of a key file in a new file with mode 0600.
     pub(super) fn create(&self, path: &Path, text: &str) -> anyhow::Result<()> {
-        let created = file::create_secret(path, &*self.encode(text)?);
-        created.with_context(|| format!("cannot create `{}`", path.display()))
+        file::create_secret(path, &*self.encode(text)?)
+            .with_context(|| format!("cannot create `{}`", path.display()))
     }
 }

@@ -37,14 +37,15 @@ pub(crate) struct Arguments {
 
 /// Runs `candor health`.
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
-    let response = block_on(async {
+    let problems = block_on(async {
         if let Some(config) = &arguments.config {
             return Ok(candor_node::process::check_ready(config).await?);
         }
         let url = arguments.url.clone().context("pass --config or --url")?;
         check_url(url, arguments.ca.as_deref()).await
     })?;
-    let (text, code) = match response {
+
+    let (text, code) = match problems {
         None => ("ready".to_owned(), ExitCode::SUCCESS),
         Some(reasons) => (reasons.trim_end().to_owned(), ExitCode::FAILURE),
     };

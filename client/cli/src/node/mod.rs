@@ -62,7 +62,8 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitC
 
 async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode> {
     let survivor = process::survivor(&args.config)?;
-    let (size, (term, index)) = (survivor.size().0, survivor.last());
+    let size = survivor.size().0;
+    let (term, index) = survivor.last();
     let others: Vec<u64> = survivor.others().iter().map(|node| node.0).collect();
     if args.force_new_cluster {
         survivor.force_new_cluster().await?;
@@ -78,24 +79,25 @@ async fn recover(args: &RecoverArgs, output: Output) -> anyhow::Result<ExitCode>
         let names: Vec<_> = others.iter().map(ToString::to_string).collect();
         let names = match names.as_slice() {
             [] => "no other node".to_owned(),
-            [one] => format!("node {one}"),
+            [name] => format!("node {name}"),
             several => format!("nodes {}", several.join(", ")),
         };
+
         let state = format!(
             "This node has {} entries; its Raft log ends at term {term}, index {index}.\n",
             Count(size)
         );
-        state
-            + &if args.force_new_cluster {
-                format!(
-                    "When it starts, it becomes the only member and removes {names}. Never start a \
+        let consequence = if args.force_new_cluster {
+            format!(
+                "When it starts, it becomes the only member and removes {names}. Never start a \
                  removed node again."
-                )
-            } else {
-                format!(
-                    "Dry run. With `--force-new-cluster`, it becomes the only member and \
+            )
+        } else {
+            format!(
+                "Dry run. With `--force-new-cluster`, it becomes the only member and \
                      removes {names}. Entries that this node does not have are then lost."
-                )
-            }
+            )
+        };
+        state + &consequence
     })
 }

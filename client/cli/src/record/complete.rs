@@ -96,8 +96,9 @@ impl EvidenceArgs {
     }
 
     async fn query(&self, client: &Client, search: Option<&Search>) -> anyhow::Result<IndexQuery> {
-        let search = search.filter(|search| search.actor.is_none() && search.kind.is_none());
-        let search = search.ok_or_else(|| Usage(ONE_NAME.to_owned()))?;
+        let search = search
+            .filter(|search| search.actor.is_none() && search.kind.is_none())
+            .ok_or_else(|| Usage(ONE_NAME.to_owned()))?;
 
         let version = search.model_version.as_deref();
         let fingerprint = match &self.fingerprint {
@@ -184,8 +185,11 @@ fn print(
     output: Output,
 ) -> anyhow::Result<ExitCode> {
     let matches = report.matches.as_deref().unwrap_or_default();
-    let newest = file.entries.iter().rev();
-    let newest = newest.filter(|entry| matches.binary_search(&entry.index).is_ok());
+    let newest = file
+        .entries
+        .iter()
+        .rev()
+        .filter(|entry| matches.binary_search(&entry.index).is_ok());
     let mut entries = Vec::new();
     let mut text = Lines::default();
     for source in newest.take(find.limit) {

@@ -62,16 +62,28 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     })?;
 
     let erased = erasure.erased.iter().map(|value| {
-        json!({ "what": value.description, "digest": TaggedDigest::sha3(value.digest).to_string(),
-                "entry": recorded_json(&value.recorded) })
+        json!({
+            "what": value.description,
+            "digest": TaggedDigest::sha3(value.digest).to_string(),
+            "entry": recorded_json(&value.recorded),
+        })
     });
     let remaining = erasure.remaining.iter().map(|item| {
-        json!({ "subject": item.subject.to_string(), "reason": item.reason.as_str(), "description": item.description })
+        json!({
+            "subject": item.subject.to_string(),
+            "reason": item.reason.as_str(),
+            "description": item.description,
+        })
     });
-    let gaps = erasure.not_covered.iter();
-    let gaps = gaps.map(|gap| json!({ "reason": gap.as_str(), "description": gap.to_string() }));
+    let gaps = erasure.not_covered.iter().map(|gap| {
+        json!({
+            "reason": gap.as_str(),
+            "description": gap.to_string(),
+        })
+    });
     let fields = json!({
-        "erased": erased.collect::<Vec<_>>(), "remaining": remaining.collect::<Vec<_>>(),
+        "erased": erased.collect::<Vec<_>>(),
+        "remaining": remaining.collect::<Vec<_>>(),
         "not_covered": gaps.collect::<Vec<_>>(),
     });
 
@@ -111,8 +123,11 @@ async fn erase_person(client: &Client, person: &str, args: &Arguments) -> anyhow
 
     if erasure.erased.is_empty() && erasure.remaining.is_empty() {
         LostKeys::explain(Gap::ensure_no_missing_key(&erasure.not_covered).map_err(Into::into))?;
-        let gaps = erasure.not_covered.iter();
-        let gaps: Vec<_> = gaps.map(|gap| format!(". Not covered: {gap}")).collect();
+        let gaps: Vec<_> = erasure
+            .not_covered
+            .iter()
+            .map(|gap| format!(". Not covered: {gap}"))
+            .collect();
         bail!(
             "found nothing to erase about `{}`: the identifier must be the recorded one. {WAITING}{}",
             escaped(person),

@@ -171,8 +171,14 @@ fn print_hold(change: &HoldChange, output: Output) -> anyhow::Result<ExitCode> {
     }
 
     let waiting = change.waiting.iter().map(|erasure| {
-        json!({ "seq": erasure.seq.0, "time": erasure.time.to_string(), "person": erasure.person, "roles": erasure.roles,
-                "reason": erasure.reason, "approver": erasure.approver })
+        json!({
+            "seq": erasure.seq.0,
+            "time": erasure.time.to_string(),
+            "person": erasure.person,
+            "roles": erasure.roles,
+            "reason": erasure.reason,
+            "approver": erasure.approver,
+        })
     });
     let mut fields = recorded_json(&change.recorded);
     if let Some(fields) = fields.as_object_mut() {

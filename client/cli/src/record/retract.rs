@@ -96,8 +96,9 @@ impl Arguments {
     /// Returns the actor who imported both ends of the range. That catches most mistyped numbers.
     async fn importer(&self, client: &Client) -> anyhow::Result<String> {
         let read_actor = async |seq| {
-            let found = client.entry(Seq(seq)).await;
-            let entry = found
+            let entry = client
+                .entry(Seq(seq))
+                .await
                 .with_context(|| format!("cannot read entry {seq}"))?
                 .entry;
             if imported_kind(&entry).is_none() {
@@ -140,8 +141,12 @@ impl Arguments {
         }
 
         loop {
-            let entries = page.entries.iter().map(|item| &item.entry);
-            let mut entries: Vec<_> = entries.filter(|entry| range.contains(&entry.seq)).collect();
+            let mut entries: Vec<_> = page
+                .entries
+                .iter()
+                .map(|item| &item.entry)
+                .filter(|entry| range.contains(&entry.seq))
+                .collect();
             let retracted = client.retracted_among(&entries).await?;
             entries.retain(|entry| counts.add(entry, retracted.contains(&entry.seq)));
             if !self.dry_run

@@ -192,8 +192,8 @@ impl Arguments {
 
     fn matching_field(&self, record: &Recorded) -> &'static str {
         let id = Some(encode_name(self.subject.trim()));
-        let mut names = ID_FIELDS.into_iter();
-        names
+        ID_FIELDS
+            .into_iter()
             .find(|name| field(record, name) == id)
             .unwrap_or("trace_id")
     }
@@ -270,8 +270,13 @@ fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
     let models = timeline.models.iter().map(|event| json(&event.line));
     let results = timeline.results.iter().map(|event| json(&event.line));
     let contents = timeline.contents.iter().map(|((seq, role), content)| {
-        json!({ "entry": seq.0, "role": role, "media_type": content.media_type,
-                "text": std::str::from_utf8(&content.value).ok(), "len": content.value.len() })
+        json!({
+            "entry": seq.0,
+            "role": role,
+            "media_type": content.media_type,
+            "text": std::str::from_utf8(&content.value).ok(),
+            "len": content.value.len(),
+        })
     });
 
     let fields = json!({

@@ -121,7 +121,9 @@ async fn create(
 
     let created = client.admin().create_tenant(name, bytes).await;
     // Nothing was written with the key yet, and it could be mistaken for the tenant's own.
-    if let Some(path) = key_file.filter(|_| !matches!(created, Ok(true))) {
+    if !matches!(created, Ok(true))
+        && let Some(path) = key_file
+    {
         drop(fs::remove_file(path));
     }
     if !created? {
@@ -146,8 +148,8 @@ async fn create(
 }
 
 fn describe_quota(bytes: Option<u64>) -> String {
-    bytes.map_or_else(
-        || "no quota".to_owned(),
-        |bytes| format!("a quota of {}", BinaryBytes(bytes)),
-    )
+    match bytes {
+        Some(bytes) => format!("a quota of {}", BinaryBytes(bytes)),
+        None => "no quota".to_owned(),
+    }
 }

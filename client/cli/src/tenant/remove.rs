@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{
-    Caller, ChangeOptions, Client, Config, RangeItem, VerifiedCheckpoint, WaitFor,
+    Caller, ChangeOptions, Client, Config, ErrorCode, RangeItem, VerifiedCheckpoint, WaitFor,
 };
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
@@ -61,7 +61,7 @@ pub(super) struct Arguments {
 }
 
 #[derive(Default)]
-struct Erased {
+struct ErasureSummary {
     values: u64,
     /// The subjects whose values a legal hold has kept.
     held: BTreeSet<String>,
@@ -72,6 +72,7 @@ struct Erased {
 pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let name = &args.name;
     let client = args.flags.client()?;
+    // Whatever could fail the export is checked before the step that cannot be undone.
     export::check_destination(&args.export)?;
     args.anchors.options()?;
     if !args.yes {
@@ -88,9 +89,14 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
     let (erased, digest) = erase_and_export(&client, args)
         .await
         .with_context(unfinished)?;
+
     let folder = args.export.display().to_string();
     let fields = json!({
-        "tenant": name, "erased": erased.values, "held": erased.held, "folder": folder, "export": digest,
+        "tenant": name,
+        "erased": erased.values,
+        "held": erased.held,
+        "folder": folder,
+        "export": digest,
     });
     output.print(fields, || {
         let mut text = Lines::default();
@@ -109,6 +115,7 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
         text.push("remains    the entries, and anything in backups that were made before now");
         text.into_text()
     })?;
+
     ensure!(
         erased.held.is_empty(),
         "legal holds keep some contents: lift them with a new token of `{name}`, and run the command again"
@@ -117,12 +124,17 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
 }
 
 /// Acts as the tenant, with a token that exists only for the duration. Returns the export's digest.
-async fn erase_and_export(admin: &Client, args: &Arguments) -> anyhow::Result<(Erased, String)> {
+async fn erase_and_export(
+    admin: &Client,
+    args: &Arguments,
+) -> anyhow::Result<(ErasureSummary, String)> {
     let mut holder = Caller::default();
-    (holder.tenant, holder.actor) = (args.name.clone(), REMOVAL.to_owned());
+    holder.tenant.clone_from(&args.name);
+    REMOVAL.clone_into(&mut holder.actor);
     holder.rights = ["write", "entries"].map(str::to_owned).into();
     holder.expires = Some(time_after(TOKEN_LIFETIME));
     let (secret, token) = admin.admin().create_token(&holder).await?;
+
     let work = async {
         let settings = Config {
             tenant: args.name.clone(),
@@ -131,28 +143,35 @@ async fn erase_and_export(admin: &Client, args: &Arguments) -> anyhow::Result<(E
             ..args.flags.settings()?
         };
         let client = args.flags.connection.builder(settings)?.build()?;
-        let closed = Seq(token
+
+        let last_seq = Seq(token
             .seq
             .context("the node named no entry for the new token")?);
-        let erased = erase_all(&client, closed, &args.approver).await?;
+        let erased = erase_all(&client, last_seq, &args.approver).await?;
         let checkpoint = checkpoint_with(&client, erased.last).await?;
         let digest =
             export::write_complete(&client, checkpoint, &args.export, &args.anchors).await?;
         anyhow::Ok((erased, digest))
     };
-    let done = work.await;
+    let outcome = work.await;
+
+    // The token is revoked even after a failure, whose error takes precedence.
     let revoked = admin
         .admin()
         .revoke_tokens(std::slice::from_ref(&token.id))
         .await;
-    let done = done?;
+    let outcome = outcome?;
     revoked?;
-    Ok(done)
+    Ok(outcome)
 }
 
-/// Erases every value that the tenant has stored up to the entry `closed`.
-async fn erase_all(client: &Client, closed: Seq, approver: &str) -> anyhow::Result<Erased> {
-    let values = stored_values(client, closed).await?;
+/// Erases every value that the tenant has stored up to the entry `last_seq`.
+async fn erase_all(
+    client: &Client,
+    last_seq: Seq,
+    approver: &str,
+) -> anyhow::Result<ErasureSummary> {
+    let values = stored_values(client, last_seq).await?;
     let progress = output::progress_bar(u64::try_from(values.len())?, "erasures");
     let options = ChangeOptions {
         wait_for: Some(WaitFor::Committed),
@@ -167,9 +186,10 @@ async fn erase_all(client: &Client, closed: Seq, approver: &str) -> anyhow::Resu
     let mut outcomes = stream::iter(values)
         .map(erase)
         .buffer_unordered(CONCURRENT_ERASURES);
-    let mut erased = Erased {
-        last: closed,
-        ..Erased::default()
+
+    let mut erased = ErasureSummary {
+        last: last_seq,
+        ..ErasureSummary::default()
     };
     while let Some((subject, outcome)) = outcomes.next().await {
         progress.inc(1);
@@ -178,12 +198,13 @@ async fn erase_all(client: &Client, closed: Seq, approver: &str) -> anyhow::Resu
                 erased.values += 1;
                 erased.last = erased.last.max(recorded.entry.seq);
             }
-            Err(error) if error.code() == "LEGAL_HOLD" => {
+            Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
                 erased.held.insert(subject.to_string());
             }
             Err(error) => return Err(error.into()),
         }
     }
+
     progress.finish_and_clear();
     Ok(erased)
 }
@@ -193,6 +214,7 @@ async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u
     let mut range = client.range(Seq(0), last, checkpoint_with(client, last).await?)?;
     let mut values = BTreeMap::new();
     let progress = output::progress_bar(last.0 + 1, "entries");
+
     while let Some(page) = range.page().await? {
         progress.inc(u64::try_from(page.len())?);
         for item in page {
@@ -203,14 +225,23 @@ async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u
             let Entry { subject, body, .. } = Entry::parse(&line)?;
             match body {
                 Body::RecordAdd(add) => {
-                    values.extend(add.content.values().map(|it| (it.digest, subject.clone())));
+                    values.extend(
+                        add.content
+                            .values()
+                            .map(|content| (content.digest, subject.clone())),
+                    );
                 }
-                Body::Write(write) => drop(values.insert(write.output_hash, subject)),
-                Body::Erase(erase) => drop(values.remove(&erase.digest)),
+                Body::Write(write) => {
+                    values.insert(write.output_hash, subject);
+                }
+                Body::Erase(erase) => {
+                    values.remove(&erase.digest);
+                }
                 _ => {}
             }
         }
     }
+
     progress.finish_and_clear();
     Ok(values)
 }
@@ -220,7 +251,9 @@ async fn checkpoint_with(client: &Client, seq: Seq) -> anyhow::Result<Arc<Verifi
     for _ in 0..POLLS_MAX {
         match client.checkpoint(None).await {
             Ok(checkpoint) if checkpoint.size().covers(seq) => return Ok(checkpoint),
-            Err(error) if error.code() != "UNAUTHENTICATED" => return Err(error.into()),
+            Err(error) if error.error_code() != Some(ErrorCode::Unauthenticated) => {
+                return Err(error.into());
+            }
             _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }

@@ -35,14 +35,14 @@ impl FromStr for Quota {
         let unit = UNITS
             .iter()
             .find(|(name, _)| name.eq_ignore_ascii_case(unit));
-        let number = digits.trim_end().parse::<u64>().ok();
-        let (number, (_, factor)) = number
-            .zip(unit)
-            .ok_or("expected a whole number with a unit, such as 500MB or 50GiB, or `none`")?;
-        let bytes = number
-            .checked_mul(*factor)
-            .filter(|bytes| *bytes < BYTES_LIMIT);
-        Ok(Self(Some(bytes.ok_or("expected less than 8192TiB")?)))
+        let (Ok(number), Some((_, factor))) = (digits.trim_end().parse::<u64>(), unit) else {
+            return Err("expected a whole number with a unit, such as 500MB or 50GiB, or `none`");
+        };
+
+        match number.checked_mul(*factor) {
+            Some(bytes) if bytes < BYTES_LIMIT => Ok(Self(Some(bytes))),
+            _ => Err("expected less than 8192TiB"),
+        }
     }
 }
 

@@ -15,12 +15,12 @@ use crate::common::output::{Count, Lines, Output};
 const STALLS_MAX: u32 = 20;
 
 pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<ExitCode> {
-    let tenants = counted(client).await?;
+    let tenants = fetch_tenants(client).await?;
     let listed: Vec<_> = tenants.iter().map(to_json).collect();
     output.print(json!({ "tenants": listed }), || {
         let row = |tenant: &Tenant| {
             let entries = Count(tenant.entries);
-            let used = BinaryBytes(used(tenant));
+            let used = BinaryBytes(used_bytes(tenant));
             let status = status(tenant).to_owned();
             [
                 tenant.name.clone(),
@@ -43,7 +43,10 @@ pub(super) async fn show(client: &Client, name: &str, output: Output) -> anyhow:
         let count = Count(tenant.entries);
         let size = BinaryBytes(tenant.entry_bytes);
         let mut text = Lines::default();
-        text.push(format_args!("used       {}", BinaryBytes(used(&tenant))));
+        text.push(format_args!(
+            "used       {}",
+            BinaryBytes(used_bytes(&tenant))
+        ));
         text.push(format_args!("quota      {}", quota(&tenant)));
         text.push(format_args!("status     {}", status(&tenant)));
         text.push(format_args!("entries    {size} ({count} entries)"));
@@ -60,36 +63,40 @@ pub(super) async fn show(client: &Client, name: &str, output: Output) -> anyhow:
 }
 
 pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Tenant> {
-    let tenant = counted(client)
+    fetch_tenants(client)
         .await?
         .into_iter()
-        .find(|it| it.name == name);
-    tenant.with_context(|| format!("tenant `{name}` does not exist: see `candor tenant list`"))
+        .find(|tenant| tenant.name == name)
+        .with_context(|| format!("tenant `{name}` does not exist: see `candor tenant list`"))
 }
 
 /// Waits until the figures are complete. A node takes about a second over each incomplete response.
-async fn counted(client: &Client) -> anyhow::Result<Vec<Tenant>> {
+async fn fetch_tenants(client: &Client) -> anyhow::Result<Vec<Tenant>> {
     let mut fewest = u64::MAX;
     let mut stalls = 0;
     loop {
         let response = client.admin().tenants().await?;
-        let left = response.uncounted_entries;
-        if left == 0 {
+        let uncounted = response.uncounted_entries;
+        if uncounted == 0 {
             return Ok(response.tenants);
         }
         if fewest == u64::MAX {
-            eprintln!("the leader is counting: {} entries are left", Count(left));
+            eprintln!(
+                "the leader is counting: {} entries are left",
+                Count(uncounted)
+            );
         }
 
-        (fewest, stalls) = if left < fewest {
-            (left, 0)
+        if uncounted < fewest {
+            fewest = uncounted;
+            stalls = 0;
         } else {
-            (fewest, stalls + 1)
-        };
+            stalls += 1;
+        }
         if stalls == STALLS_MAX {
             bail!(
                 "the leader makes no progress with {} entries left to count: see its log",
-                Count(left)
+                Count(uncounted)
             );
         }
     }
@@ -100,7 +107,7 @@ fn to_json(tenant: &Tenant) -> Value {
         "tenant": tenant.name,
         "status": status(tenant),
         "quota_bytes": tenant.quota_bytes,
-        "used_bytes": used(tenant),
+        "used_bytes": used_bytes(tenant),
         "entries": tenant.entries,
         "entry_bytes": tenant.entry_bytes,
         "content_bytes": tenant.content_bytes,
@@ -108,7 +115,7 @@ fn to_json(tenant: &Tenant) -> Value {
     })
 }
 
-fn used(tenant: &Tenant) -> u64 {
+fn used_bytes(tenant: &Tenant) -> u64 {
     let values = tenant.content_bytes.saturating_add(tenant.output_bytes);
     tenant.entry_bytes.saturating_add(values)
 }
@@ -122,7 +129,7 @@ fn quota(tenant: &Tenant) -> String {
 fn status(tenant: &Tenant) -> &'static str {
     match tenant.quota_bytes {
         _ if tenant.removed => "removed",
-        Some(quota) if used(tenant) >= quota => "full",
+        Some(quota) if used_bytes(tenant) >= quota => "full",
         _ => "active",
     }
 }

@@ -61,12 +61,14 @@ pub(super) struct Arguments {
 pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let client = args.flags.client()?;
     let holder = holder(args, client.tenant());
+
     // Everything that can fail locally comes first, so that it leaves no unused token.
     let prepare = |out: &PathBuf| {
         ClientDirectory::create(out, &args.flags, &holder, args.tenant_key.as_deref())
     };
     let directory = args.out.as_ref().map(prepare).transpose()?;
     let (secret, token) = client.admin().create_token(&holder).await?;
+
     let (name, value) = match directory {
         Some(directory) => ("config", directory.finish(&secret)?.display().to_string()),
         None => ("token", secret.to_string()),
@@ -95,16 +97,20 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
 fn holder(args: &Arguments, default_tenant: &str) -> Caller {
     let from = args.records_from;
     let to = args.records_to;
+
     let mut holder = Caller::default();
     args.tenant
         .as_deref()
         .unwrap_or(default_tenant)
         .clone_into(&mut holder.tenant);
-    (holder.actor, holder.rights) = (args.actor.clone(), args.rights.clone());
+    holder.actor.clone_from(&args.actor);
+    holder.rights.clone_from(&args.rights);
     holder.expires = args.expires.map(time_after);
-    (holder.rate, holder.max_bytes) = (args.rate, args.max_bytes);
-    holder.period = from
-        .or(to)
-        .map(|_| from.unwrap_or_default()..=to.unwrap_or(Micros::MAX));
+    holder.rate = args.rate;
+    holder.max_bytes = args.max_bytes;
+
+    if from.is_some() || to.is_some() {
+        holder.period = Some(from.unwrap_or_default()..=to.unwrap_or(Micros::MAX));
+    }
     holder
 }

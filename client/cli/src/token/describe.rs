@@ -21,15 +21,20 @@ pub(super) fn caller_json(caller: &Caller) -> Value {
         "expires": caller.expires.map(|time| time.to_string()),
         "rate": caller.rate,
         "max_bytes": caller.max_bytes,
-        "records_from": period.map(|it| it.start().to_string()),
-        "records_to": period.map(|it| it.end().to_string()),
+        "records_from": period.map(|range| range.start().to_string()),
+        "records_to": period.map(|range| range.end().to_string()),
     })
 }
 
 pub(super) fn token_json(token: &Token) -> Value {
     let mut fields = caller_json(&Caller::of(token));
     if let Value::Object(fields) = &mut fields {
-        let created_by = token.seq.map(|_| token.created_by.clone());
+        // A token from a token file has no entry, and so no creator.
+        let created_by = if token.seq.is_some() {
+            Some(token.created_by.clone())
+        } else {
+            None
+        };
         fields.insert("status".to_owned(), status(token).into());
         fields.insert("seq".to_owned(), token.seq.into());
         fields.insert("created_by".to_owned(), created_by.into());
@@ -56,6 +61,7 @@ pub(super) fn caller(caller: &Caller) -> String {
             caller.max_bytes.map(|bytes| format!("up to {bytes} bytes")),
         ),
     ];
+
     let mut text = Lines::default();
     for (label, value) in lines {
         if let Some(value) = value {
@@ -78,10 +84,10 @@ pub(super) fn list(tokens: &[Token]) -> String {
             rights = format!("{rights} ({})", period(records));
         }
 
-        let source = token.seq.map_or_else(
-            || "token file".to_owned(),
-            |seq| format!("entry {seq} by {}", token.created_by),
-        );
+        let source = match token.seq {
+            Some(seq) => format!("entry {seq} by {}", token.created_by),
+            None => "token file".to_owned(),
+        };
         let status = status(token).to_owned();
         [
             caller.token_id,
@@ -93,6 +99,7 @@ pub(super) fn list(tokens: &[Token]) -> String {
             source,
         ]
     };
+
     let header = [
         "ID", "tenant", "actor", "rights", "status", "expires", "source",
     ];

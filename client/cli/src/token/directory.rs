@@ -37,13 +37,17 @@ impl ClientDirectory {
         let source_path = flags.connection.file()?;
         let config = flags.settings()?;
         let source: Table = read_text(&source_path)?.parse()?;
-        let created = DirBuilder::new().mode(0o700).create(path);
-        created.with_context(|| format!("cannot create `{}`", path.display()))?;
+
+        DirBuilder::new()
+            .mode(0o700)
+            .create(path)
+            .with_context(|| format!("cannot create `{}`", path.display()))?;
         let mut directory = Self {
             path: path.to_owned(),
             settings: Table::new(),
             is_finished: false,
         };
+
         directory.copy(&source, &["endpoints", "origin", "index"]);
         directory.set("tenant", holder.tenant.as_str());
         directory.set("permanent_fields", Vec::<String>::new());
@@ -56,11 +60,12 @@ impl ClientDirectory {
         if is_same_tenant {
             directory.copy(&source, &["permanent_fields", "erasable_fields"]);
         }
+
         let needs_key = KEYED_RIGHTS.iter().any(|right| holder.may(right));
         let own_key = Connection::read(&source_path)?.tenant_key_file;
-        match (key, own_key.filter(|_| is_same_tenant)) {
+        match (key, own_key) {
             (Some(key), _) => directory.add_key(key, &holder.tenant)?,
-            (None, Some(key)) if needs_key => {
+            (None, Some(key)) if is_same_tenant && needs_key => {
                 // A wrapped key stays wrapped.
                 directory.add_file("tenant_key_file", "tenant.key", &read(&key)?)?;
                 directory.copy(
@@ -97,6 +102,7 @@ impl ClientDirectory {
                  configuration as --config, and your token as --token-file)"
             )
         })?;
+
         let owner = ring.tenant();
         ensure!(
             owner == tenant,
@@ -117,7 +123,10 @@ impl ClientDirectory {
     }
 
     fn copy(&mut self, source: &Table, settings: &[&str]) {
-        for (setting, value) in settings.iter().filter_map(|it| source.get_key_value(*it)) {
+        for (setting, value) in settings
+            .iter()
+            .filter_map(|name| source.get_key_value(*name))
+        {
             self.set(setting, value.clone());
         }
     }

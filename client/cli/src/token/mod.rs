@@ -97,7 +97,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
                 let client = flags.client()?;
                 let ids = match actor {
                     Some(actor) => {
-                        ids_of(client.admin().tokens().await?, actor, tenant.as_deref())?
+                        actor_token_ids(client.admin().tokens().await?, actor, tenant.as_deref())?
                     }
                     None => ids.clone(),
                 };
@@ -107,9 +107,11 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
                 })
             }
             Command::Whoami { flags } => {
-                let caller = flags.client()?.caller().await?;
-                let caller =
-                    caller.context("the node runs a release that cannot tell: upgrade it")?;
+                let caller = flags
+                    .client()?
+                    .caller()
+                    .await?
+                    .context("the node runs a release that cannot tell: upgrade it")?;
                 output.print(describe::caller_json(&caller), || describe::caller(&caller))
             }
         }
@@ -122,34 +124,39 @@ async fn expire(
     flags: &AdminFlags,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let at = after.map(time_after);
-    let token = flags.client()?.admin().expire_token(id, at).await?;
+    let requested = after.map(time_after);
+    let token = flags.client()?.admin().expire_token(id, requested).await?;
     let expires = Caller::of(&token).expires.unwrap_or_default();
     let when = describe::time(expires);
-    if at.is_some_and(|at| expires < at) {
+    if requested.is_some_and(|requested| expires < requested) {
         bail!(
             "token {id} already expires at {when}, and its life cannot be extended: create a new one"
         );
     }
 
-    let verb = if at.is_some() { "expires" } else { "expired" };
+    let verb = if requested.is_some() {
+        "expires"
+    } else {
+        "expired"
+    };
     output.print(describe::token_json(&token), || {
         format!("token {id} {verb} at {when}")
     })
 }
 
 /// Returns the IDs of one actor's tokens. Actors of the same name in two tenants are unrelated.
-fn ids_of(
+fn actor_token_ids(
     mut tokens: Vec<Token>,
     actor: &str,
     tenant: Option<&str>,
 ) -> anyhow::Result<Vec<String>> {
-    tokens.retain(|token| is_of(token, tenant) && Caller::of(token).actor == actor);
+    tokens.retain(|token| matches_tenant(token, tenant) && Caller::of(token).actor == actor);
     let mut tenants: Vec<_> = tokens
         .iter()
         .map(|token| Caller::of(token).tenant)
         .collect();
     tenants.dedup();
+
     match tenants.len() {
         0 => bail!("actor `{actor}` has no token: see `candor token list --all`"),
         1 => Ok(tokens.into_iter().map(|token| token.id).collect()),
@@ -168,7 +175,9 @@ async fn list(
 ) -> anyhow::Result<ExitCode> {
     let mut tokens = flags.client()?.admin().tokens().await?;
     // Otherwise a mistyped name would look like a tenant whose tokens are all revoked.
-    if let Some(name) = tenant.filter(|_| !tokens.iter().any(|token| is_of(token, tenant))) {
+    if let Some(name) = tenant
+        && !tokens.iter().any(|token| matches_tenant(token, tenant))
+    {
         eprintln!(
             "warning: no token, not even a revoked one, is of the tenant `{}`: check the name \
              with `candor tenant list`",
@@ -176,12 +185,12 @@ async fn list(
         );
     }
 
-    tokens.retain(|token| is_of(token, tenant) && (all || is_active(token)));
+    tokens.retain(|token| matches_tenant(token, tenant) && (all || is_active(token)));
     let listed: Vec<_> = tokens.iter().map(describe::token_json).collect();
     output.print(json!({ "tokens": listed }), || describe::list(&tokens))
 }
 
-fn is_of(token: &Token, tenant: Option<&str>) -> bool {
+fn matches_tenant(token: &Token, tenant: Option<&str>) -> bool {
     tenant.is_none_or(|tenant| Caller::of(token).tenant == tenant)
 }
 

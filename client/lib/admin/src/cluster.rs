@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Connects to one node.
-    pub fn to(&self, address: &str) -> anyhow::Result<Operator> {
+    pub fn operator(&self, address: &str) -> anyhow::Result<Operator> {
         Ok(Operator::with_environment(
             self.environment()?,
             &self.uri(address),
@@ -101,7 +101,7 @@ impl Cluster {
     pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
         let mut last_error = anyhow::anyhow!("no node address was given");
         for address in &self.nodes {
-            match self.to(address)?.status().await {
+            match self.operator(address)?.status().await {
                 Ok(status) => return Ok(status),
                 Err(error) => last_error = error.into(),
             }
@@ -122,7 +122,7 @@ impl Cluster {
             for address in &self.nodes {
                 match self.leader_according_to(address).await {
                     Ok(Some(address)) => {
-                        let leader = self.to(&address)?;
+                        let leader = self.operator(&address)?;
                         return Ok((address, leader));
                     }
                     Ok(None) => {}
@@ -143,7 +143,7 @@ impl Cluster {
     /// Returns the address of the node that `address` reports as the leader, if that node confirms it.
     async fn leader_according_to(&self, address: &str) -> anyhow::Result<Option<String>> {
         let quick = self.with_timeout_at_most(PROBE_TIMEOUT);
-        let status = quick.to(address)?.status().await?;
+        let status = quick.operator(address)?.status().await?;
         if status.leader_id == Some(status.node_id) {
             return Ok(Some(address.to_owned()));
         }
@@ -151,8 +151,10 @@ impl Cluster {
             return Ok(None);
         }
 
-        let leader_status = quick.to(&status.leader_address)?.status().await?;
-        let agrees = leader_status.leader_id == Some(leader_status.node_id);
-        Ok(agrees.then_some(status.leader_address))
+        let leader_status = quick.operator(&status.leader_address)?.status().await?;
+        if leader_status.leader_id != Some(leader_status.node_id) {
+            return Ok(None);
+        }
+        Ok(Some(status.leader_address))
     }
 }

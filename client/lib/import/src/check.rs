@@ -82,8 +82,8 @@ impl Checker {
     ) -> Result<Vec<Disposition>, Error> {
         let rows = || batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
-        let events = rows().filter(|(record, _)| is_about_a_model(record));
-        let events: Vec<_> = events
+        let events: Vec<_> = rows()
+            .filter(|(record, _)| is_about_a_model(record))
             .filter_map(|(_, source)| self.as_released(source))
             .collect();
         let all: Vec<_> = batch.records.iter().chain(&events).collect();

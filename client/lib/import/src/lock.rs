@@ -102,8 +102,10 @@ impl ImportLock {
             {
                 return Ok(lease);
             }
-            let renewed = status.changed().await;
-            renewed.expect("invariant: the renewals go on until the release");
+            status
+                .changed()
+                .await
+                .expect("invariant: the renewals go on until the release");
         }
     }
 

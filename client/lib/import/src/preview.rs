@@ -132,11 +132,10 @@ impl Preview {
             .get(outer)
             .map(|value| json!({ outer: value }));
 
-        let content = record
+        let erasable = record
             .contents
             .iter()
-            .find(|(role, _)| field.strip_prefix("content.") == Some(role));
-        let erasable = content
+            .find(|(role, _)| field.strip_prefix("content.") == Some(role))
             .map(|(_, value)| value)
             .or_else(|| record.fields.erasable.get(field));
 

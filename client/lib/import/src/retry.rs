@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Error, ErrorCode, Follower};
+use candor_client::{Error, ErrorCode};
 use candor_ledger::escape::escaped;
 use candor_runtime::Backoff;
 use tokio::time::Instant;
@@ -69,7 +69,7 @@ impl Retries {
         }
 
         let is_transient =
-            Follower::is_transient(error) || error.error_code() == Some(ErrorCode::DeadlinePassed);
+            error.is_transient() || error.error_code() == Some(ErrorCode::DeadlinePassed);
         let outage = now - *self.outage_since.get_or_insert(now);
         if is_transient && self.has_connected && outage < OUTAGE_MAX {
             Some("the import was interrupted, and tries again")

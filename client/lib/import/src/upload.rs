@@ -128,8 +128,10 @@ impl Upload<'_> {
         }
 
         while let Err(error) = self.lock.release().await {
-            let paused = self.retries.pause(error).await;
-            paused.context("the records are committed, but not sealed yet")?;
+            self.retries
+                .pause(error)
+                .await
+                .context("the records are committed, but not sealed yet")?;
         }
         Ok(self.summary)
     }
@@ -275,8 +277,9 @@ impl Upload<'_> {
                 wait_for: Some(WaitFor::Committed),
                 timeout: Some(lease.remaining()),
             };
-            let outcomes = client.add_prepared(&records, options).await;
-            let outcomes = outcomes
+            let outcomes = client
+                .add_prepared(&records, options)
+                .await
                 .into_iter()
                 .map(|outcome| outcome.map(|added| added.seq()));
             (records.into_records(), outcomes.collect())

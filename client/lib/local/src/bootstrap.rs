@@ -71,8 +71,10 @@ pub(crate) async fn bootstrap_with_rules(
 /// # Errors
 /// Fails if the node has no ID or no log keys.
 pub fn member_from_identity(identity: GetIdentityResponse) -> anyhow::Result<Node> {
-    let node = identity.node.filter(|node| node.node_id > 0);
-    let node = node.context("a node did not report its ID")?;
+    let node = identity
+        .node
+        .filter(|node| node.node_id > 0)
+        .context("a node did not report its ID")?;
     ensure!(
         identity.has_log_keys,
         "node {} has no log keys: run `candor keys install`, then restart it",

@@ -13,8 +13,8 @@ use crate::keys::wrapping::Wrapping;
 /// Reads the passphrase in a passphrase file.
 pub(super) fn read_passphrase(path: &Path) -> anyhow::Result<Zeroizing<String>> {
     let text = read_secret(path)?;
-    let passphrase = encrypted::passphrase_in(&text);
-    let passphrase = passphrase.with_context(|| format!("`{}`", path.display()))?;
+    let passphrase =
+        encrypted::passphrase_in(&text).with_context(|| format!("`{}`", path.display()))?;
     Ok(Zeroizing::new(passphrase.to_owned()))
 }
 
@@ -27,6 +27,7 @@ pub(super) fn read(
     let name = path.display();
     let bytes = std::fs::read(path).with_context(|| format!("cannot read `{name}`"))?;
     let bytes = Zeroizing::new(bytes);
+
     let text = if wrapping.unwrap.is_none() && encrypted::is_encrypted(&bytes) {
         let passphrase = passphrase
             .with_context(|| format!("`{name}` is encrypted: pass `--passphrase-file`"))?;

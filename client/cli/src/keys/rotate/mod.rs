@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context as _, ensure};
+use candor_admin::Cluster;
 use candor_client::operator::messages::{GetKeysResponse, RotateKeysResponse};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::REASON_LEN_MAX;
@@ -13,9 +14,9 @@ use clap::Args;
 use serde_json::json;
 use tokio::time::Instant;
 
-use self::steps::{Member, Rotation, holds_retired_keys, is_named, newest_view, retry, survey};
+use self::steps::{Member, Rotation, holds_retired_keys, is_in_ledger, newest_view, retry, survey};
 use super::wrapping::Wrapping;
-use crate::cluster::{Cluster, ClusterFlags};
+use crate::cluster::ClusterFlags;
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output};
 use crate::common::session;
@@ -71,10 +72,14 @@ pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode>
     session::block_on(async {
         let rotation = prepare(args, &cluster).await?;
         let deadline = Instant::now() + cluster.timeout;
-        let rotated = retry(deadline, async || rotation.attempt().await).await;
-        let rotated = rotated.context("the rotation stopped, and is safe to repeat")?;
-        let members = rotation.wait_for_deletion().await;
-        let members = members.context("the new keys are in force, but no node responds now")?;
+        let rotated = retry(deadline, async || rotation.attempt().await)
+            .await
+            .context("the rotation stopped, and is safe to repeat")?;
+
+        let members = rotation
+            .wait_for_deletion()
+            .await
+            .context("the new keys are in force, but no node responds now")?;
         report(&rotation, rotated, &members, output)
     })
 }
@@ -87,20 +92,29 @@ fn key_command(text: &str) -> Result<KeyCommand, String> {
 
 /// Reads the key files, and generates the next keys once it is clear that they can be used.
 async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Result<Rotation<'a>> {
-    let passphrase = args.passphrase_file.as_deref();
-    let passphrase = passphrase.map(files::read_passphrase).transpose()?;
+    let passphrase = args
+        .passphrase_file
+        .as_deref()
+        .map(files::read_passphrase)
+        .transpose()?;
     let passphrase = passphrase.as_deref().map(String::as_str);
     let wrapping = Wrapping {
         unwrap: args.unwrap_command.clone(),
         wrap: args.wrap_command.clone(),
         wrap_setting: "--wrap-command",
     };
+
     let read = |path| files::read(path, passphrase, &wrapping);
     let current = args.current.as_deref().map(read).transpose()?;
-    let next = args.next.try_exists()?.then(|| read(&args.next));
-    let next = next.transpose()?;
-    let view = async || Ok(newest_view(&survey(cluster, &args.skipped).await?)?.clone());
-    let view = retry(Instant::now() + cluster.timeout, view).await?;
+    let next = if args.next.try_exists()? {
+        Some(read(&args.next)?)
+    } else {
+        None
+    };
+
+    let fetch_view = async || Ok(newest_view(&survey(cluster, &args.skipped).await?)?.clone());
+    let view = retry(Instant::now() + cluster.timeout, fetch_view).await?;
+
     if let (Some(current), Some(next)) = (&current, &next) {
         ensure!(
             current.key_set() != next.key_set(),
@@ -108,7 +122,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
         );
     }
 
-    if !next.as_ref().is_some_and(|next| is_named(&view, next)) {
+    if !next.as_ref().is_some_and(|next| is_in_ledger(&view, next)) {
         require_in_force(args, current.as_ref(), &view)?;
     }
     let next = match next {
@@ -124,6 +138,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
         "`{path}` has keys for the log `{origin}`, but this log is `{}`",
         candor_ledger::escape::escaped(&view.origin)
     );
+
     Ok(Rotation {
         cluster,
         current,
@@ -186,21 +201,29 @@ fn report(
         "skipped; it cannot lead until you run this command again without `--skip-node`",
     );
     let next = rotation.next.key_set().id();
-    let state = |it: &Member| (it.node.node_id, node_state(it.keys.as_ref().ok(), &next));
+    let state = |member: &Member| {
+        (
+            member.node.node_id,
+            node_state(member.keys.as_ref().ok(), &next),
+        )
+    };
     let skipped = rotation.skipped.iter().map(|node| (*node, SKIPPED));
     let mut nodes: Vec<_> = members.iter().map(state).chain(skipped).collect();
     nodes.sort_unstable();
     nodes.dedup();
 
-    let (keyset, RotateKeysResponse { seq, handover_size }) = (TaggedDigest::sha3(next), rotated);
-    let states = nodes.iter();
-    let states = states.map(|(node, (state, _))| json!({ "node_id": node, "state": state }));
+    let keyset = TaggedDigest::sha3(next);
+    let RotateKeysResponse { seq, handover_size } = rotated;
+    let states = nodes
+        .iter()
+        .map(|(node, (state, _))| json!({ "node_id": node, "state": state }));
     let fields = json!({
         "keyset": hex::encode(next),
         "seq": seq,
         "handover_size": handover_size,
         "nodes": states.collect::<Vec<_>>(),
     });
+
     output.print(fields, || {
         let mut text = Lines::default();
         text.push(format_args!("key set {keyset} is in force (entry {seq})"));

@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use candor_admin::Cluster;
 use candor_client::operator::messages::{
     GetKeysResponse, InstallKeysRequest, Node, RotateKeysRequest, RotateKeysResponse,
 };
-use candor_client::{Error, Operator};
+use candor_client::{Error, ErrorCode, Operator};
 use candor_ledger::signature::SigningKeys;
 use candor_node::cluster::keys::authorization::authorize;
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
-
-use crate::cluster::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout for asking a node that may be down.
@@ -31,7 +30,7 @@ pub(super) struct Member {
 /// A failure that a later attempt may not have.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct NotYet(String);
+struct TransientError(String);
 
 /// Repeats `attempt` until it succeeds, fails for good, or the deadline passes.
 pub(super) async fn retry<T>(
@@ -40,7 +39,7 @@ pub(super) async fn retry<T>(
 ) -> anyhow::Result<T> {
     loop {
         match attempt().await {
-            Err(error) if is_transient(&error) && Instant::now() < deadline => {
+            Err(error) if should_retry(&error) && Instant::now() < deadline => {
                 sleep(POLL_INTERVAL).await;
             }
             result => return result,
@@ -48,41 +47,41 @@ pub(super) async fn retry<T>(
     }
 }
 
-fn is_transient(error: &anyhow::Error) -> bool {
+fn should_retry(error: &anyhow::Error) -> bool {
     match error.downcast_ref::<Error>() {
         Some(Error::Unavailable { .. }) => true,
-        Some(Error::Rejected { code, .. }) => matches!(
-            code.as_str(),
-            "CLOCK_UNSURE"
-                | "MEMBERSHIP_BUSY"
-                | "NOT_INITIALIZED"
-                | "NOT_LEADER"
-                | "NOT_SEALED"
-                | "NO_LEADER"
-                | "OUTCOME_UNKNOWN"
-                | "QUEUE_FULL"
-                | "SHUTTING_DOWN"
+        Some(error @ Error::Rejected { .. }) => matches!(
+            error.error_code(),
+            Some(
+                ErrorCode::ClockUnsure
+                    | ErrorCode::MembershipBusy
+                    | ErrorCode::NotInitialized
+                    | ErrorCode::NotLeader
+                    | ErrorCode::NotSealed
+                    | ErrorCode::NoLeader
+                    | ErrorCode::OutcomeUnknown
+                    | ErrorCode::QueueFull
+                    | ErrorCode::ShuttingDown
+            )
         ),
-        _ => error.is::<NotYet>(),
-    }
-}
-
-fn with_timeout(cluster: &Cluster, timeout: Duration) -> Cluster {
-    Cluster {
-        timeout: cluster.timeout.min(timeout),
-        ..cluster.clone()
+        _ => error.is::<TransientError>(),
     }
 }
 
 /// Asks every member that is not skipped about its keys. This needs no leader, because missing keys
 /// may be the reason why there is none.
 pub(super) async fn survey(cluster: &Cluster, skipped: &[u64]) -> anyhow::Result<Vec<Member>> {
-    let quick = with_timeout(cluster, PROBE_TIMEOUT);
-    let members = quick.status().await?.members.into_iter();
-    let nodes = members.filter_map(|member| member.node);
-    let asked = nodes.filter(|node| !skipped.contains(&node.node_id));
-    let asked = asked.map(async |node| {
-        let keys = quick.to(&node.client_address)?.keys().await;
+    let quick = cluster.with_timeout_at_most(PROBE_TIMEOUT);
+    let nodes = quick
+        .status()
+        .await?
+        .members
+        .into_iter()
+        .filter_map(|member| member.node)
+        .filter(|node| !skipped.contains(&node.node_id));
+
+    let requests = nodes.map(async |node| {
+        let keys = quick.operator(&node.client_address)?.keys().await;
         let id = node.node_id;
         let address = &node.client_address;
         ensure!(
@@ -91,16 +90,19 @@ pub(super) async fn survey(cluster: &Cluster, skipped: &[u64]) -> anyhow::Result
         );
         Ok(Member { node, keys })
     });
-    join_all(asked).await.into_iter().collect()
+    join_all(requests).await.into_iter().collect()
 }
 
 /// Returns the view of the member that knows the most rotations.
 pub(super) fn newest_view(members: &[Member]) -> anyhow::Result<&GetKeysResponse> {
-    let views = members.iter().filter_map(|it| it.keys.as_ref().ok());
-    if let Some(view) = views.max_by_key(|view| progress(view)) {
+    let views = members
+        .iter()
+        .filter_map(|member| member.keys.as_ref().ok());
+    if let Some(view) = views.max_by_key(|view| applied_steps(view)) {
         return Ok(view);
     }
-    match members.iter().find_map(|it| it.keys.as_ref().err()) {
+
+    match members.iter().find_map(|member| member.keys.as_ref().err()) {
         Some(error) => Err(error.clone().into()),
         None => {
             bail!("no member is left to ask: the cluster is not initialized, or all are skipped")
@@ -109,21 +111,23 @@ pub(super) fn newest_view(members: &[Member]) -> anyhow::Result<&GetKeysResponse
 }
 
 /// Counts the steps of all rotations that a node has applied.
-fn progress(view: &GetKeysResponse) -> usize {
+fn applied_steps(view: &GetKeysResponse) -> usize {
     let retired = view.keysets.iter().filter(|set| set.last_size.is_some());
     view.keysets.len() + retired.count()
 }
 
 /// Whether the ledger names these keys, in force or retired.
-pub(super) fn is_named(view: &GetKeysResponse, keys: &SigningKeys) -> bool {
+pub(super) fn is_in_ledger(view: &GetKeysResponse, keys: &SigningKeys) -> bool {
     let id = keys.key_set().id();
     view.keysets.iter().any(|set| set.keyset_id == id[..])
 }
 
 pub(super) fn holds_retired_keys(view: &GetKeysResponse, newest: &[u8; 32]) -> bool {
-    let earlier = view.keysets.iter().map(|set| &set.keyset_id);
-    let mut earlier = earlier.take_while(|id| **id != newest[..]);
-    earlier.any(|id| view.held.contains(id))
+    view.keysets
+        .iter()
+        .map(|set| &set.keyset_id)
+        .take_while(|id| **id != newest[..])
+        .any(|id| view.held.contains(id))
 }
 
 /// One rotation of one cluster.
@@ -140,7 +144,8 @@ impl Rotation<'_> {
     pub(super) async fn attempt(&self) -> anyhow::Result<RotateKeysResponse> {
         let members = survey(self.cluster, self.skipped).await?;
         let newest = newest_view(&members)?;
-        let is_committed = is_named(newest, &self.next);
+        let is_committed = is_in_ledger(newest, &self.next);
+
         let installations = members.iter().map(async |member| {
             let id = member.node.node_id;
             match &member.keys {
@@ -155,12 +160,16 @@ impl Rotation<'_> {
             }
             .with_context(|| format!("cannot install the keys on node {id}"))
         });
-        let installed = join_all(installations).await;
-        installed.into_iter().collect::<anyhow::Result<()>>()?;
+        join_all(installations)
+            .await
+            .into_iter()
+            .collect::<anyhow::Result<()>>()?;
 
-        let quick = with_timeout(self.cluster, LEADER_TIMEOUT);
-        let leader = quick.leader().await;
-        let leader = leader.map_err(|error| NotYet(error.to_string()))?;
+        let quick = self.cluster.with_timeout_at_most(LEADER_TIMEOUT);
+        let leader = quick
+            .leader()
+            .await
+            .map_err(|error| TransientError(error.to_string()))?;
         let request = RotateKeysRequest {
             keyset_id: self.next.key_set().id().to_vec().into(),
             authorization: self.authorization().into(),
@@ -176,31 +185,32 @@ impl Rotation<'_> {
         view: &GetKeysResponse,
         newest: &GetKeysResponse,
     ) -> anyhow::Result<()> {
-        let operator = self.cluster.to(&node.client_address)?;
-        // A node that missed the previous rotation needs its keys to check the authorization.
-        let missed = self.current.as_ref().filter(|current| {
-            !is_named(view, &self.next)
-                && !view.held.iter().any(|id| *id == current.key_set().id()[..])
-        });
+        let operator = self.cluster.operator(&node.client_address)?;
         let installed = async {
-            if let Some(current) = missed {
+            // A node that missed the previous rotation needs its keys to check the authorization.
+            if let Some(current) = &self.current
+                && !is_in_ledger(view, &self.next)
+                && !view.held.iter().any(|id| *id == current.key_set().id()[..])
+            {
                 install(&operator, current, Vec::new()).await?;
             }
             install(&operator, &self.next, self.authorization()).await?;
             operator.test_keys(self.next.key_set().id()).await
         };
+
         match installed.await {
-            Err(error) if progress(view) < progress(newest) => {
-                Err(NotYet(format!("it has not caught up: {error}")).into())
+            Err(error) if applied_steps(view) < applied_steps(newest) => {
+                Err(TransientError(format!("it has not caught up: {error}")).into())
             }
             installed => Ok(installed?),
         }
     }
 
     fn authorization(&self) -> Vec<u8> {
-        let current = self.current.as_ref();
-        let proof = current.map(|current| authorize(current, self.next.key_set()));
-        proof.unwrap_or_default()
+        match &self.current {
+            Some(current) => authorize(current, self.next.key_set()),
+            None => Vec::new(),
+        }
     }
 
     /// Waits until the members that respond have deleted the retired keys. Returns their last views.
@@ -210,7 +220,9 @@ impl Rotation<'_> {
         loop {
             let survey = async || survey(self.cluster, self.skipped).await;
             let members = retry(deadline, survey).await?;
-            let mut views = members.iter().filter_map(|it| it.keys.as_ref().ok());
+            let mut views = members
+                .iter()
+                .filter_map(|member| member.keys.as_ref().ok());
             if !views.any(|view| holds_retired_keys(view, &next)) || Instant::now() >= deadline {
                 return Ok(members);
             }

@@ -107,8 +107,10 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
         // The retry budget protects a cluster from many callers. An import is a single one.
         let builder = args.connection.builder(args.connection.settings()?)?;
-        let client = builder.retries_max(u32::MAX).build()?;
-        let client = client.with_permanent_fields(&mapping.permanent);
+        let client = builder
+            .retries_max(u32::MAX)
+            .build()?
+            .with_permanent_fields(&mapping.permanent);
         let upload = candor_import::upload(&client, inputs.into(), args.choices(), &reporter);
         print::summary(&Box::pin(upload).await?, output)
     })

@@ -163,8 +163,10 @@ fn print(
 
 fn write_questions(summary: &Summary, text: &mut Lines) {
     for (file, question) in summary.questions.iter().take(PRINTED_MAX) {
-        let name = summary.file_label(*file).map(|name| format!("{name}: "));
-        let name = name.unwrap_or_default();
+        let name = summary
+            .file_label(*file)
+            .map(|name| format!("{name}: "))
+            .unwrap_or_default();
         let problem = &question.problem;
         text.push(format_args!("{name}{problem}; pass one of"));
         for option in &question.options {

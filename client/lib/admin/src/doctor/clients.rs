@@ -62,9 +62,10 @@ pub(super) async fn key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Fi
         return Ok(vec![Check::KeyRing.skipped(message, action)]);
     }
 
-    let register = client.register().await;
-    let register =
-        register.with_context(|| format!("cannot read the registered keys of {name}"))?;
+    let register = client
+        .register()
+        .await
+        .with_context(|| format!("cannot read the registered keys of {name}"))?;
     let Some(register) = register else {
         let message = format!("{name}: this ledger's rules register no keys to compare with");
         return Ok(vec![
@@ -77,10 +78,11 @@ pub(super) async fn key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Fi
 fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
     let check = Check::KeyRing;
     let keys = register.keys();
-    let missing = keys
+    let missing: Vec<_> = keys
         .iter()
-        .filter(|key| !ring.is_some_and(|ring| ring.holds(key)));
-    let missing: Vec<_> = missing.map(|key| key.id.as_str()).collect();
+        .filter(|key| !ring.is_some_and(|ring| ring.holds(key)))
+        .map(|key| key.id.as_str())
+        .collect();
     if !missing.is_empty() {
         let message = format!("{name} lacks the registered keys {}", missing.join(", "));
         let action = "searches and erasures miss what they protect: set `tenant_key_file` to the \

@@ -81,17 +81,19 @@ impl Nodes {
         probes.dedup_by_key(|probe| probe.id());
 
         let is_missing = |id| probes.iter().all(|probe| probe.id() != Some(id));
-        let missing = members.iter().filter(|member| is_missing(member.node_id));
-        let others = missing.map(|member| async {
-            let mut probe = Probe::send(quick, &member.client_address).await;
-            if let Some(id) = probe.id()
-                && id != member.node_id
-            {
-                probe.response = Err(format!("node {id} responds at its address"));
-            }
-            probe.address = format!("node {} at {}", member.node_id, probe.address);
-            probe
-        });
+        let others = members
+            .iter()
+            .filter(|member| is_missing(member.node_id))
+            .map(|member| async {
+                let mut probe = Probe::send(quick, &member.client_address).await;
+                if let Some(id) = probe.id()
+                    && id != member.node_id
+                {
+                    probe.response = Err(format!("node {id} responds at its address"));
+                }
+                probe.address = format!("node {} at {}", member.node_id, probe.address);
+                probe
+            });
 
         let others = join_all(others.collect::<Vec<_>>()).await;
         probes.extend(others);
@@ -183,7 +185,7 @@ impl Nodes {
 impl Probe {
     async fn send(cluster: &Cluster, address: &str) -> Self {
         let timed = async {
-            let operator = cluster.to(address)?;
+            let operator = cluster.operator(address)?;
             // The first request includes the handshake, which would blur the clock's offset.
             operator.status().await?;
             let before = now();
@@ -208,8 +210,8 @@ impl Probe {
 
     fn findings(&self, skipped: &[Check]) -> Vec<Finding> {
         let unknown = |message: &str, action| {
-            let checks = [Check::Certificates, Check::Clocks, Check::Disk];
-            checks.map(|check| check.unknown(message, action))
+            [Check::Certificates, Check::Clocks, Check::Disk]
+                .map(|check| check.unknown(message, action))
         };
         let NodeStatus { status, alarms, .. } = match &self.response {
             Ok(response) => response,

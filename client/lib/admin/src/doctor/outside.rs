@@ -169,8 +169,11 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
 
 impl<'a> Ledger<'a> {
     async fn open(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
-        let policy = installation.options.policy.as_ref();
-        let policy = policy.map_err(|error| anyhow!("there is no trust policy: {error:#}"))?;
+        let policy = installation
+            .options
+            .policy
+            .as_ref()
+            .map_err(|error| anyhow!("there is no trust policy: {error:#}"))?;
         let origin = &installation
             .nodes
             .newest_status()

@@ -48,8 +48,11 @@ pub(super) async fn check(
     findings.push(if status.is_success() {
         Check::Services.ok(format!("{name} is healthy"))
     } else {
-        let body = client::read_body(response, BODY_LEN_MAX).await;
-        let body = body.ok().flatten().unwrap_or_default();
+        let body = client::read_body(response, BODY_LEN_MAX)
+            .await
+            .ok()
+            .flatten()
+            .unwrap_or_default();
         let reasons = String::from_utf8_lossy(&body).trim().replace('\n', "; ");
         Check::Services.failed(
             format!("{name} responds {status}: {reasons}"),

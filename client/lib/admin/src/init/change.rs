@@ -113,8 +113,11 @@ impl Change {
     pub(super) fn directories_to_retire(&self, before: Option<&Plan>, after: &Plan) -> Vec<String> {
         let mut directories = Vec::new();
         for old in before.iter().flat_map(|plan| &plan.hosts) {
-            let replaced = self.hosts.replace.iter().map(|(name, _)| name);
-            let is_gone = replaced
+            let is_gone = self
+                .hosts
+                .replace
+                .iter()
+                .map(|(name, _)| name)
                 .chain(&self.hosts.remove)
                 .any(|name| *name == old.name);
             if !is_gone && let Some(new) = after.host(&old.name) {
@@ -205,9 +208,11 @@ impl Change {
 impl HostChanges {
     fn assign_roles(&self, plan: &mut Plan, nodes: &[String]) -> Result<(), Usage> {
         let remove_host = |plan: &mut Plan, name: &String| {
-            let index = plan.hosts.iter().position(|host| host.name == *name);
-            let index =
-                index.ok_or_else(|| Usage(format!("the deployment has no host `{name}`")))?;
+            let index = plan
+                .hosts
+                .iter()
+                .position(|host| host.name == *name)
+                .ok_or_else(|| Usage(format!("the deployment has no host `{name}`")))?;
             Ok(plan.hosts.remove(index))
         };
         for name in &self.remove {

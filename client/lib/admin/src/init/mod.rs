@@ -56,8 +56,9 @@ pub fn run<T>(
 
     let cannot_write = || format!("cannot write to `{}`", folder.display());
     file::create_private_directory(folder).with_context(cannot_write)?;
-    let lock = file::lock(&folder.join(".lock")).with_context(cannot_write)?;
-    let _lock = lock.context("another `candor init` is running there")?;
+    let _lock = file::lock(&folder.join(".lock"))
+        .with_context(cannot_write)?
+        .context("another `candor init` is running there")?;
 
     let before = Plan::read(folder)?;
     let mut plan = options.change.apply(before.as_ref())?;

@@ -110,8 +110,10 @@ impl Plan {
         self.written.clone_from(&tree.written);
         let path = tree.path(FILE);
         let text = serde_json::to_string_pretty(self)? + "\n";
-        let saved = AtomicWrite::new(&path).private().write(text);
-        saved.with_context(|| format!("cannot write `{}`", path.display()))
+        AtomicWrite::new(&path)
+            .private()
+            .write(text)
+            .with_context(|| format!("cannot write `{}`", path.display()))
     }
 
     pub(super) fn host(&self, name: &str) -> Option<&Host> {
@@ -126,8 +128,9 @@ impl Plan {
 
     /// Returns every process of the deployment.
     pub(super) fn processes(&self) -> impl Iterator<Item = (&Host, Role)> {
-        let hosts = self.hosts.iter();
-        hosts.flat_map(|host| host.roles.iter().map(move |role| (host, *role)))
+        self.hosts
+            .iter()
+            .flat_map(|host| host.roles.iter().map(move |role| (host, *role)))
     }
 
     /// Gives a host a role, and adds the host if it is new.

@@ -204,8 +204,10 @@ impl Report<'_> {
 
     /// Returns the number of nodes that the deployment already had.
     fn existing_node_count(&self) -> usize {
-        let nodes = self.plan.hosts_with(Role::Node);
-        nodes.filter(|host| !self.is_joining(host)).count()
+        self.plan
+            .hosts_with(Role::Node)
+            .filter(|host| !self.is_joining(host))
+            .count()
     }
 
     /// Whether a file in the host's directory was created or updated.

@@ -86,8 +86,9 @@ impl<'a> FileTree<'a> {
     }
 
     pub(super) fn has(&self, name: &str) -> anyhow::Result<bool> {
-        let exists = self.path(name).try_exists();
-        exists.with_context(|| self.cannot("read", name))
+        self.path(name)
+            .try_exists()
+            .with_context(|| self.cannot("read", name))
     }
 
     pub(super) fn text(&self, name: &str) -> anyhow::Result<Zeroizing<String>> {
@@ -95,8 +96,9 @@ impl<'a> FileTree<'a> {
     }
 
     pub(super) fn bytes(&self, name: &str) -> anyhow::Result<Zeroizing<Vec<u8>>> {
-        let bytes = fs::read(self.path(name)).map(Zeroizing::new);
-        bytes.with_context(|| self.cannot("read", name))
+        fs::read(self.path(name))
+            .map(Zeroizing::new)
+            .with_context(|| self.cannot("read", name))
     }
 
     /// Writes a secret to a new file.
@@ -155,10 +157,10 @@ impl<'a> FileTree<'a> {
 
     /// Writes a file whatever it contains now.
     pub(super) fn replace(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
-        let written = AtomicWrite::new(&self.create_parent(name)?)
+        AtomicWrite::new(&self.create_parent(name)?)
             .private()
-            .write(bytes);
-        written.with_context(|| self.cannot("write", name))?;
+            .write(bytes)
+            .with_context(|| self.cannot("write", name))?;
         self.changed.insert(name.to_owned());
         Ok(())
     }
@@ -198,8 +200,8 @@ impl<'a> FileTree<'a> {
     /// Creates the directory of a file, and returns the file's path.
     fn create_parent(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.path(name);
-        let created = file::create_private_directory(file::parent(&path));
-        created.with_context(|| self.cannot("write", name))?;
+        file::create_private_directory(file::parent(&path))
+            .with_context(|| self.cannot("write", name))?;
         Ok(path)
     }
 

@@ -146,8 +146,8 @@ async fn write_witnessed_policy(
     let checker = run
         .text
         .lines()
-        .find_map(|line| line.strip_prefix("checker "));
-    let checker = checker.ok_or_else(|| run.unexpected("cannot create the watcher's keys"))?;
+        .find_map(|line| line.strip_prefix("checker "))
+        .ok_or_else(|| run.unexpected("cannot create the watcher's keys"))?;
 
     let head = head.verifier_key();
     let lines = format!("head {head}\nchecker watcher {checker}\nwitnessed watcher\n");

@@ -54,7 +54,7 @@ pub(super) async fn run(
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .status()
-        .await;
-    let exit = exit.with_context(|| format!("cannot run `{}`", program.display()))?;
+        .await
+        .with_context(|| format!("cannot run `{}`", program.display()))?;
     bail!("`{NAME}` exited ({exit})")
 }

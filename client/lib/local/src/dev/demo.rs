@@ -399,8 +399,8 @@ impl Demo<'_> {
             return Err(run.unexpected("the auditor did not reject the tampered copy"));
         }
 
-        let finding = run.line_with(&format!("entry {seq}:"));
-        let finding = finding
+        let finding = run
+            .line_with(&format!("entry {seq}:"))
             .ok_or_else(|| run.unexpected(&format!("the auditor did not identify entry {seq}")))?;
         self.report_line(format!("  report     {finding}"))
     }

@@ -57,8 +57,10 @@ impl Workload for TraceWorkload {
         };
 
         let index = usize::try_from(worker + round)?;
-        let request = self.requests.get(index % self.requests.len().max(1));
-        let request = request.context("the trace is empty")?;
+        let request = self
+            .requests
+            .get(index % self.requests.len().max(1))
+            .context("the trace is empty")?;
         let name = format!("{}-{worker}-{round}", self.name);
         let fields = request.fields_with_parameter("dev_load", &name)?;
 

@@ -186,8 +186,9 @@ impl<'a> Dev<'a> {
             self.demo().await?;
         }
         if self.options.sample_data {
-            let loaded = sample::load(&self.folder, &self.cluster, self.reporter).await;
-            loaded.context("cannot load the sample data: run the command again to resume")?;
+            sample::load(&self.folder, &self.cluster, self.reporter)
+                .await
+                .context("cannot load the sample data: run the command again to resume")?;
         }
         Ok(())
     }

@@ -77,9 +77,11 @@ impl CargoBuild {
         let through_cargo = std::env::var_os("CARGO_MANIFEST_DIR").map(PathBuf::from);
         let current_dir = std::env::current_dir().ok();
         let starts = [Some(folder.to_owned()), through_cargo, current_dir];
-        let mut candidates = starts.iter().flatten().flat_map(|start| start.ancestors());
-        let workspace =
-            candidates.find(|candidate| candidate.join("client/auditor/Cargo.toml").is_file())?;
+        let workspace = starts
+            .iter()
+            .flatten()
+            .flat_map(|start| start.ancestors())
+            .find(|candidate| candidate.join("client/auditor/Cargo.toml").is_file())?;
 
         Some(Self {
             workspace: workspace.to_owned(),

@@ -63,7 +63,7 @@ pub(super) async fn supervise(
 
         match process.start(WAIT_TIMEOUT).await {
             Ok(elapsed) => {
-                reporter.notice(&format!("{name} is back after {}", HumanDuration(elapsed)))
+                reporter.notice(&format!("{name} is back after {}", HumanDuration(elapsed)));
             }
             // If the process exited again, the loop above notices. If it is running, it may still
             // become ready.

@@ -320,9 +320,10 @@ impl Cluster {
     /// # Errors
     /// If there is none.
     pub fn principal(&self, actor: &str) -> anyhow::Result<&Principal> {
-        let mut principals = self.principals.iter();
-        let principal = principals.find(|principal| principal.actor == actor);
-        principal.with_context(|| format!("no principal has the actor `{actor}`"))
+        self.principals
+            .iter()
+            .find(|principal| principal.actor == actor)
+            .with_context(|| format!("no principal has the actor `{actor}`"))
     }
 
     /// Creates a client for this principal with all nodes as endpoints, in order.
@@ -413,8 +414,9 @@ impl Cluster {
 
     /// Returns the nodes that were started and have not been seen to exit.
     pub fn running(&self) -> Vec<u64> {
-        let running = self.nodes().filter(|node| self.pid(*node).is_some());
-        running.collect()
+        self.nodes()
+            .filter(|node| self.pid(*node).is_some())
+            .collect()
     }
 
     /// Kills a node with SIGKILL, so that no handler runs and nothing in memory is written.
@@ -534,13 +536,15 @@ impl Cluster {
     }
 
     fn process(&self, node: u64) -> &Process<Node> {
-        let process = self.processes.get(&node);
-        process.unwrap_or_else(|| panic!("there is no node {node}"))
+        self.processes
+            .get(&node)
+            .unwrap_or_else(|| panic!("there is no node {node}"))
     }
 
     fn process_mut(&mut self, node: u64) -> &mut Process<Node> {
-        let process = self.processes.get_mut(&node);
-        process.unwrap_or_else(|| panic!("there is no node {node}"))
+        self.processes
+            .get_mut(&node)
+            .unwrap_or_else(|| panic!("there is no node {node}"))
     }
 }
 

@@ -50,6 +50,7 @@ impl Cluster {
 
 /// Splits an entry file into lines without their LF, omitting an incomplete last line.
 pub fn complete_lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = bytes.split_inclusive(|byte| *byte == b'\n');
-    lines.filter_map(|line| line.strip_suffix(b"\n"))
+    bytes
+        .split_inclusive(|byte| *byte == b'\n')
+        .filter_map(|line| line.strip_suffix(b"\n"))
 }

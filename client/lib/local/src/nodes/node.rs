@@ -102,8 +102,10 @@ impl Node {
         fs::set_permissions(key_folder, Permissions::from_mode(0o700))?;
         write_secret(&key, &keys.to_secret_text())?;
 
-        let parent = self.folder.parent();
-        let parent = parent.context("the node's directory has no parent")?;
+        let parent = self
+            .folder
+            .parent()
+            .context("the node's directory has no parent")?;
         for folder in [&self.folder, parent] {
             sync_directory(folder)?;
         }

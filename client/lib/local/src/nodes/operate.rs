@@ -28,8 +28,10 @@ impl Cluster {
     /// # Errors
     /// Fails if a node rejects a step.
     pub async fn bootstrap(&mut self) -> anyhow::Result<ClusterId> {
-        let operators = self.nodes().map(|node| self.operator(node));
-        let operators = operators.collect::<anyhow::Result<Vec<_>>>()?;
+        let operators = self
+            .nodes()
+            .map(|node| self.operator(node))
+            .collect::<anyhow::Result<Vec<_>>>()?;
         let id = ClusterId(random());
         bootstrap_with_rules(&operators, self.keys.key_set(), id, None, self.rules).await?;
 
@@ -63,8 +65,11 @@ impl Cluster {
     }
 
     fn client_config(&self) -> anyhow::Result<String> {
-        let uris = self.nodes().map(|node| self.node(node).uri());
-        let endpoints: Vec<_> = uris.map(|uri| format!("\"{uri}\"")).collect();
+        let endpoints: Vec<_> = self
+            .nodes()
+            .map(|node| self.node(node).uri())
+            .map(|uri| format!("\"{uri}\""))
+            .collect();
         let principal = self.principal("service-a")?;
         Ok(format!(
             "# Written for a local cluster: configuration for the `candor` CLI and the SDK.\n\
@@ -150,8 +155,13 @@ impl Cluster {
         let leader = self.operator(self.leader().await?)?;
         let leader_identity = leader.identity().await?;
 
-        let members = leader.status().await?.members.into_iter();
-        let members = members.filter_map(|member| member.node).collect();
+        let members = leader
+            .status()
+            .await?
+            .members
+            .into_iter()
+            .filter_map(|member| member.node)
+            .collect();
         let stored_digest = joining
             .prepare_to_join(leader_identity.genesis.to_vec(), members)
             .await?;

@@ -2,7 +2,7 @@
 
 use std::net::{TcpListener, UdpSocket};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 
 /// The client, peer and HTTP ports.
 pub(crate) const PER_NODE: u16 = 3;
@@ -33,8 +33,9 @@ impl Ports {
                     .ok()
                     .and_then(|before| before.checked_mul(PER_NODE))
                     .and_then(|before| base.checked_add(before)?.checked_add(1));
-                let first = first.filter(|first| *first <= u16::MAX - 2);
-                let first = first.with_context(|| format!("no port is left for node {node}"))?;
+                let first = first
+                    .filter(|first| *first <= u16::MAX - 2)
+                    .with_context(|| format!("no port is left for node {node}"))?;
                 Ok([first, first + 1, first + 2])
             }
             Self::Claimed(claims) => Ok([claim(claims)?, claim(claims)?, claim(claims)?]),
@@ -45,14 +46,14 @@ impl Ports {
 /// Reserves a free port on the loopback address.
 fn claim(claims: &mut Vec<UdpSocket>) -> anyhow::Result<u16> {
     let start = rand::random_range(0..COUNT);
-    let (port, claim) = (0..COUNT)
-        .map(|step| FIRST + (start + step) % COUNT)
-        .find_map(|port| {
-            let claim = UdpSocket::bind(("127.0.0.1", port)).ok()?;
-            TcpListener::bind(("127.0.0.1", port)).ok()?;
-            Some((port, claim))
-        })
-        .context("no free port on the loopback address")?;
-    claims.push(claim);
-    Ok(port)
+    for step in 0..COUNT {
+        let port = FIRST + (start + step) % COUNT;
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.1", port))
+            && TcpListener::bind(("127.0.0.1", port)).is_ok()
+        {
+            claims.push(claim);
+            return Ok(port);
+        }
+    }
+    bail!("no free port on the loopback address")
 }

@@ -99,9 +99,11 @@ impl<S: Service> Process<S> {
         let name = self.service.name();
         ensure!(self.child.is_none(), "{name} is already running");
 
-        let mut log = OpenOptions::new();
-        let log = log.create(true).append(true).open(&self.log);
-        let log = log.with_context(|| format!("cannot write `{}`", self.log.display()))?;
+        let log = OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&self.log)
+            .with_context(|| format!("cannot write `{}`", self.log.display()))?;
         let mut command = self.service.command()?;
         let child = command
             .stdin(Stdio::piped())
@@ -208,8 +210,9 @@ impl<S: Service> Process<S> {
     /// If it is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         let name = self.service.name();
-        let killed = self.child()?.kill();
-        killed.with_context(|| format!("cannot kill {name}"))
+        self.child()?
+            .kill()
+            .with_context(|| format!("cannot kill {name}"))
     }
 
     /// Waits for the process to exit with any status.
@@ -245,8 +248,9 @@ impl<S: Service> Process<S> {
     }
 
     fn child(&mut self) -> anyhow::Result<&mut Child> {
-        let child = self.child.as_mut();
-        child.with_context(|| format!("{} is not running", self.service.name()))
+        self.child
+            .as_mut()
+            .with_context(|| format!("{} is not running", self.service.name()))
     }
 }
 

@@ -119,8 +119,10 @@ pub async fn replay(
         let replay = Arc::clone(&replay);
         workers.spawn(async move {
             for (line, request) in share {
-                let result = replay.request(&request).await;
-                result.with_context(|| format!("request {line} of the trace"))?;
+                replay
+                    .request(&request)
+                    .await
+                    .with_context(|| format!("request {line} of the trace"))?;
             }
             Ok(())
         });

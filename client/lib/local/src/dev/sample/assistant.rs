@@ -244,7 +244,11 @@ impl Generator<'_> {
                 json!({ "error_type": "timeout", "http_status": 504, "latency_ms": TIMEOUT_MS })
             }
             "error" => {
-                json!({ "error_type": "overloaded", "http_status": 503, "latency_ms": self.year.between(90, 400) })
+                json!({
+                    "error_type": "overloaded",
+                    "http_status": 503,
+                    "latency_ms": self.year.between(90, 400),
+                })
             }
             _ => {
                 let (tokens, cost) = self.usage(chat.profile);
@@ -268,7 +272,12 @@ impl Generator<'_> {
         let (prompt, response) = FREQUENT.get(index).copied().unwrap_or(first);
         let (tokens, cost) = self.usage(chat.profile);
         let latency = self.year.skewed(4, 30);
-        let fields = json!({ "served_from": "exact", "tokens_saved": tokens, "cost_saved": cost, "latency_ms": latency });
+        let fields = json!({
+            "served_from": "exact",
+            "tokens_saved": tokens,
+            "cost_saved": cost,
+            "latency_ms": latency,
+        });
         self.call(chat, time, fields, prompt, Some(response))?;
 
         let request = FingerprintFields {

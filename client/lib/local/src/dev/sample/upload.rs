@@ -45,8 +45,9 @@ pub(super) async fn run(
         }
 
         serve_from_cache(&client, &mut pending).await?;
-        let added = add(&client, &pending).await;
-        added.with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
+        add(&client, &pending)
+            .await
+            .with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
         if actor == Actor::Officer {
             erase(&client).await?;
         }
@@ -65,7 +66,7 @@ async fn without_recorded(
     client: &Client,
     samples: Vec<SampleRecord>,
 ) -> anyhow::Result<Vec<SampleRecord>> {
-    let records: Vec<_> = sample.iter().map(|sample| sample.record.clone()).collect();
+    let records: Vec<_> = samples.iter().map(|sample| sample.record.clone()).collect();
     let mut deduplicator = Deduplicator::new(client.clone());
     let exist = deduplicator.find_imported(&records, |_| Vec::new()).await?;
     let missing = samples.into_iter().zip(exist).filter(|(_, exists)| !exists);
@@ -124,8 +125,9 @@ async fn add(client: &Client, records: &[SampleRecord]) -> Result<(), candor_cli
     };
     let batches = futures::stream::iter(records.chunks(BATCH_RECORDS)).map(async |batch| {
         let batch = batch.iter().map(|sample| sample.record.clone()).collect();
-        let outcomes = client.add_records(batch, options).await;
-        outcomes
+        client
+            .add_records(batch, options)
+            .await
             .into_iter()
             .try_for_each(|outcome| outcome.map(drop))
     });
@@ -152,7 +154,8 @@ async fn erase(client: &Client) -> anyhow::Result<()> {
         ..Search::default()
     };
     for event in client.find_records(&by_person).await?.entries {
-        let (subject, Body::RecordAdd(record)) = (&event.entry.subject, &event.entry.body) else {
+        let subject = &event.entry.subject;
+        let Body::RecordAdd(record) = &event.entry.body else {
             continue;
         };
 

@@ -105,8 +105,11 @@ impl Year {
         let day = self.day(age);
         let end = self.end;
         let offset = |_| self.between(0, 12 * HOUR_MS) + self.between(0, 11 * HOUR_MS);
-        let times = (0..count).map(offset).map(|offset| day.plus_millis(offset));
-        let mut times: Vec<_> = times.filter(|time| *time <= end).collect();
+        let mut times: Vec<_> = (0..count)
+            .map(offset)
+            .map(|offset| day.plus_millis(offset))
+            .filter(|time| *time <= end)
+            .collect();
         times.sort_unstable();
         times
     }
