@@ -6,6 +6,14 @@ use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use candor_local::Setup;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// Configures a cluster of one node, for tests to which replication adds nothing.
+pub(crate) fn single_node() -> Setup {
+    Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1)
+}
+
 /// Returns a `candor` command that runs in `folder` without inherited configuration.
 pub(crate) fn candor(folder: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_candor"));
@@ -13,6 +21,13 @@ pub(crate) fn candor(folder: &Path) -> Command {
         .current_dir(folder)
         .env_remove("CANDOR_CONFIG")
         .env("NO_COLOR", "1");
+    command
+}
+
+/// Returns a `candor audit` command that runs in `folder`.
+pub(crate) fn auditor(folder: &Path) -> Command {
+    let mut command = candor(folder);
+    command.arg("audit");
     command
 }
 
@@ -52,6 +67,12 @@ impl Installed {
 
 /// A child process that is killed on drop. Its nodes exit with it.
 pub(crate) struct KillOnDrop(pub(crate) Child);
+
+impl KillOnDrop {
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).unwrap();
+    }
+}
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {

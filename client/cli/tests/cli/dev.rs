@@ -6,6 +6,8 @@ use std::process::Child;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
+
 use crate::common::{Installed, KillOnDrop, free_ports, log, output_text, shell};
 
 /// A generous timeout, because the machine may be building and testing at the same time.
@@ -131,7 +133,7 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     check_watcher_cosigns_after_a_kill(&mut serving.0, folder);
 
     // Ctrl-C stops `candor dev` and its nodes.
-    shell(folder, &format!("kill -INT {}", serving.0.id()));
+    serving.signal(Signal::INT);
     assert!(serving.0.wait().unwrap().success());
     let status = candor(folder)
         .args(["cluster", "status", "--timeout", "2s"])
@@ -457,11 +459,8 @@ fn start_with_sample(folder: &Path, base_port: &str, line: &str) -> KillOnDrop {
 }
 
 /// Stops `candor dev` with a signal, and waits until its nodes have released their directories.
-fn stop(mut serving: KillOnDrop, signal: &str, folder: &Path) {
-    shell(
-        Path::new("."),
-        &format!("kill -{signal} {}", serving.0.id()),
-    );
+fn stop(mut serving: KillOnDrop, signal: Signal, folder: &Path) {
+    serving.signal(signal);
     serving.0.wait().unwrap();
     let deadline = Instant::now() + TIMEOUT;
     let lock = |node| fs::File::open(folder.join(format!(".candor-dev/node-{node}/lock"))).unwrap();
@@ -486,6 +485,10 @@ fn sample_records(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     let temp_dir = tempfile::tempdir().unwrap();
     let folder = temp_dir.path();
@@ -499,7 +502,7 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     wait_for(&mut serving.0, folder, "the first decisions", || {
         sample_records(folder).len() > 100
     });
-    stop(serving, "KILL", folder);
+    stop(serving, Signal::KILL, folder);
     assert!(!read(folder, "err").contains("loaded"), "killed too late");
 
     let serving = start_with_sample(folder, &port, "serving;");
@@ -522,7 +525,7 @@ fn the_sample_survives_a_kill_has_one_violation_and_spares_a_cluster_in_use() {
     assert!(audit.contains("synthetic-loan-2500"), "{audit}");
 
     let added = candor("record add mine --field model=mine");
-    stop(serving, "INT", folder);
+    stop(serving, Signal::INT, folder);
 
     // As after an interruption, with a record of the user's own since then.
     let state = read(folder, ".candor-dev/sample.json").replace("true", "false");

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::common::{Installed, candor, output_text};
+use crate::common::{auditor, candor, output_text};
 use candor_client::{
     ChangeOptions, Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED, NewRecord, Recorded,
     SetOptions, WaitFor,
@@ -104,9 +104,8 @@ fn is_stored(cluster: &Cluster, node: u64, text: &str) -> bool {
 async fn audit(cluster: &mut Cluster) {
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
-    let installed = Installed::copy();
     for flags in [&[][..], &["--no-fast-path"]] {
-        let mut auditor = installed.auditor(cluster.root());
+        let mut auditor = auditor(cluster.root());
         auditor.args(["ledger", "node-1", "--trust", "policy"]);
         let output = auditor.args(flags).output().unwrap();
         assert!(output.status.success(), "{}", output_text(&output));
@@ -226,7 +225,7 @@ async fn an_expired_output_is_removed_only_after_its_hold_is_lifted() {
     let held = cache(&client, "loan-1", "held output", ttl).await;
     // A pass removes values in the order of their digests, so it reaches this one later.
     let mut texts = (0..1_000).map(|number| format!("free output {number}"));
-    let free = texts.find(|it| sha3_256(it.as_bytes()) > held).unwrap();
+    let free = texts.find(|text| sha3_256(text.as_bytes()) > held).unwrap();
     cache(&client, "loan-2", &free, ttl).await;
     removed(&free).await;
     assert!(is_stored(&cluster, 1, "held output"));

@@ -8,9 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::common::{log, shell};
+use crate::common::log;
 use candor_ledger::export::Export;
 use candor_ledger::ids::Seq;
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process};
 
 /// Turns a hang into a failure.
 const TIMEOUT: Duration = Duration::from_mins(3);
@@ -20,7 +21,7 @@ struct Session(Child);
 
 impl Drop for Session {
     fn drop(&mut self) {
-        shell(Path::new("/"), &format!("kill -9 -- -{}", self.0.id()));
+        let _ = kill_process_group(Pid::from_child(&self.0), Signal::KILL);
         let _ = self.0.wait();
     }
 }
@@ -126,13 +127,17 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
     let policy = fs::read_to_string(cluster.join("policy")).unwrap();
     assert!(policy.starts_with("candor-policy v1\n"), "{policy}");
 
-    // Each node's ledger is a prefix of the longest one, and no process is left running.
+    assert_nodes_agree_and_stopped(&cluster);
+}
+
+/// Checks that each node's ledger is a prefix of the longest one, and that no node is left running.
+fn assert_nodes_agree_and_stopped(cluster: &Path) {
     let entries = |node: u16| {
         let file = cluster.join(format!("node-{node}/ledger/entries/000000000000.jsonl"));
         fs::read_to_string(file).unwrap()
     };
     let longest = (1..=3).map(entries).max_by_key(String::len).unwrap();
-    assert_exported(&cluster, &longest);
+    assert_exported(cluster, &longest);
     for op in ["ledger.genesis", "cache.write", "cache.read_hit"] {
         assert!(longest.contains(&format!("\"op\":\"{op}\"")), "{op}");
     }
@@ -140,8 +145,12 @@ fn the_deploy_local_commands_start_a_cluster_that_serves_and_stops() {
     for node in 1..=3 {
         assert!(entries(node).contains("ledger.genesis"), "node {node}");
         assert!(longest.starts_with(&entries(node)), "node {node}");
-        let alive = shell(&cluster, &format!("kill -0 $(cat node-{node}.pid)"));
-        assert!(!alive.status.success(), "node {node} was left behind");
+        let pid = fs::read_to_string(cluster.join(format!("node-{node}.pid"))).unwrap();
+        let pid = Pid::from_raw(pid.trim().parse().unwrap()).unwrap();
+        assert!(
+            test_kill_process(pid).is_err(),
+            "node {node} was left behind"
+        );
     }
 }
 

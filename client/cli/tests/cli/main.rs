@@ -11,19 +11,25 @@ mod dev;
 #[cfg(feature = "server")]
 mod doctor;
 mod holds;
-#[cfg(all(feature = "network-namespaces", feature = "server"))]
+#[cfg(all(
+    target_os = "linux",
+    feature = "network-namespaces",
+    feature = "server"
+))]
 mod hosts;
 #[cfg(feature = "server")]
 mod init;
 mod local;
 mod node;
 mod records;
-#[cfg(feature = "server")]
+#[cfg(all(target_os = "linux", feature = "server"))]
 mod recovery;
 #[cfg(feature = "server")]
 mod replay;
 #[cfg(feature = "server")]
 mod saved_files;
+// Each node has a loopback address of its own, and other systems configure only 127.0.0.1.
+#[cfg(target_os = "linux")]
 mod secured;
 mod usage;
 #[cfg(feature = "server")]

@@ -4,8 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::common::{Installed, output_text};
-use candor_local::Setup;
+use crate::common::{auditor, candor, output_text, single_node};
 
 /// An accidental change to a text file.
 type Change = fn(&str) -> Vec<u8>;
@@ -72,15 +71,13 @@ const COMMANDS: &str = "
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_read_regardless_of_editor_changes_or_the_error_names_the_cause() {
-    let programs = Installed::copy();
-    let cluster = Setup::plain(env!("CARGO_BIN_EXE_candor")).bootstrap().await;
-    let cluster = cluster.unwrap();
+    let cluster = single_node().bootstrap().await.unwrap();
     let root = cluster.root();
     let run = |line: &str| {
         let mut words = line.split_whitespace();
         let mut command = match words.next() {
-            Some("candor") => programs.candor(root),
-            _ => programs.auditor(root),
+            Some("candor") => candor(root),
+            _ => auditor(root),
         };
         command.env("CANDOR_CONFIG", "client.toml");
         command.args(words).output().unwrap()

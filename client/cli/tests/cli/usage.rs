@@ -1,7 +1,6 @@
 //! Help texts, and error messages for invalid input.
 
 use std::fs;
-use std::process::Command;
 
 use crate::common::{candor, output_text};
 
@@ -280,16 +279,13 @@ fn completions_list_the_commands_and_are_valid_bash() {
         fs::write(folder.path().join(shell), script).unwrap();
     }
 
-    // Not every machine has bash.
-    let read = Command::new("bash")
-        .args(["-n", "bash"])
-        .current_dir(folder.path())
-        .output();
-    if let Ok(read) = read {
+    #[cfg(feature = "outside-programs")]
+    {
+        let parsed = crate::common::shell(folder.path(), "bash -n ./bash");
         assert!(
-            read.status.success() && read.stderr.is_empty(),
+            parsed.status.success() && parsed.stderr.is_empty(),
             "{}",
-            output_text(&read)
+            output_text(&parsed)
         );
     }
 }

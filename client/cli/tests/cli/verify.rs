@@ -141,12 +141,13 @@ fn altered_files_fail(dir: &Path) {
         expect(dir, "copy", 1, "TAMPERED");
     }
 
-    edit(dir, "checkpoint", |it| it.replace("sealed 20", "sealed 21"));
-    expect(dir, "copy", 1, "signature-bad");
-    let [genuine, forged] = ["evidence", "copy"].map(|name| {
-        edit(dir, "evidence", |it| it.replace("declined", "approved"));
-        base64(&fs::read(dir.join(name)).unwrap())
+    edit(dir, "checkpoint", |text| {
+        text.replace("sealed 20", "sealed 21")
     });
+    expect(dir, "copy", 1, "signature-bad");
+    edit(dir, "evidence", |text| text.replace("declined", "approved"));
+    let genuine = base64(&fs::read(dir.join("evidence")).unwrap());
+    let forged = base64(&fs::read(dir.join("copy")).unwrap());
     edit(dir, "page", |text| text.replace(&genuine, &forged));
     expect(dir, "copy", 1, "entry-not-committed");
     for (command, status, part) in [
@@ -173,7 +174,7 @@ fn altered_files_fail(dir: &Path) {
     expect(dir, "copy", 3, "the lines before them are proved");
     shell(
         dir,
-        "cp -r backup damaged; sed -i s/declined/approved/ damaged/entries/*",
+        "cp -r backup damaged; cd backup; for f in entries/*; do LC_ALL=C sed s/declined/approved/ $f > ../damaged/$f; done",
     );
     expect(dir, "damaged", 1, "is corrupt");
 }
@@ -236,7 +237,9 @@ fn stored_answers_reports_heads_and_tokens_verify_only_under_their_keys() {
         0,
         "a report",
     );
-    edit(dir, "reports/person.html", |it| it.replace("<script", "<p"));
+    edit(dir, "reports/person.html", |text| {
+        text.replace("<script", "<p")
+    });
     expect(dir, "copy --trust reports/policy", 3, "no report data");
 
     let head = "seeds/note/head";
@@ -261,7 +264,10 @@ fn stored_answers_reports_heads_and_tokens_verify_only_under_their_keys() {
     assert!(shell(dir, anchors).status.success());
     expect(dir, "a/2026-12-26.sent", 0, "a time-stamp token");
     expect(dir, "a", 0, "valid time stamps: 1");
-    shell(dir, "sed -i '$d' a/*.checkpoint");
+    shell(
+        dir,
+        "for f in a/*.checkpoint; do sed '$d' $f > shorter; mv shorter $f; done",
+    );
     expect(dir, "a/2026-12-26.notary.tst", 1, "other bytes");
     expect(dir, "a", 1, "timestamp-invalid");
 }

@@ -8,8 +8,9 @@ use super::{Shell, setup, start};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     let (cluster, shell) = start(setup(3)).await;
-    let [early, within, reopened] =
-        ["early", "within", "reopened"].map(|id| shell.decide(id, "client.toml"));
+    let early = shell.decide("early", "client.toml");
+    let within = shell.decide("within", "client.toml");
+    let reopened = shell.decide("reopened", "client.toml");
     let late = shell.decide("reopened", "client.toml");
     let writer = cluster.client("service-a").unwrap();
     let time = async |seq| writer.entry(Seq(seq)).await.unwrap().entry.time;

@@ -18,14 +18,16 @@ async fn a_full_tenant_adds_nothing_but_can_erase_and_a_removed_one_keeps_only_w
     shell.token("globex", "--tenant globex --rights read,write,entries");
     fs::write(shell.0.join("four"), "cached four").unwrap();
     shell.run(&format!("set --param seed=1 {KEY} four --config {GLOBEX}"));
-    let [plain, held, _] = ["plain", "held", "erased"].map(|id| shell.decide(id, GLOBEX));
+    let plain = shell.decide("plain", GLOBEX);
+    let held = shell.decide("held", GLOBEX);
+    shell.decide("erased", GLOBEX);
     let usage = shell.admin("tenant usage globex");
     shell.run(&format!("export --out before --config {GLOBEX}"));
     let entries = own_entries(&shell, "before");
     let contents = entries.iter().flat_map(|(_, entry)| contents_of(entry));
     assert_eq!(
         usage["content_bytes"],
-        contents.map(|it| it.len).sum::<u64>()
+        contents.map(|content| content.len).sum::<u64>()
     );
     assert_eq!(
         usage["entry_bytes"],
@@ -101,7 +103,7 @@ fn check_removal(cluster: &Cluster, shell: &Shell, held: u64) {
     let mut stored = BTreeSet::new();
     let mut erased = BTreeSet::new();
     for (_, entry) in own_entries(shell, "second") {
-        stored.extend(contents_of(&entry).iter().map(|it| it.digest));
+        stored.extend(contents_of(&entry).iter().map(|content| content.digest));
         match entry.body {
             Body::Write(write) => drop(stored.insert(write.output_hash)),
             Body::Erase(erase) => assert!(erased.insert(erase.digest)),

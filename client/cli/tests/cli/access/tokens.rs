@@ -11,7 +11,9 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     let (mut cluster, shell) = start(setup(3)).await;
     shell.admin("tenant create initech --quota 1GiB --tenant-key initech.key");
     let flags = "--tenant initech --tenant-key initech.key";
-    let [_, expiring, revoked] = ["app", "old", "stolen"].map(|actor| shell.token(actor, flags));
+    shell.token("app", flags);
+    let expiring = shell.token("old", flags);
+    let revoked = shell.token("stolen", flags);
     let seq = shell.decide("loan-1", "app/client.toml");
     for node in 1..=3 {
         let app = shell.at_node(&cluster, "app/client.toml", node);
@@ -69,10 +71,8 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     check_newcomer(&mut cluster, &shell).await;
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
-    assert!(!is_on_disk(
-        &cluster.folder(1),
-        shell.read("app/token").trim()
-    ));
+    let secret = shell.read("app/token");
+    assert!(!is_on_disk(&cluster.folder(1), secret.trim()));
 
     let node = cluster.create_node().unwrap();
     let restore = "backup restore --from copy --trust policy --reapply-from node-1";

@@ -156,7 +156,9 @@ async fn an_older_generation_is_restored_without_what_was_erased_since() {
     let kept = list["generations"].as_array().unwrap().iter();
 
     // One more may be kept as the last of a day that ended meanwhile.
-    let kept: Vec<_> = kept.map(|it| it["generation"].as_u64().unwrap()).collect();
+    let kept: Vec<_> = kept
+        .map(|listed| listed["generation"].as_u64().unwrap())
+        .collect();
     assert!(kept.ends_with(&[3, 4]) && kept.len() < 4, "{list}");
     assert!(list["rehearsed"].is_string(), "{list}");
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Installed, candor, output_text};
+use crate::common::{auditor, candor, output_text};
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
@@ -196,8 +196,7 @@ async fn assert_cached(client: &Client, seeds: std::ops::Range<u64>) {
 }
 
 fn audit_ledger(folder: &Path, ledger: &str, policy: &str) {
-    let audit = Installed::copy()
-        .auditor(folder)
+    let audit = auditor(folder)
         .args(["ledger", ledger, "--trust", policy])
         .output()
         .unwrap();

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::{Installed, KillOnDrop, candor, free_ports, log, output_text};
+use crate::common::{KillOnDrop, auditor, candor, free_ports, log, output_text};
 use candor_client::{FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::Setup;
 use candor_node::principal::Right;
@@ -149,8 +149,7 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     run(verify);
     run("backup restore --from s3://backups/candor --folder restored --trust policy");
 
-    let audit = Installed::copy()
-        .auditor(root)
+    let audit = auditor(root)
         .args(["ledger", "restored", "--trust", "policy"])
         .output()
         .unwrap();
@@ -158,7 +157,9 @@ async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
 
     let manifest = store.signed_request("GET", "candor/manifest", b"").await;
     let manifest = String::from_utf8(manifest).unwrap();
-    let name = manifest.split('"').find(|it| it.starts_with("entries/"));
+    let name = manifest
+        .split('"')
+        .find(|part| part.starts_with("entries/"));
     let file = &format!("candor/{}", name.unwrap());
     let response = store.signed_request("GET", file, b"").await;
     let body = response

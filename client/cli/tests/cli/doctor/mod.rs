@@ -33,9 +33,11 @@ fn doctor(folder: &Path, flags: &str) -> (i32, String) {
     let output = command.args(flags.split(' ')).output().unwrap();
     let report: Value = serde_json::from_slice(&output.stdout).expect(flags);
     let findings = report["findings"].as_array().unwrap().iter();
-    let problems = findings.filter(|it| it["status"] != "ok" && it["status"] != "skipped");
-    let lines = problems.map(|it| {
-        let parts = ["status", "check", "message", "action"].map(|key| it[key].as_str().unwrap());
+    let problems =
+        findings.filter(|finding| finding["status"] != "ok" && finding["status"] != "skipped");
+    let lines = problems.map(|finding| {
+        let parts =
+            ["status", "check", "message", "action"].map(|key| finding[key].as_str().unwrap());
         parts.join(" ") + "\n"
     });
     (output.status.code().unwrap(), lines.collect())
@@ -47,7 +49,7 @@ fn expect(folder: &Path, flags: &str, status: i32, words: &[&str]) {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let (code, problems) = doctor(folder, flags);
-        if code == status && words.iter().all(|it| problems.contains(it)) {
+        if code == status && words.iter().all(|word| problems.contains(word)) {
             return;
         }
         assert!(Instant::now() < deadline, "{flags}: {code}\n{problems}");
@@ -133,7 +135,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     run(
         folder,
         "other=$(candor audit watch --state other --init other.example/w | sed -n 's/^checker //p')
-        sed -i \"s|^checker watcher .*|checker watcher $other|\" witnessed.policy",
+        sed -i.old \"s|^checker watcher .*|checker watcher $other|\" witnessed.policy",
     );
     let silent = ["failed witnesses", "`watcher` has cosigned no recent head"];
     expect("--witness-within 1s", 1, &silent);

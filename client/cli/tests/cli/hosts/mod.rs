@@ -25,7 +25,9 @@ server.serve_forever()'"
 fn blocks() -> [&'static str; 4] {
     let (_, section) = DEPLOY.split_once("\n## Three machines\n").unwrap();
     let fences = section.split("\n## ").next().unwrap().split("```sh\n");
-    let blocks = fences.skip(1).map(|it| it.split("```").next().unwrap());
+    let blocks = fences
+        .skip(1)
+        .map(|fence| fence.split("```").next().unwrap());
     blocks.collect::<Vec<_>>().try_into().unwrap()
 }
 
@@ -130,9 +132,11 @@ fn store(network: &Network, end: &Arc<AtomicBool>) -> thread::JoinHandle<Vec<u32
 #[test]
 fn the_documented_cluster_survives_a_lost_host_and_scales_to_five_nodes_and_back() {
     let documented = |line: &'static str| {
-        let mut commands = MEMBERS.lines().map(|it| it.split("  #").next().unwrap());
+        let mut commands = MEMBERS
+            .lines()
+            .map(|command| command.split("  #").next().unwrap());
         assert!(
-            commands.any(|it| it.trim() == line),
+            commands.any(|command| command.trim() == line),
             "`{line}` is not in members.md"
         );
         line

@@ -53,7 +53,7 @@ impl Deployment {
     /// Returns the text of every file, by path.
     fn files(&self) -> BTreeMap<String, String> {
         let root = self.0.path().join("deployment");
-        let names = output_text(&shell(&root, "find . -type f -printf '%P\\n'"));
+        let names = output_text(&shell(&root, "find . -type f | cut -c 3-"));
         let read = |name: &str| (name.into(), fs::read_to_string(root.join(name)).unwrap());
         names.lines().map(read).collect()
     }
@@ -247,7 +247,11 @@ fn the_next_run_finishes_an_interrupted_one_and_reports_its_changes() {
         deployment.interrupt(FIRST, file);
         let is_secret =
             |name: &str| matches!(name.rsplit(['.', '/']).next(), Some("key" | "token"));
-        for (name, text) in deployment.files().into_iter().filter(|it| is_secret(&it.0)) {
+        for (name, text) in deployment
+            .files()
+            .into_iter()
+            .filter(|(name, _)| is_secret(name))
+        {
             assert!(*secrets.entry(name).or_insert(text.clone()) == text);
         }
     }

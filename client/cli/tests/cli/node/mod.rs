@@ -8,7 +8,9 @@ use std::process::Stdio;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::common::{KillOnDrop, candor, free_ports, log, output_text, shell};
+use rustix::process::Signal;
+
+use crate::common::{KillOnDrop, candor, free_ports, log, output_text};
 
 mod rotation;
 mod wrapped_keys;
@@ -40,7 +42,9 @@ fn wait_until(what: &str, done: impl Fn() -> bool) {
 /// Writes `node.toml` for a node on the three ports after `first`, with `more` appended to
 /// `[keys]`.
 fn configure(folder: &Path, first: u16, more: &str) {
-    let [client, peer, http] = [1, 2, 3].map(|step| first + step);
+    let client = first + 1;
+    let peer = first + 2;
+    let http = first + 3;
     let text = format!(
         "[node]\nid = 1\nfolder = \"node\"\n[listen]\nclient = \"127.0.0.1:{client}\"\n\
          peer = \"127.0.0.1:{peer}\"\nhttp = \"127.0.0.1:{http}\"\n[keys]\ntokens = \"tokens\"\n{more}\n"
@@ -75,26 +79,24 @@ fn sighup_reloads_the_tokens_and_the_log_filter() {
     let is_known = |token: &str| status_of(http, token).is_some_and(|status| status == "404");
     wait_until("the node is reachable", || is_known(&old));
 
-    let process = node.0.id();
-    let signal = |name: &str| shell(folder, &format!("kill -{name} {process}"));
     let logged = |word: &str| {
         fs::read_to_string(folder.join("log"))
             .unwrap()
             .contains(word)
     };
     fs::remove_file(folder.join("tokens")).unwrap();
-    signal("HUP");
+    node.signal(Signal::HUP);
     wait_until("a failed reload", || logged("reload failed"));
     assert!(is_known(&old), "the previous tokens are still valid");
 
     let new = token();
     configure("candor_node=debug");
-    signal("HUP");
+    node.signal(Signal::HUP);
     wait_until("the new token is known", || is_known(&new));
     assert_eq!(status_of(http, &old).unwrap(), "401");
     wait_until("the new filter", || logged("DEBUG"));
 
-    signal("TERM");
+    node.signal(Signal::TERM);
     assert!(node.0.wait().unwrap().success());
     assert!(logged("stopping"), "the node drained");
 }

@@ -51,6 +51,10 @@ impl Workload for Records {
 /// INV-1, INV-4, INV-8. Node 1 copies its configured keys, node 2 keeps them off its disk, node 3
 /// has them installed, and node 4 has them encrypted with a passphrase.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_verifies_all() {
     let mut cluster = start_cluster().await;
     run(
@@ -82,11 +86,15 @@ async fn two_rotations_under_load_survive_killed_leaders_and_the_first_policy_ve
     }
 
     let entries = cluster.entries(LATE).unwrap();
-    let rotations = entries.iter().filter(|it| matches!(it.body, Body::Keys(_)));
+    let rotations = entries
+        .iter()
+        .filter(|entry| matches!(entry.body, Body::Keys(_)));
     assert_eq!(rotations.count(), 2);
-    let signers = acknowledged.iter().map(|it| it.sealed.as_ref().unwrap());
+    let signers = acknowledged
+        .iter()
+        .map(|recorded| recorded.sealed.as_ref().unwrap());
     let signers: BTreeSet<_> = signers
-        .map(|it| it.checkpoint.checkpoint().keyset)
+        .map(|sealed| sealed.checkpoint.checkpoint().keyset)
         .collect();
     assert_eq!(signers.len(), 3, "one client follows both rotations");
     println!("{} records acknowledged, all present", acknowledged.len());
@@ -356,7 +364,7 @@ fn only_the_keys_in_force_are_on_disk(cluster: &Cluster) {
         let text = keys(cluster, file).to_secret_text();
         let line = text
             .lines()
-            .find_map(|it| it.strip_prefix("secret ed25519 "));
+            .find_map(|line| line.strip_prefix("secret ed25519 "));
         (file, line.unwrap().to_owned())
     };
     let secrets = ["log.key", "second.key", "third.key"].map(secret);

@@ -39,7 +39,7 @@ fn create_wrapped_keys(folder: &Path) {
         folder,
         &format!("keys token --file tokens {grant} --out operator.token"),
     );
-    let wrap = "for f in log ring; do base64 $f | tr A-Za-z N-ZA-Mn-za-m > $f.kms && rm $f; done";
+    let wrap = "for f in log ring; do base64 < $f | tr A-Za-z N-ZA-Mn-za-m > $f.kms && rm $f; done";
     assert!(shell(folder, wrap).status.success());
 }
 

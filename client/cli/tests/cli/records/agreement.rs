@@ -188,7 +188,7 @@ impl Tenant<'_> {
             Way::Add => {
                 let fields = persons
                     .iter()
-                    .map(|it| format!("--field=person={it}"))
+                    .map(|person| format!("--field=person={person}"))
                     .collect::<Vec<_>>();
                 let mut words = vec![
                     "record",
@@ -210,7 +210,7 @@ impl Tenant<'_> {
                 client.register().await.unwrap();
                 let all = persons
                     .iter()
-                    .map(|it| client.pseudonym(it))
+                    .map(|person| client.pseudonym(person))
                     .collect::<Vec<_>>();
                 let mut fields = json!({"model": "m", "person": all[0]});
                 if all.len() > 1 {

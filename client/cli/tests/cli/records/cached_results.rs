@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::completeness::start_anchor;
 use super::{command, run};
-use crate::common::{free_ports, output_text};
+use crate::common::{free_ports, output_text, single_node};
 
 /// A part of the note that a scan of the ledger prints.
 const SCANNED: &str = "read one by one";
@@ -57,7 +57,7 @@ fn results(root: &Path, actor: &str) -> (Vec<String>, bool, bool) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn results_are_listed_without_reading_the_ledger() {
-    let cluster = cluster(Setup::plain(env!("CARGO_BIN_EXE_candor"))).await;
+    let cluster = cluster(single_node()).await;
     let root = cluster.root();
     run(root, "record add loan-17 --field model=risk");
     let all = vec![set(root, "b", "loan-17"), set(root, "a", "loan-17")];
@@ -71,7 +71,7 @@ async fn results_are_listed_without_reading_the_ledger() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn results_that_the_nodes_do_not_index_are_found_or_declared_missing() {
-    let setup = Setup::plain(env!("CARGO_BIN_EXE_candor")).rules(RULES_V1);
+    let setup = single_node().rules(RULES_V1);
     let rights = [Right::Anchor, Right::AuditAll];
     let cluster = cluster(setup.principal(reserved::TENANT, "anchor", &rights)).await;
     let root = cluster.root();

@@ -9,17 +9,17 @@ use candor_client::{Error, IndexOptions, IndexQuery};
 use candor_ledger::entry::{Entry, Subject, reserved};
 use candor_ledger::index::{IndexEvidence, Run};
 use candor_ledger::tree::empty_root;
-use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
+use candor_local::{Cluster, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 use serde_json::Value;
 
 use super::{assert_contains, command, run, run_failing};
-use crate::common::{KillOnDrop, candor, free_ports, log, output_text};
+use crate::common::{KillOnDrop, candor, free_ports, log, output_text, single_node};
 
 const ANN: &str = "ann@example.com";
 
 pub(super) async fn cluster(rules: u32) -> (Cluster, u16) {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+    let setup = single_node()
         .rules(rules)
         .principal(
             reserved::TENANT,
@@ -267,7 +267,7 @@ async fn record_a_false_run(cluster: &Cluster) {
     let mut entries = file
         .entries
         .iter()
-        .map(|it| Entry::parse(it.line.as_bytes()).unwrap());
+        .map(|source| Entry::parse(source.line.as_bytes()).unwrap());
     let mut run = entries.find_map(|entry| Run::of(&entry)).unwrap().unwrap();
     (run.leaves, run.root) = (0, empty_root());
     let anchor = cluster.client("anchor").unwrap();

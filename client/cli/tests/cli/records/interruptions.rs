@@ -8,9 +8,10 @@ use candor_client::{ChangeOptions, Client, NewRecord, Search};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_local::{Setup, WAIT_TIMEOUT};
+use rustix::process::Signal;
 
-use super::{assert_contains, cluster, run};
-use crate::common::{KillOnDrop, candor, log, shell};
+use super::{assert_contains, cluster, cluster_with_nodes, run};
+use crate::common::{KillOnDrop, candor, log};
 
 const LOG: &str = "import.log";
 
@@ -51,7 +52,11 @@ async fn subjects(client: &Client, kind: &str) -> Vec<String> {
     let mut page = client.find_records(&search).await.unwrap();
     let mut all = Vec::new();
     loop {
-        all.extend(page.entries.iter().map(|it| it.entry.subject.to_string()));
+        all.extend(
+            page.entries
+                .iter()
+                .map(|recorded| recorded.entry.subject.to_string()),
+        );
         let Some(next) = page.next else {
             all.reverse();
             return all;
@@ -92,22 +97,18 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_another_added() {
-    let cluster = cluster().await;
+    let cluster = cluster_with_nodes(3).await;
     let root = cluster.root();
     let client = cluster.client("service-a").unwrap();
     let cases = write_rows(root, 640);
     let import = start_import(root);
-    let signal = |name| {
-        let sent = shell(root, &format!("kill -{name} {}", import.0.id()));
-        assert!(sent.status.success());
-    };
     wait_until(root, async || client.auditlog("decision:c0").await.is_ok()).await;
-    signal("STOP");
+    import.signal(Signal::STOP);
 
     let other = run(root, "record import rows.csv --map outcome.truth=repaid");
     assert_contains(&other, &["waiting for another import"]);
     assert!(!other.starts_with("0 added"), "{other}");
-    signal("CONT");
+    import.signal(Signal::CONT);
     finish(root, import);
     for kind in ["decision", "outcome"] {
         assert_eq!(subjects(&client, kind).await, cases);

@@ -13,11 +13,12 @@ use candor_client::{
 };
 use candor_journal::{DeadLetters, Journal, PendingRecord, Recorder};
 use candor_ledger::entry::Subject;
-use candor_local::{Setup, WAIT_TIMEOUT};
+use candor_local::WAIT_TIMEOUT;
 use candor_node::principal::Right;
 use serde_json::{Value, json};
 
 use super::{HOUR, assert_contains, command, find_text, run, run_failing};
+use crate::common::single_node;
 
 const ERASE: &str = "--reason gdpr-17 --approver dpo";
 
@@ -167,7 +168,8 @@ async fn dead_letters_are_retried_erased_and_dropped(root: &Path, journal: &Jour
     let listed = listed["dead_letters"].as_array().unwrap();
     let subjects: Vec<_> = listed.iter().map(|letter| &letter["subject"]).collect();
     assert_eq!(subjects, ["large", "invalid", "invalid-anna", "ledger"]);
-    let [large, invalid] = [0, 1].map(|at| listed[at]["id"].as_str().unwrap());
+    let large = listed[0]["id"].as_str().unwrap();
+    let invalid = listed[1]["id"].as_str().unwrap();
     let shown = run(root, &format!("gateway dead-letters show {large}"));
     assert_contains(&shown, &["`request` (9437184 bytes)"]);
 
@@ -208,8 +210,7 @@ async fn dead_letters_are_retried_erased_and_dropped(root: &Path, journal: &Jour
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_record_stops_the_recorder_and_none_brings_erased_contents_back() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"));
-    let setup = setup.principal("acme", "logger", &[Right::Append]);
+    let setup = single_node().principal("acme", "logger", &[Right::Append]);
     let cluster = setup.bootstrap().await.unwrap();
     let root = cluster.root();
     let client = cluster.client("service-a").unwrap();

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use candor_local::Setup;
 use candor_node::principal::Right;
 use serde_json::Value;
 
 use super::{assert_contains, cluster, command, run, run_failing};
+use crate::common::single_node;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_file_neither_merges_with_other_decisions_nor_undoes_an_erasure() {
@@ -72,8 +72,7 @@ async fn a_later_file_neither_merges_with_other_decisions_nor_undoes_an_erasure(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
-    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"));
-    let setup = setup.principal("acme", "appender", &[Right::Append, Right::Read]);
+    let setup = single_node().principal("acme", "appender", &[Right::Append, Right::Read]);
     let cluster = setup.bootstrap().await.unwrap();
     let root = cluster.root();
     let config = fs::read_to_string(root.join("client.toml")).unwrap();
@@ -84,7 +83,8 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
     let import = "record import rows.csv --map outcome.truth=repaid --set model=";
     let output = command(root, &format!("{import}wrong --output json")).stdout;
     let output: Value = serde_json::from_slice(&output).unwrap();
-    let [first, last] = ["/entries/first", "/entries/last"].map(|it| output.pointer(it).unwrap());
+    let first = output.pointer("/entries/first").unwrap();
+    let last = output.pointer("/entries/last").unwrap();
     let why = "--reason wrong-model --approver anna";
     let retract = format!("record retract {first} {last} {why}");
 
@@ -126,8 +126,7 @@ async fn an_import_is_retracted_once_by_a_writer_and_can_then_be_repeated() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_corrected_import_shows_its_model_once_and_an_erasure_names_the_retracted_contents() {
-    let cluster = Setup::new(env!("CARGO_BIN_EXE_candor"));
-    let cluster = cluster.bootstrap().await.unwrap();
+    let cluster = single_node().bootstrap().await.unwrap();
     let root = cluster.root();
     let bounds = r#"[{"field": "confidence", "min": 80}, {"field": "risk", "one_of": ["low"]}]"#;
     fs::write(

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Output;
 use std::time::Duration;
 
-use crate::common::{Installed, candor, output_text};
+use crate::common::{auditor, candor, output_text};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_client::{
@@ -28,8 +28,13 @@ mod tenant_keys;
 const HOUR: Duration = Duration::from_hours(1);
 
 async fn cluster() -> Cluster {
-    let program = env!("CARGO_BIN_EXE_candor");
-    let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
+    cluster_with_nodes(1).await
+}
+
+async fn cluster_with_nodes(nodes: u64) -> Cluster {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .nodes(nodes)
+        .principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.bootstrap().await.unwrap();
     let client = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
     let backup = client.replace("service-a.token", "backup.token");
@@ -79,11 +84,7 @@ fn verify_evidence(root: &Path, evidence: &str) -> String {
     }
 
     let verify = ["verify", evidence, "--trust", "policy", "--verbose"];
-    let audit = Installed::copy()
-        .auditor(empty.path())
-        .args(verify)
-        .output()
-        .unwrap();
+    let audit = auditor(empty.path()).args(verify).output().unwrap();
     assert!(audit.status.success(), "{}", output_text(&audit));
     output_text(&audit)
 }
@@ -361,7 +362,7 @@ const PLANTED: &str = "Anna Example lives at 7 Planted Road";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid() {
-    let mut cluster = cluster().await;
+    let mut cluster = cluster_with_nodes(3).await;
     let root = cluster.root().to_owned();
     let client = cluster.client("service-a").unwrap();
     let fields = write(&client, 1, PLANTED).await;

@@ -7,7 +7,9 @@ use std::process::Stdio;
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED, Metadata, SetOptions};
 use serde_json::Value;
 
-use super::{HOUR, assert_contains, cluster, command, find_text, run, run_failing};
+use super::{
+    HOUR, assert_contains, cluster, cluster_with_nodes, command, find_text, run, run_failing,
+};
 use crate::common::candor;
 
 const PEOPLE: &str = "decision_id,model,prediction,customer_id,last_name,email,region,timestamp\n\
@@ -165,7 +167,7 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_imports_at_once_and_an_import_after_an_earlier_release_add_each_row_once() {
-    let cluster = cluster().await;
+    let cluster = cluster_with_nodes(3).await;
     let root = cluster.root();
     // Release 821061c stored these fields for the first row.
     let mut earlier = candor_client::NewRecord::new(

@@ -48,7 +48,7 @@ fn record(id: &str, persons: &[&str]) -> NewRecord {
     let subject = Subject::Decision(id.to_owned());
     let fields = r#"{"model": "m"}"#;
     let mut record = NewRecord::new(subject, "decision", "candor.decision/1", fields).unwrap();
-    let persons = Value::Array(persons.iter().map(|it| (*it).into()).collect());
+    let persons = Value::Array(persons.iter().map(|person| (*person).into()).collect());
     record.record.insert("person".to_owned(), persons);
     record.with("prompt", "text/plain", "a secret")
 }
@@ -189,10 +189,15 @@ async fn pages_are_newest_first_across_keys_and_settings_of_case() {
         let mut record = record("1", &["Ann"]);
         record.contents.clear();
         let added = writer.add_records(vec![record; 300], ChangeOptions::default());
-        expected.extend(added.await.into_iter().map(|it| it.unwrap().seq()));
+        expected.extend(
+            added
+                .await
+                .into_iter()
+                .map(|outcome| outcome.unwrap().seq()),
+        );
     }
 
-    expected.sort_unstable_by(|one, other| other.cmp(one));
+    expected.sort_unstable_by(|left, right| right.cmp(left));
 
     let search = Search {
         person: Some("Ann".to_owned()),

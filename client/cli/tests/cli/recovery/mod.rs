@@ -20,8 +20,10 @@ const WATCHER_PID: &str = "/var/lib/watcher.pid";
 fn blocks<const N: usize>(page: &str, heading: &str) -> [String; N] {
     let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();
     let fences = section.split("\n## ").next().unwrap().split("```sh\n");
-    let blocks = fences.skip(1).map(|it| it.split("```").next().unwrap());
-    let blocks = blocks.map(|it| it.replace("ai.example.net", &host(SERVICES)));
+    let blocks = fences
+        .skip(1)
+        .map(|fence| fence.split("```").next().unwrap());
+    let blocks = blocks.map(|block| block.replace("ai.example.net", &host(SERVICES)));
     blocks.collect::<Vec<_>>().try_into().unwrap()
 }
 
@@ -80,7 +82,7 @@ impl Site {
     }
 
     fn start_watcher(&self, nodes: [usize; 3]) {
-        let nodes = nodes.map(|it| format!("grpcs://{}:7401", host(it)));
+        let nodes = nodes.map(|node| format!("grpcs://{}:7401", host(node)));
         self.run(&format!(
             "services '{{ flock {WATCHER_PID} sh -c \"echo \\$\\$ > {WATCHER_PID} && exec candor \
              audit watch {} --state watcher --trust auditor.policy --token-file watcher.token \
@@ -251,6 +253,10 @@ fn the_manual_leads_from_no_node_to_three_witnessed_ones_and_one_policy() {
 }
 
 #[test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 fn the_manual_also_restores_entries_and_contents_that_were_archived() {
     let site = Site::deploy();
     site.run(&format!(

@@ -119,8 +119,8 @@ fn start_cluster(network: u8) -> Cluster {
         port: free_ports(3) + 1,
         nodes: [None, None, None],
     };
-    let [one, two, three] = [1, 2, 3].map(|host| cluster.host(host));
-    cluster.run(&format!("certs init {one} {two} {three}"));
+    let hosts = [1, 2, 3].map(|host| cluster.host(host));
+    cluster.run(&format!("certs init {}", hosts.join(" ")));
     cluster.run("keys generate --origin ledger.example.com/audit --out log.key");
     for (actor, rights) in [
         ("operator", "operate,audit-all"),
@@ -132,7 +132,7 @@ fn start_cluster(network: u8) -> Cluster {
     }
 
     let port = cluster.port;
-    let endpoints = [one, two, three].map(|host| format!("\"https://{host}:{port}\""));
+    let endpoints = hosts.map(|host| format!("\"https://{host}:{port}\""));
     let client = format!(
         "endpoints = [{}]\ntenant = \"acme\"\ntoken_file = \"service.token\"\n\
          policy_file = \"policy\"\nca_file = \"certs/ca.crt\"\n",
@@ -167,8 +167,10 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     // Connections with a different CA, with no CA and without TLS all fail.
     cluster.run("certs init --folder theirs 127.0.0.1");
     let get = format!("get --config client.toml --timeout 2s {KEY}");
-    let refused = cluster.refused(&format!("{get} --ca theirs/ca.crt"));
-    assert!(refused.contains("not signed by a trusted CA"), "{refused}");
+    let get = format!("{get} --ca theirs/ca.crt");
+    cluster.refused(&get);
+    // On a busy machine, an attempt can time out before the handshake fails.
+    cluster.until(&get, "not signed by a trusted CA");
 
     let port = cluster.port;
     let status = "cluster --token-file operator.token --timeout 2s status";
@@ -202,16 +204,21 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
 }
 
 #[test]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     let mut cluster = start_cluster(1);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
     cluster.run(&format!("set --config client.toml {KEY} four"));
-    let [one, two, three] = [1, 2, 3].map(|host| cluster.host(host));
-    cluster.run(&format!("certs init --folder next {one} {two} {three}"));
+    let hosts = [1, 2, 3].map(|host| cluster.host(host));
+    cluster.run(&format!("certs init --folder next {}", hosts.join(" ")));
     let at = |name: &str| cluster.folder().join(name);
     let old = at("certs/ca.crt");
     let new = at("next/ca.crt");
-    let [old_pem, new_pem] = [&old, &new].map(|path| fs::read_to_string(path).unwrap());
+    let old_pem = fs::read_to_string(&old).unwrap();
+    let new_pem = fs::read_to_string(&new).unwrap();
     let replace = |path: &Path, text: &str| {
         let temporary = path.with_extension("new");
         fs::write(&temporary, text).unwrap();
@@ -228,7 +235,7 @@ fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
     send_requests("before");
     replace(&old, &format!("{old_pem}{new_pem}"));
     send_requests("with both authorities");
-    for host in [one, two, three] {
+    for host in hosts {
         for file in ["node.key", "node.crt"] {
             let next = fs::read_to_string(at(&format!("next/{host}/{file}"))).unwrap();
             replace(&at(&format!("certs/{host}/{file}")), &next);

@@ -27,7 +27,8 @@ struct Caller(Channel);
 impl Caller {
     /// `files` is the path of a certificate and its key, without extension.
     fn new(cluster: &Cluster, files: Option<&str>) -> Self {
-        let file = |extension| files.map(|it| cluster.folder().join(format!("{it}.{extension}")));
+        let file =
+            |extension| files.map(|stem| cluster.folder().join(format!("{stem}.{extension}")));
         let files = TlsFiles::new(
             cluster.folder().join("certs/ca.crt"),
             file("crt"),

@@ -113,7 +113,7 @@ impl Authority {
     /// Signs a token's content again, dated in `year`. Unlike `ts`, `cms` takes any certificate.
     fn sign_again(&self, token: &[u8], year: [u8; 4]) -> Vec<u8> {
         let mut info = self.openssl("cms -verify -noverify -inform DER -in in", token);
-        let is_time = |it: &[u8]| it[0] == 0x18 && it[2..].iter().all(u8::is_ascii_digit);
+        let is_time = |bytes: &[u8]| bytes[0] == 0x18 && bytes[2..].iter().all(u8::is_ascii_digit);
         let at = info.windows(16).position(is_time).unwrap() + 2;
         info[at..at + 8].copy_from_slice(&[&year[..], b"0601"].concat());
         let sign = "cms -sign -cades -binary -nodetach -nosmimecap -outform DER -in in \
@@ -154,7 +154,7 @@ impl Authority {
                 let head: Vec<_> = head.take_while(|line| !line.is_empty()).collect();
                 let len = head
                     .iter()
-                    .find_map(|it| it.strip_prefix("content-length: "));
+                    .find_map(|line| line.strip_prefix("content-length: "));
                 let mut request = vec![0; len.map_or(0, |len| len.parse().unwrap())];
 
                 // A client that is stopped in the middle of a request is no failure.

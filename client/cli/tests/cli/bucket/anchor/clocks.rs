@@ -49,7 +49,7 @@ async fn published(cluster: &Cluster) -> (Vec<String>, usize) {
 async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead() {
     if let Some(tool) = ["fault-tools", "witness"]
         .into_iter()
-        .find(|it| is_waived(it))
+        .find(|name| is_waived(name))
     {
         return eprintln!("WAIVED: {tool}");
     }

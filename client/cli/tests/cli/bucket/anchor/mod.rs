@@ -107,7 +107,7 @@ impl World {
         let file = EvidenceFile::parse(&fs::read(self.root.join(file)).unwrap()).unwrap();
         let stamps = file.outside.timestamps.iter();
         stamps
-            .map(|it| it.note.lines().nth(1).unwrap().to_owned())
+            .map(|head| head.note.lines().nth(1).unwrap().to_owned())
             .collect()
     }
 }

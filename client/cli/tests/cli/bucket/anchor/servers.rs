@@ -42,7 +42,7 @@ pub(crate) fn witness(root: &Path, name: &str, port: u16, head_key: &str) -> (St
     let prefix = format!("{name}.example+");
     let key = created
         .split_whitespace()
-        .find(|it| it.starts_with(&prefix));
+        .find(|line| line.starts_with(&prefix));
     let (origin, _) = head_key.split_once('+').unwrap();
     run(format!("add-log --origin {origin} --vkey {head_key}"));
 

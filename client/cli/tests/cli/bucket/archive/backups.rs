@@ -93,7 +93,7 @@ async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_a
     fill_first_file(&cluster).await;
     restart(&mut cluster, |_| {}).await;
     cluster.settle().await.unwrap();
-    wait_for_archive(&cluster, |it| it.entries > 0).await;
+    wait_for_archive(&cluster, |archive| archive.entries > 0).await;
 
     let referring = create("late", &with_archive);
     let whole = create("early", "");

@@ -125,7 +125,12 @@ async fn add_node(cluster: &mut Cluster, sections: &str) -> u64 {
     cluster.start(node).await.unwrap();
     cluster.add_learner(node).await.unwrap();
     let deadline = Instant::now() + WAIT_TIMEOUT * 2;
-    while cluster.status(node).await.map_or(0, |it| it.sealed_size) <= ENTRIES_PER_FILE {
+    while cluster
+        .status(node)
+        .await
+        .map_or(0, |status| status.sealed_size)
+        <= ENTRIES_PER_FILE
+    {
         assert!(Instant::now() < deadline, "{}", cluster.log_text(node));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -157,6 +162,10 @@ async fn restart(cluster: &mut Cluster, meanwhile: impl FnOnce(&Path)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_write() {
     if is_waived("minio") {
         return;
@@ -195,7 +204,10 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
 
     // The markers must have moved past the file.
     cluster.settle().await.unwrap();
-    wait_for_archive(&cluster, |it| it.entries > 0 && it.locked == Some(true)).await;
+    wait_for_archive(&cluster, |archive| {
+        archive.entries > 0 && archive.locked == Some(true)
+    })
+    .await;
 
     // The bucket holds that file and nothing else, so no value.
     let original_path = folder.path().join("original");

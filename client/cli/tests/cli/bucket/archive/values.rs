@@ -17,7 +17,7 @@ const KEY: std::ops::Range<usize> = 28..60;
 /// Returns the contents of the files below a directory, except those that vanish meanwhile.
 fn contents(folder: &Path) -> Vec<Vec<u8>> {
     let files = list_files(folder).unwrap_or_default().into_iter();
-    files.flat_map(|it| fs::read(folder.join(it))).collect()
+    files.flat_map(|file| fs::read(folder.join(file))).collect()
 }
 
 fn keys(cluster: &Cluster, node: u64) -> Vec<Vec<u8>> {
@@ -77,7 +77,10 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
          assert it['ObjectLockMode'] == 'COMPLIANCE' and b'{OUTPUT}' not in it['Body'].read()"
     ));
 
-    let before: Vec<_> = cluster.nodes().flat_map(|it| keys(&cluster, it)).collect();
+    let before: Vec<_> = cluster
+        .nodes()
+        .flat_map(|node| keys(&cluster, node))
+        .collect();
     s3.expect(root, 0, "erase loan-17 --reason gdpr-17 --approver dpo");
     for node in cluster.nodes() {
         wait_for_keys(&cluster, node, 3).await;
@@ -88,7 +91,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     let is_in = |file: &Vec<u8>, key| memchr::memmem::find(file, key).is_some();
     let left = before
         .iter()
-        .filter(|key| files.iter().any(|it| is_in(it, key)));
+        .filter(|key| files.iter().any(|file| is_in(file, key)));
     assert_eq!((before.len(), left.count()), (15, 9));
 
     let config = fs::read_to_string(root.join("client.toml")).unwrap();
@@ -96,7 +99,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     fs::write(root.join("backup.toml"), config).unwrap();
     s3.expect(root, 0, "backup create copy --config backup.toml");
     let copied = contents(&root.join("copy/values"));
-    assert!(copied.iter().any(|it| is_in(it, OUTPUT.as_bytes())));
+    assert!(copied.iter().any(|file| is_in(file, OUTPUT.as_bytes())));
 
     drop(minio);
     let refused = s3.expect(root, 3, "record show loan-18 --contents --timeout 3s");
