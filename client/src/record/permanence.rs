@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
+use std::sync::Mutex;
 
 use candor_records::privacy::PrivacyPolicy;
-use parking_lot::Mutex;
+use candor_runtime::locked;
 
 use crate::request::record::NewRecord;
 
@@ -18,7 +19,7 @@ pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
     }
 
     for warning in policy.warnings(&record.kind, &record.record) {
-        if !LOGGED.lock().insert(warning.clone()) {
+        if !locked(&LOGGED).insert(warning.clone()) {
             continue;
         }
 
