@@ -36,18 +36,18 @@ const RELEASED_LAYOUT: u32 = 2;
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const RELEASED_SOURCES: [(&str, &str); 12] = [
-    ("../../ledger/verify/src/format/escape.rs", "3182c707b285"),
+    ("../../ledger/verify/src/format/escape.rs", "80bac3b2d1bb"),
     ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/lifecycle.rs", "716f88b826d6"),
-    ("records/src/mandate", "eb9913a25228"),
-    ("records/src/review.rs", "000000000000"),
-    ("records/src/timeline", "f9fc4b3a5df2"),
-    ("records/src/view.rs", "341e73245ac3"),
-    ("report/src/cases.rs", "5ae5db917b84"),
-    ("report/src/judge.rs", "db16d6551b02"),
-    ("report/src/page", "0da16933c32b"),
+    ("records/src/lifecycle.rs", "4c45d834bff2"),
+    ("records/src/mandate", "f5b71e701232"),
+    ("records/src/review.rs", "d8e8bcbbe00c"),
+    ("records/src/timeline", "6df77072ee45"),
+    ("records/src/view.rs", "570cb34158c2"),
+    ("report/src/cases.rs", "8ac9cf6f3b3c"),
+    ("report/src/judge.rs", "276f682291c0"),
+    ("report/src/page", "d5d82c19b335"),
 ];
 
 fn path(relative: &str) -> PathBuf {
