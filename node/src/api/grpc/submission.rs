@@ -21,7 +21,7 @@ use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
 /// An operation that is waiting for its outcome.
-pub(super) struct QueuedOperation {
+pub(super) struct PendingOperation {
     at: FieldPrefix,
     subject: Subject,
     /// Whether the subject has no entries yet.
@@ -81,7 +81,7 @@ impl<E: Env> Api<E> {
     pub(super) async fn wait_for_outcomes(
         &self,
         call: &Call,
-        queued: Vec<Result<QueuedOperation, ApiError>>,
+        queued: Vec<Result<PendingOperation, ApiError>>,
     ) -> Vec<Result<AppliedOperation, ApiError>> {
         let mut decided = Vec::with_capacity(queued.len());
         let mut created = BTreeSet::new();
@@ -105,7 +105,7 @@ impl<E: Env> Api<E> {
         (operation, value): (Operation, Option<Bytes>),
         waits_for: WaitsFor,
         at: FieldPrefix,
-    ) -> Result<QueuedOperation, ApiError> {
+    ) -> Result<PendingOperation, ApiError> {
         let request_id = RequestId::parse(request_id)
             .map_err(|cause| ApiError::field(format!("{at}request_id"), cause.to_string()))?;
         let Principal { tenant, actor, .. } = &call.principal;
@@ -158,7 +158,7 @@ impl<E: Env> Api<E> {
             ),
             None => self.cluster.queue_request(request, value, waits_for),
         };
-        Ok(QueuedOperation {
+        Ok(PendingOperation {
             at,
             subject,
             is_new,
@@ -173,7 +173,7 @@ impl<E: Env> Api<E> {
     async fn wait_for_outcome(
         &self,
         call: &Call,
-        queued: QueuedOperation,
+        queued: PendingOperation,
         created: &mut BTreeSet<Subject>,
     ) -> Result<AppliedOperation, ApiError> {
         let applied = tokio::time::timeout_at(call.deadline, queued.pending.decided())
