@@ -109,11 +109,11 @@ fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
         ),
         (
             "owner",
-            column(|status| status.life.owner.map(str::to_owned)),
+            column(|status| status.lifecycle.owner.map(str::to_owned)),
         ),
         (
             "closed_by",
-            column(|status| Some(status.life.closed_by?.actor.clone())),
+            column(|status| Some(status.lifecycle.closed_by?.actor.clone())),
         ),
         (
             "finding",

@@ -11,7 +11,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 use super::Monitor;
-use super::store::FindingState;
+use super::store::Disposition;
 
 type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type LabeledFamily<const N: usize, M> = Family<[(&'static str, String); N], M>;
@@ -43,12 +43,12 @@ impl Monitor {
         let counts = LabeledFamily::<2, Gauge>::default();
         let oldest = LabeledFamily::<1, Gauge>::default();
         let label = |kind: Kind| ("kind", kind.name().to_owned());
-        let labels = |kind, state: FindingState| [label(kind), ("state", state.name().to_owned())];
+        let labels = |kind, state: Disposition| [label(kind), ("state", state.name().to_owned())];
 
         // Create every series, so that one without findings is exported as 0.
         for kind in Kind::ALL {
             drop(oldest.get_or_create(&[label(kind)]));
-            for state in FindingState::ALL {
+            for state in Disposition::ALL {
                 drop(counts.get_or_create(&labels(kind, state)));
             }
         }

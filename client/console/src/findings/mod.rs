@@ -44,7 +44,7 @@ pub(crate) use failures::record_failure;
 use measures::TestResult;
 pub(crate) use measures::{collect_measurements, drift_id, is_analysis_finding};
 use settings::AlertSettings;
-pub(crate) use store::{Facts, FindingState, FindingStatus, FindingStore};
+pub(crate) use store::{Disposition, Facts, FindingStatus, FindingStore};
 
 /// The subdirectory of the console's directory with the findings and the webhooks' cursors.
 const DIRECTORY: &str = "findings";

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, Kind, Life, Step};
+use candor_records::findings::{Action, FindingState, Kind, Step};
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
@@ -86,7 +86,7 @@ pub(crate) struct FindingStore {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FindingState {
+pub(crate) enum Disposition {
     Open,
     Resolved,
     Accepted,
@@ -99,7 +99,7 @@ pub(crate) enum FindingState {
 pub(crate) struct FindingStatus<'b> {
     pub(crate) finding: &'b StoredFinding,
     pub(crate) steps: &'b [Step],
-    pub(crate) life: Life<'b>,
+    pub(crate) lifecycle: FindingState<'b>,
 }
 
 /// Returns a short digest of some texts.
@@ -211,7 +211,7 @@ impl FindingStore {
         FindingStatus {
             finding,
             steps,
-            life: Life::of(valid_steps, &finding.facts.basis),
+            lifecycle: FindingState::of(valid_steps, &finding.facts.basis),
         }
     }
 
@@ -262,7 +262,7 @@ impl FindingStore {
     /// Announces the findings whose cause has changed since the step that closed them.
     pub(super) fn announce_reopened(&mut self) {
         let reopened = self.findings.iter().filter_map(|(key, finding)| {
-            let closing_seq = Some(self.status(finding).life.outdated?.seq.0);
+            let closing_seq = Some(self.status(finding).lifecycle.outdated?.seq.0);
             let is_unannounced = finding.cleared.is_none()
                 && finding.announcement.after != closing_seq
                 && finding.announcement.basis != finding.facts.basis;
@@ -324,21 +324,21 @@ impl StoredFinding {
 }
 
 impl FindingStatus<'_> {
-    pub(crate) fn state(&self) -> FindingState {
-        match self.life.closed_by.map(|step| step.action) {
-            Some(Action::Accept) => FindingState::Accepted,
-            Some(_) => FindingState::Resolved,
-            None if self.finding.cleared.is_some() => FindingState::Cleared,
-            None => FindingState::Open,
+    pub(crate) fn state(&self) -> Disposition {
+        match self.lifecycle.closed_by.map(|step| step.action) {
+            Some(Action::Accept) => Disposition::Accepted,
+            Some(_) => Disposition::Resolved,
+            None if self.finding.cleared.is_some() => Disposition::Cleared,
+            None => Disposition::Open,
         }
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.state() == FindingState::Open
+        self.state() == Disposition::Open
     }
 }
 
-impl FindingState {
+impl Disposition {
     pub(crate) const ALL: [Self; 4] = [Self::Open, Self::Resolved, Self::Accepted, Self::Cleared];
 
     /// Returns the name in metrics, tables and URLs.

@@ -8,7 +8,7 @@ use candor_records::findings::Kind;
 use super::Console;
 use super::frame::url;
 use super::unit::format_thousands;
-use crate::findings::{FindingState, FindingStatus};
+use crate::findings::{Disposition, FindingStatus};
 use crate::monitoring::saved::SavedAnalysis;
 use crate::replica::format_time;
 
@@ -20,7 +20,7 @@ pub(super) struct FindingItem {
     pub(super) id: String,
     pub(super) url: String,
     pub(super) kind: Kind,
-    pub(super) state: FindingState,
+    pub(super) state: Disposition,
     /// The class of its badge.
     pub(super) class: &'static str,
     pub(super) summary: String,
@@ -95,7 +95,7 @@ impl FindingItem {
         let facts = &status.finding.facts;
         let state = status.state();
         let closing = status
-            .life
+            .lifecycle
             .closed_by
             .map(|step| format!("{step}, at {}.", format_time(step.time)));
 
@@ -104,7 +104,7 @@ impl FindingItem {
             url: url("/finding", &[("id", &facts.id)]),
             kind: facts.kind,
             state,
-            class: if state == FindingState::Open {
+            class: if state == Disposition::Open {
                 badge_class(facts.kind)
             } else {
                 "neutral"
@@ -120,7 +120,7 @@ impl FindingItem {
                 .as_ref()
                 .map(|id| (escape_text(id), url("/case", &[("id", id)]))),
             model: facts.model_version().as_deref().map(escape_text),
-            owner: status.life.owner.map(escape_text),
+            owner: status.lifecycle.owner.map(escape_text),
             found: format_time(Micros(status.finding.found)),
             closing,
             basis: facts.basis.clone(),

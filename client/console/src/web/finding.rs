@@ -147,14 +147,14 @@ fn cause_link(facts: &Facts) -> (String, &'static str) {
 /// Returns what a reader must know before believing the state.
 fn remarks(status: FindingStatus<'_>) -> Vec<String> {
     let mut remarks = Vec::new();
-    if let Some(step) = status.life.outdated {
+    if let Some(step) = status.lifecycle.outdated {
         remarks.push(format!(
             "It was closed in entry {}, but the facts have changed since, so that no longer counts.",
             step.seq
         ));
     }
 
-    if let Some(step) = status.life.closed_by
+    if let Some(step) = status.lifecycle.closed_by
         && let Some((_, writer)) = &status.finding.facts.entry
         && step.actor == *writer
     {

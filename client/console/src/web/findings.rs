@@ -14,7 +14,7 @@ use super::submission::{Outcome, OutcomeParams};
 use super::unit::format_thousands;
 use super::verdicts::{self, VerdictCounts};
 use super::{Console, Shared};
-use crate::findings::{DeliveryProgress, FindingState, FindingStatus};
+use crate::findings::{DeliveryProgress, Disposition, FindingStatus};
 
 #[derive(Template)]
 #[template(path = "findings/list.html")]
@@ -30,9 +30,9 @@ struct FindingsPage {
 }
 
 struct FindingList {
-    state: FindingState,
+    state: Disposition,
     /// Each state with the number of its findings and its URL.
-    states: Vec<(FindingState, String, String)>,
+    states: Vec<(Disposition, String, String)>,
     items: Vec<FindingItem>,
     position: String,
     previous: Option<String>,
@@ -68,11 +68,11 @@ pub(super) async fn page(
 
 impl FindingList {
     fn from_request(console: &Console, frame: &Frame) -> Self {
-        let named = |state: &FindingState| state.name() == frame.param("state");
-        let state = FindingState::ALL
+        let named = |state: &Disposition| state.name() == frame.param("state");
+        let state = Disposition::ALL
             .into_iter()
             .find(named)
-            .unwrap_or(FindingState::Open);
+            .unwrap_or(Disposition::Open);
         let kind = Kind::named(frame.param("kind"));
         let text = frame.param("text").trim().to_lowercase();
 
@@ -82,7 +82,7 @@ impl FindingList {
         };
         let mut findings: Vec<_> = store.all().filter(matches_filter).collect();
 
-        let link = |state: FindingState, page: &str| {
+        let link = |state: Disposition, page: &str| {
             let params = [
                 ("kind", frame.param("kind")),
                 ("text", &text),
@@ -91,7 +91,7 @@ impl FindingList {
             ];
             frame.link(&url("/findings", &params))
         };
-        let states = FindingState::ALL.map(|state| {
+        let states = Disposition::ALL.map(|state| {
             let count = findings
                 .iter()
                 .filter(|status| status.state() == state)
@@ -129,7 +129,7 @@ fn mentions(status: &FindingStatus<'_>, text: &str) -> bool {
     let names = [
         facts.case.as_deref(),
         model.as_deref(),
-        status.life.owner,
+        status.lifecycle.owner,
         Some(&facts.summary),
     ];
     names
