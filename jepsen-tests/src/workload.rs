@@ -120,15 +120,16 @@ pub fn start_with(name: &str, clients: &[Client], workers_each: usize, task: Tas
 impl Workload for NamedResults {
     type Answer = Acknowledged;
 
-    async fn round(&self, turn: RoundContext<'_, Acknowledged>) -> anyhow::Result<()> {
-        let client = turn.client;
-        let name = format!("{}/{}/{}", self.name, turn.worker, turn.round);
+    async fn round(&self, context: RoundContext<'_, Acknowledged>) -> anyhow::Result<()> {
+        let client = context.client;
+        let name = format!("{}/{}/{}", self.name, context.worker, context.round);
         let mut acknowledge = |id: Option<RequestId>, kind| {
             let id = id.context("a response has no request ID")?;
             let name = name.clone();
-            turn.answers.push(Acknowledged { id, kind, name });
+            context.answers.push(Acknowledged { id, kind, name });
             anyhow::Ok(())
         };
+
         let output = match &self.task {
             Task::Named => name.as_bytes(),
             Task::Output(output) => output,
@@ -143,10 +144,12 @@ impl Workload for NamedResults {
                 return Ok(());
             }
         };
+
         let fields = fields(&name);
         let options = SetOptions::default();
         let attested = client.set(&fields, output, TTL, options).await?;
         acknowledge(attested.recorded.entry.request_id, RequestKind::Set)?;
+
         match client.get(&fields, GetOptions::default()).await? {
             Lookup::Hit(verified) => {
                 ensure!(verified.value()[..] == *output, "wrong value");

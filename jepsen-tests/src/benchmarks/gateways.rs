@@ -39,11 +39,15 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let own = std::env::current_exe()?;
+    let this_program = std::env::current_exe()?;
     let candor = arguments.candor.clone();
-    let candor = candor.unwrap_or_else(|| own.with_file_name("candor"));
-    let cluster = Setup::new(&own).default_timers().bootstrap().await?;
+    let candor = candor.unwrap_or_else(|| this_program.with_file_name("candor"));
+    let cluster = Setup::new(&this_program)
+        .default_timers()
+        .bootstrap()
+        .await?;
     let folder = tempfile::tempdir()?;
+
     let model = free_address()?;
     let response = MockResponse {
         prompt: String::new(),
@@ -53,6 +57,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         tokens: (12, 11),
     };
     let upstream_task = tokio::spawn(candor_mock_upstream::serve(model, vec![response]));
+
     let mut proxies = vec![gateway(&candor, &cluster, &folder, model)?];
     if let Some(program) = &arguments.litellm {
         proxies.push(litellm(program, &folder, model)?);
@@ -69,6 +74,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }),
         pids,
     };
+
     let mut systems = vec![system(
         "the model alone",
         format!("http://{model}/v1"),
@@ -77,7 +83,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     )];
     for proxy in &proxies {
         proxy.wait(&http).await?;
-        let pids = |with: &[u32]| [&[proxy.child.id()], with].concat();
+        let pids = |others: &[u32]| [&[proxy.child.id()], others].concat();
         let base = |route: &str| format!("http://{}{route}", proxy.address);
         if proxy.name == "LiteLLM" {
             systems.push(system("LiteLLM", base("/v1"), Kind::Fresh, pids(&[])));
@@ -126,12 +132,11 @@ impl Proxy {
         address: SocketAddr,
         command: &mut Command,
     ) -> anyhow::Result<Self> {
-        let quiet = command
+        let child = command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .process_group(0);
-        let child = quiet
+            .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {name}"))?;
         Ok(Self {
@@ -142,10 +147,9 @@ impl Proxy {
     }
 
     async fn wait(&self, http: &reqwest::Client) -> anyhow::Result<()> {
-        let (started_at, url) = (
-            Instant::now(),
-            format!("http://{}/v1/chat/completions", self.address),
-        );
+        let started_at = Instant::now();
+        let url = format!("http://{}/v1/chat/completions", self.address);
+
         let is_ready = async || {
             let sent = http
                 .post(&url)
@@ -155,6 +159,7 @@ impl Proxy {
                 .await;
             sent.is_ok_and(|response| response.status().is_success())
         };
+
         while !is_ready().await {
             ensure!(
                 started_at.elapsed() < WAIT_TIMEOUT,
@@ -257,6 +262,7 @@ impl Call for ChatRequests {
                 .body(body(&prompt))
                 .send()
                 .await?;
+
             let status = response.status();
             let text = response.text().await?;
             ensure!(status.is_success(), "{status}: {text}");

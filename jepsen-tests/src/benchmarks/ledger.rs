@@ -25,6 +25,8 @@ use candor_node::data::store::{Ledger, MarkerWriter, Opened};
 use candor_node::env::real::RealDisk;
 use clap::{Args, ValueEnum};
 
+use super::scatter;
+
 const ORIGIN: &str = "log.example/measured";
 const NODES: [u64; 3] = [1, 2, 3];
 /// Operations in one command.
@@ -67,6 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let started = Instant::now();
     fs::create_dir_all(&arguments.folder)?;
     let mut log = Log::open(arguments)?;
+
     let mut commands = 0;
     log.command(&[Item::Genesis(Box::new(log.genesis()))], true)?;
     while log.ledger.size().0 < arguments.entries {
@@ -74,13 +77,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let items: anyhow::Result<Vec<_>> =
             numbers.map(|at| log.item(arguments.workload, at)).collect();
         commands += 1;
-        let closes = commands % arguments.commands_per_seal == 0;
-        log.command(&items?, closes)?;
+        let ends_with_seal = commands % arguments.commands_per_seal == 0;
+        log.command(&items?, ends_with_seal)?;
     }
 
     log.command(&[], true)?;
     let draft = log.ledger.draft_marker(None, None, TreeSize(0));
     log.markers.write(draft)?;
+
     println!(
         "{} entries in {:.0?}: candor-audit ledger {folder} --trust {folder}/policy",
         log.ledger.size(),
@@ -111,7 +115,11 @@ impl Log {
             .map(cosigner)
             .into_iter()
             .collect::<Result<Vec<_>, _>>()?;
-        let members: Vec<_> = cosigners.iter().map(|c| c.public().clone()).collect();
+
+        let members: Vec<_> = cosigners
+            .iter()
+            .map(|cosigner| cosigner.public().clone())
+            .collect();
         let policy = Policy::text_for_cluster(keys.key_set(), &members)?;
         fs::write(arguments.folder.join("policy"), policy)?;
 
@@ -122,6 +130,7 @@ impl Log {
             ledger.size() == TreeSize(0),
             "the directory already contains a ledger"
         );
+
         Ok(Self {
             keys,
             cosigners,
@@ -137,19 +146,21 @@ impl Log {
         })
     }
 
-    fn command(&mut self, items: &[Item], closes: bool) -> anyhow::Result<()> {
+    fn command(&mut self, items: &[Item], ends_with_seal: bool) -> anyhow::Result<()> {
         let stamp = Stamp {
             time: self.now,
             seed: sha3_256(&self.now.0.to_be_bytes()),
             rules: self.rules,
         };
-        let ruling = decide(&self.state, &stamp, items, closes)?;
+        let ruling = decide(&self.state, &stamp, items, ends_with_seal)?;
+
         let lines: Vec<_> = ruling.entries.iter().map(|(_, line)| line).collect();
         self.ledger.append(&lines)?;
         self.state.apply(&ruling.changes);
         if let Some(seal) = ruling.seal {
             self.keep_checkpoint(seal.size)?;
         }
+
         self.now = self.now.plus_millis(COMMAND_MS);
         Ok(())
     }
@@ -168,7 +179,7 @@ impl Log {
         Ok(())
     }
 
-    fn item(&self, mix: OperationMix, at: u64) -> anyhow::Result<Item> {
+    fn item(&self, mix: OperationMix, number: u64) -> anyhow::Result<Item> {
         let get = |subject| {
             let fingerprint = fields(subject)?.fingerprint();
             let semantic = None;
@@ -177,21 +188,25 @@ impl Log {
                 semantic,
             }))
         };
-        let group = at / 10;
-        let part = at % 10;
+
+        // In the mixed workload, each group of ten operations misses two new results, sets them,
+        // and then hits six earlier ones.
+        let group = number / 10;
+        let part = number % 10;
         let operation = match (mix, part) {
-            (OperationMix::New, _) => get(at)?,
-            (OperationMix::Known, _) if at.is_multiple_of(1_000) => set(at)?,
-            (OperationMix::Known, _) => get(spread(at) % (at / 1_000 + 1) * 1_000)?,
-            (OperationMix::Records, _) => record(at),
+            (OperationMix::New, _) => get(number)?,
+            (OperationMix::Known, _) if number.is_multiple_of(1_000) => set(number)?,
+            (OperationMix::Known, _) => get(scatter(number) % (number / 1_000 + 1) * 1_000)?,
+            (OperationMix::Records, _) => record(number),
             (OperationMix::Mixed, 0 | 1) => get(2 * group + part)?,
             (OperationMix::Mixed, 2 | 3) => set(2 * group + part - 2)?,
-            (OperationMix::Mixed, _) => get(spread(at) % (2 * group + 2))?,
+            (OperationMix::Mixed, _) => get(scatter(number) % (2 * group + 2))?,
         };
+
         Ok(Item::Client(Request {
             tenant: "acme".to_owned(),
             actor: "service-a".to_owned(),
-            request_id: request_id(self.now, at)?,
+            request_id: request_id(self.now, number)?,
             operation,
         }))
     }
@@ -212,11 +227,6 @@ impl Log {
             former: None,
         }
     }
-}
-
-/// Scatters consecutive numbers, to spread lookups over all existing results.
-fn spread(at: u64) -> u64 {
-    at.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 fn set(subject: u64) -> anyhow::Result<Operation> {
@@ -252,6 +262,7 @@ fn record(number: u64) -> Operation {
         ("tokens", tokens.into()),
         ("trace_id", format!("trace-{number}").into()),
     ]);
+
     let content = |role: &str| {
         let content = Content {
             digest: digest(role).bytes,
@@ -260,6 +271,7 @@ fn record(number: u64) -> Operation {
         };
         (role.to_owned(), content)
     };
+
     Operation::AddRecord(Box::new(AddRecord {
         subject: Subject::Decision(format!("loan-{number}")),
         kind: "inference".to_owned(),
@@ -277,6 +289,7 @@ fn fields(subject: u64) -> anyhow::Result<FingerprintFields> {
 fn request_id(time: Micros, number: u64) -> anyhow::Result<RequestId> {
     let millis = u128::from(time.as_millis());
     let number = u128::from(number);
+    // RFC 9562: 48 bits of time, the version, the variant, and the counter as the random bits.
     let id = (millis << 80) | (0x7 << 76) | (0b10 << 62) | number;
     RequestId::from_bytes(id.to_be_bytes()).context("a request id")
 }

@@ -62,6 +62,11 @@ impl Benchmark {
     }
 }
 
+/// Scatters consecutive numbers (Fibonacci hashing), to spread lookups over all existing results.
+fn scatter(number: u64) -> u64 {
+    number.wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
 /// Returns the fingerprint fields of result `number` in the key space `lane`.
 fn fields(lane: &str, number: impl std::fmt::Display) -> FingerprintFields {
     let prompt = TaggedDigest::sha3(sha3_256(format!("{lane}/{number}").as_bytes()));

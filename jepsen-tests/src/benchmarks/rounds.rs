@@ -100,13 +100,13 @@ impl Sizing {
         let mut measurements = Measurements::new();
         for round in 1..=self.rounds {
             for &clients in &self.clients {
-                for (at, system) in systems.iter().enumerate() {
+                for (index, system) in systems.iter().enumerate() {
                     wait_until_idle(systems).await?;
                     let measurement = measurement(system, clients, self.seconds).await;
                     let measurement = measurement
                         .with_context(|| format!("{}, {clients} clients", system.name))?;
                     measurements
-                        .entry((at, clients))
+                        .entry((index, clients))
                         .or_default()
                         .push(measurement);
                 }
@@ -131,17 +131,18 @@ fn write(path: &Path, rows: &[Value]) -> anyhow::Result<()> {
 /// Waits until all servers are idle, so that no measurement pays for the previous one. A gateway
 /// responds before its records reach the ledger.
 async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
-    let used = || {
+    let cpu_times = || {
         systems
             .iter()
             .map(System::cpu_ms)
             .collect::<Result<Vec<_>, _>>()
     };
+
     let started_at = Instant::now();
-    let mut before = used()?;
+    let mut before = cpu_times()?;
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
-        let now = used()?;
+        let now = cpu_times()?;
         if now
             .iter()
             .zip(&before)
@@ -159,8 +160,9 @@ async fn wait_until_idle(systems: &[System]) -> anyhow::Result<()> {
 }
 
 async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::Result<Measurement> {
-    let cpu = system.cpu_ms()?;
+    let cpu_before = system.cpu_ms()?;
     let started_at = Instant::now();
+
     let mut workers = Workers::default();
     for worker in 0..clients {
         let stop = workers.stop();
@@ -181,24 +183,25 @@ async fn measurement(system: &System, clients: usize, seconds: u64) -> anyhow::R
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     let samples: Vec<_> = workers.finish().await?.into_iter().flatten().collect();
     let elapsed = started_at.elapsed().as_secs_f64();
+
     let done: u32 = samples.iter().map(|(_, done)| done).sum();
-    let mut sorted: Vec<Duration> = samples.iter().map(|(samples, _)| *samples).collect();
+    let mut sorted: Vec<Duration> = samples.iter().map(|(latency, _)| *latency).collect();
     sorted.sort_unstable();
-    let at = |percent| percentile(&sorted, percent).as_secs_f64() * 1e3;
+    let percentile_ms = |percent| percentile(&sorted, percent).as_secs_f64() * 1e3;
     let done = f64::from(done);
     Ok(Measurement {
         rate: done / elapsed,
-        p50_ms: at(50),
-        p99_ms: at(99),
-        cpu_ms: (system.cpu_ms()? - cpu) * 1e3 / done.max(1.0),
+        p50_ms: percentile_ms(50),
+        p99_ms: percentile_ms(99),
+        cpu_ms: (system.cpu_ms()? - cpu_before) * 1e3 / done.max(1.0),
     })
 }
 
 /// Computes the medians, and their ratios to the baseline with the same number of clients.
 fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> Vec<Value> {
-    let of = |at: usize, clients: usize| {
+    let medians = |index: usize, clients: usize| {
         let measurements = measurements
-            .get(&(at, clients))
+            .get(&(index, clients))
             .map_or(&[][..], Vec::as_slice);
         let median = |value: fn(&Measurement) -> f64| {
             let mut sorted: Vec<f64> = measurements.iter().map(value).collect();
@@ -212,14 +215,16 @@ fn rows(systems: &[System], clients: &[usize], measurements: &Measurements) -> V
             median(|measurement| measurement.cpu_ms),
         ]
     };
+
     let mut rows = Vec::new();
     for &clients in clients {
         let mut baseline = None;
-        for (at, system) in systems.iter().enumerate() {
+        for (index, system) in systems.iter().enumerate() {
             if system.is_baseline {
-                baseline = Some(of(at, clients));
+                baseline = Some(medians(index, clients));
             }
-            let [rate, p50, p99, cpu] = of(at, clients);
+
+            let [rate, p50, p99, cpu] = medians(index, clients);
             let ratio = baseline.map(|[other, ..]| rate / other);
             let p50_ratio = baseline.map(|[_, other, ..]| p50 / other);
             rows.push(json!({
@@ -241,6 +246,7 @@ fn print(rows: &[Value], systems: &[System]) {
              1,000 |"
     );
     println!("| --- | --- | --- | --- | --- | --- | --- |");
+
     for row in rows {
         let value = |name: &str| row.get(name).and_then(Value::as_f64);
         let text = |name: &str| row.get(name).and_then(Value::as_str).unwrap_or_default();

@@ -52,8 +52,11 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         memory_bytes: arguments.memory_mib << 20,
     };
     let sections = format!("\n[state]\nmemory_bytes = {}\n", config.memory_bytes);
-    let program = arguments.program.clone();
-    let mut setup = Setup::new(program.map_or_else(std::env::current_exe, Ok)?)
+    let program = match &arguments.program {
+        Some(program) => program.clone(),
+        None => std::env::current_exe()?,
+    };
+    let mut setup = Setup::new(program)
         .nodes(1)
         .default_timers()
         .sections(&sections);
@@ -63,6 +66,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
     let mut cluster = setup.bootstrap().await?;
     cluster.stop(NODE).await?;
+
     let mut rows = Vec::new();
     let mut grown = 0;
     for subjects in &arguments.subjects {
@@ -70,6 +74,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             *subjects >= grown,
             "`--subjects` must be in ascending order"
         );
+
         let parts = state::open_all(&cluster.folder(NODE), &config)?;
         let print_progress = |until| {
             println!("{until} subjects");
@@ -96,6 +101,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
 async fn measure(cluster: &mut Cluster, subjects: u64) -> anyhow::Result<String> {
     let clean = measure_start(cluster).await?;
+
     let client = cluster.client("service-a")?;
     for batch in 0..BATCHES {
         let numbers = batch * BATCH..(batch + 1) * BATCH;
@@ -108,6 +114,7 @@ async fn measure(cluster: &mut Cluster, subjects: u64) -> anyhow::Result<String>
     let [p50, p99] = lifecycles(&client, subjects).await?;
     let max = peak_mib(cluster)?;
     cluster.stop(NODE).await?;
+
     Ok(format!(
         "| {subjects} | {clean:.1?} | {killed:.1?} | {max} MiB | {p50:.1?}, {p99:.1?} |"
     ))
@@ -132,17 +139,18 @@ async fn measure_start(cluster: &mut Cluster) -> anyhow::Result<Duration> {
 }
 
 async fn lifecycles(client: &Client, subjects: u64) -> anyhow::Result<[Duration; 2]> {
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for at in 0..LIFECYCLES {
-        let subject = at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
+        let subject = super::scatter(at) % subjects.max(1);
         let subject = state::fingerprint(subject)?.to_string();
         let started_at = Instant::now();
         let trail = client.auditlog(&subject).await?;
-        took.push(started_at.elapsed());
+        latencies.push(started_at.elapsed());
         ensure!(!trail.entries.is_empty(), "a subject has no entries");
     }
-    took.sort_unstable();
-    Ok([50, 99].map(|percent| percentile(&took, percent)))
+
+    latencies.sort_unstable();
+    Ok([50, 99].map(|percent| percentile(&latencies, percent)))
 }
 
 /// Returns the peak memory of the node's process so far.

@@ -132,7 +132,8 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
     let started = Instant::now();
     let mut at_three_millions = None;
     let from = subjects_in(parts.0.size());
-    let fold = grow_by(parts, from..arguments.subjects, |until| {
+
+    let shared_state = grow_by(parts, from..arguments.subjects, |until| {
         let rss = rss_mib()?;
         let rate = per_second(until - from, started.elapsed());
         println!(
@@ -145,6 +146,7 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
+
     let rss = rss_mib()?;
     println!(
         "{} subjects: {rss} MiB resident at the end",
@@ -162,27 +164,28 @@ fn grow(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
         "state on disk: {} bytes per subject",
         bytes / arguments.subjects.max(1)
     );
-    latencies(&fold, arguments.subjects, fingerprint)?;
+    latencies(&shared_state, arguments.subjects, fingerprint)?;
     println!("{GROWN}");
     std::thread::sleep(Duration::from_hours(1));
     Ok(())
 }
 
-/// Looks up each subject once and persists the ledger and state as a node does. Calls `million`
+/// Looks up each subject once and persists the ledger and state as a node does. Calls `on_million`
 /// with the count after every million subjects.
 pub(crate) fn grow_by(
-    (mut ledger, markers, fold): Parts,
+    (mut ledger, markers, shared_state): Parts,
     subjects: Range<u64>,
-    mut million: impl FnMut(u64) -> anyhow::Result<()>,
+    mut on_million: impl FnMut(u64) -> anyhow::Result<()>,
 ) -> anyhow::Result<SharedState> {
     let newest = markers.newest().clone();
     let draft = |ledger: &Ledger<RealDisk>| {
         let membership = newest.membership.clone();
         ledger.draft_marker(newest.last_applied, membership, newest.sealed)
     };
-    let log = rules::log(&*fold.read())?;
+    let log = rules::log(&*shared_state.read())?;
     let (from, rules) = log.map_or((START, RULES_V1), |log| (log.time, log.rules));
-    let (sender, lane) = marker_lane(markers, fold.clone());
+    let (sender, writer) = spawn_marker_writer(markers, shared_state.clone());
+
     let mut next = subjects.start;
     let mut command = 0_u64;
     while next < subjects.end {
@@ -191,32 +194,33 @@ pub(crate) fn grow_by(
             rules,
             ..stamp(from, next)
         };
-        apply(&mut ledger, &fold, &stamp, next..until)?;
+        apply(&mut ledger, &shared_state, &stamp, next..until)?;
         if next / 1_000_000 != until / 1_000_000 {
-            million(until)?;
+            on_million(until)?;
         }
 
         next = until;
         command += 1;
-        if command.is_multiple_of(MARKER_EVERY) || fold.read().needs_flush() {
-            sender.send((draft(&ledger), fold.cut()))?;
-            while fold.read().is_full() {
+        if command.is_multiple_of(MARKER_EVERY) || shared_state.read().needs_flush() {
+            sender.send((draft(&ledger), shared_state.cut()))?;
+            while shared_state.read().is_full() {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
     }
 
-    sender.send((draft(&ledger), fold.cut()))?;
+    sender.send((draft(&ledger), shared_state.cut()))?;
     drop(sender);
-    lane.join()
+    writer
+        .join()
         .map_err(|_| anyhow::anyhow!("the marker lane panicked"))??;
-    Ok(fold)
+    Ok(shared_state)
 }
 
 fn open(arguments: &Arguments, folder: &Path) -> anyhow::Result<()> {
-    let (ledger, _, fold) = arguments.open(folder)?;
+    let (ledger, _, shared_state) = arguments.open(folder)?;
     let subjects = subjects_in(ledger.size());
-    latencies(&fold, subjects, fingerprint)?;
+    latencies(&shared_state, subjects, fingerprint)?;
     println!(
         "{subjects} subjects: {} MiB resident after that",
         rss_mib()?
@@ -256,6 +260,7 @@ pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<P
     } = Ledger::open(disk.clone())?;
     let (engine, limits) = state::engine_in(&disk, config);
     let (state, origin) = state::open(engine.as_ref(), limits, &ledger.reader(), &marker)?;
+
     println!(
         "opened at {} entries in {:.1?}: {origin:?}, {} MiB resident",
         marker.size,
@@ -265,27 +270,27 @@ pub(crate) fn open_all(folder: &Path, config: &StateSection) -> anyhow::Result<P
     Ok((ledger, markers, SharedState::new(state, engine)))
 }
 
-type Lane = std::thread::JoinHandle<anyhow::Result<()>>;
+type WriterThread = std::thread::JoinHandle<anyhow::Result<()>>;
 
 /// Spawns a thread that writes markers and persists the state in the background, as a node does.
-fn marker_lane(
+fn spawn_marker_writer(
     mut markers: MarkerWriter<RealDisk>,
-    fold: SharedState,
-) -> (mpsc::Sender<(MarkerDraft, Cut)>, Lane) {
+    shared_state: SharedState,
+) -> (mpsc::Sender<(MarkerDraft, Cut)>, WriterThread) {
     let (sender, receiver) = mpsc::channel();
-    let lane = std::thread::spawn(move || {
+    let writer = std::thread::spawn(move || {
         for (draft, cut) in receiver {
             let durable = markers.write(draft)?.size;
-            fold.keep(&cut, durable)?;
+            shared_state.keep(&cut, durable)?;
         }
         Ok(())
     });
-    (sender, lane)
+    (sender, writer)
 }
 
 fn apply(
     ledger: &mut Ledger<RealDisk>,
-    fold: &SharedState,
+    shared_state: &SharedState,
     stamp: &Stamp,
     subjects: Range<u64>,
 ) -> anyhow::Result<()> {
@@ -297,7 +302,8 @@ fn apply(
     for subject in subjects {
         items.push(get(subject, fingerprint, stamp.time)?);
     }
-    let decision = decide(&*fold.read(), stamp, &items, false)?;
+
+    let decision = decide(&*shared_state.read(), stamp, &items, false)?;
     ensure!(
         decision.entries.len() == items.len(),
         "a lookup was refused"
@@ -305,44 +311,46 @@ fn apply(
 
     let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
     ledger.append(&lines)?;
-    fold.apply(&decision.changes)?;
+    shared_state.apply(&decision.changes)?;
     Ok(())
 }
 
 /// Measures `decide` with one operation per command, on cold, hot and new subjects.
 pub(crate) fn latencies(
-    fold: &SharedState,
+    shared_state: &SharedState,
     subjects: u64,
     fingerprint_of: impl Fn(u64) -> anyhow::Result<Fingerprint>,
 ) -> anyhow::Result<()> {
-    let spread = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
+    let spread = |at: u64| super::scatter(at) % subjects.max(1);
     let cases: [(&str, &dyn Fn(u64) -> u64); 3] = [
         ("cold (any subject)", &spread),
         ("hot (100 subjects)", &|at| spread(at % 100)),
         ("never seen", &|at| u64::MAX / 2 + at),
     ];
-    for (name, which) in cases {
-        let mut took = Vec::new();
+
+    for (name, choose_subject) in cases {
+        let mut durations = Vec::new();
         for at in 0..LOOKUPS {
             let stamp = stamp(START, subjects + at);
-            let items = [get(which(at), &fingerprint_of, stamp.time)?];
-            let view = fold.read();
+            let items = [get(choose_subject(at), &fingerprint_of, stamp.time)?];
+            let view = shared_state.read();
             let started = Instant::now();
             decide(&*view, &stamp, &items, false)?;
-            took.push(started.elapsed());
+            durations.push(started.elapsed());
         }
 
-        took.sort_unstable();
-        let at = |part: usize| {
-            took.get(took.len() * part / 1_000)
+        durations.sort_unstable();
+        let quantile = |per_mille: usize| {
+            durations
+                .get(durations.len() * per_mille / 1_000)
                 .copied()
                 .unwrap_or_default()
         };
         println!(
             "decide, {name}: p50 {:.1?}, p99 {:.1?}, p99.9 {:.1?}",
-            at(500),
-            at(990),
-            at(999)
+            quantile(500),
+            quantile(990),
+            quantile(999)
         );
     }
     Ok(())
@@ -366,6 +374,7 @@ fn get(
     fingerprint_of: impl Fn(u64) -> anyhow::Result<Fingerprint>,
     now: Micros,
 ) -> anyhow::Result<Item> {
+    // A UUIDv7: six bytes of time, the subject as the random bits, then the version and variant.
     let mut id = [0; 16];
     let millis = now.as_millis().to_be_bytes();
     for (to, from) in id.iter_mut().zip(millis.iter().skip(2)) {
@@ -375,8 +384,8 @@ fn get(
     for (to, from) in id.iter_mut().skip(8).zip(subject.to_be_bytes()) {
         *to = from;
     }
-    for (place, bits) in [(6, 0x70), (8, 0x80)] {
-        if let Some(byte) = id.get_mut(place) {
+    for (index, bits) in [(6, 0x70), (8, 0x80)] {
+        if let Some(byte) = id.get_mut(index) {
             *byte = bits;
         }
     }

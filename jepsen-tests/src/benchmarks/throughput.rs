@@ -42,16 +42,16 @@ pub struct Arguments {
 }
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let own = match arguments.config {
+    let own_cluster = match arguments.config {
         Some(_) => None,
         None => Some(Setup::new(std::env::current_exe()?).bootstrap().await?),
     };
-    if let Some(cluster) = &own {
+    if let Some(cluster) = &own_cluster {
         let rate = disk_rate(cluster.root())?;
         println!("raw disk: {rate:.0} sequential 4 KiB appends with fdatasync per second");
     }
 
-    let clients = clients(arguments, own.as_ref())?;
+    let clients = clients(arguments, own_cluster.as_ref())?;
     let value = vec![b'x'; arguments.value_bytes];
     let first = clients.first().context("there is no client")?;
     for number in 0..RESULTS {
@@ -67,10 +67,11 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         );
         let mut base = None;
         for &count in &arguments.clients {
-            let before = Written::by(own.as_ref()).await?;
+            let before = WriteCounters::read(own_cluster.as_ref()).await?;
             let measurement =
                 measurement(&clients, count, arguments.seconds, value.clone()).await?;
-            let after = Written::by(own.as_ref()).await?;
+            let after = WriteCounters::read(own_cluster.as_ref()).await?;
+
             let ratio = measurement.rate / *base.get_or_insert(measurement.rate);
             let written = before
                 .zip(after)
@@ -95,20 +96,20 @@ struct Measurement {
 }
 
 impl Measurement {
-    fn print(&self, clients: usize, ratio: f64, written: Option<&Written>) {
-        let at = |percent| percentile(&self.sorted, percent).as_secs_f64() * 1e3;
+    fn print(&self, clients: usize, ratio: f64, written: Option<&WriteCounters>) {
+        let percentile_ms = |percent| percentile(&self.sorted, percent).as_secs_f64() * 1e3;
         println!(
             "{clients:>8} {:>9.0} {:>8.2} {:>8.2} {ratio:>8.2}  {}",
             self.rate,
-            at(50),
-            at(99),
+            percentile_ms(50),
+            percentile_ms(99),
             written.map_or(String::new(), |written| written.per(self.done))
         );
     }
 }
 
 /// One node's write counters since it started, and the sizes of its directories.
-struct Written {
+struct WriteCounters {
     syncs: u64,
     entries: u64,
     seals: u64,
@@ -119,9 +120,9 @@ struct Written {
     log: u64,
 }
 
-impl Written {
+impl WriteCounters {
     /// Reads them from the leader, which writes the most. Returns `None` for an external cluster.
-    async fn by(cluster: Option<&Cluster>) -> anyhow::Result<Option<Self>> {
+    async fn read(cluster: Option<&Cluster>) -> anyhow::Result<Option<Self>> {
         let Some(cluster) = cluster else {
             return Ok(None);
         };
@@ -155,17 +156,17 @@ impl Written {
     }
 
     fn per(&self, operations: u64) -> String {
-        let each = |bytes: u64, count: u64| bytes / count.max(1);
+        let average = |bytes: u64, count: u64| bytes / count.max(1);
         format!(
             "{} syncs per 1,000; per entry {} B, {} B tree; {} B per seal ({} seals); per \
                  operation {} B values, {} B raft log",
-            each(self.syncs * 1_000, operations),
-            each(self.lines, self.entries),
-            each(self.tree, self.entries),
-            each(self.notes, self.seals),
+            average(self.syncs * 1_000, operations),
+            average(self.lines, self.entries),
+            average(self.tree, self.entries),
+            average(self.notes, self.seals),
             self.seals,
-            each(self.values, operations),
-            each(self.log, operations)
+            average(self.values, operations),
+            average(self.log, operations)
         )
     }
 }
@@ -179,6 +180,7 @@ async fn measurement(
     let started_at = Instant::now();
     let load = Load::start(clients, count, Calls { value, started_at });
     tokio::time::sleep(Duration::from_secs(seconds)).await;
+
     let failed = load.failed_rounds();
     let mut sorted = load.finish().await?;
     let elapsed = started_at.elapsed().as_secs_f64();
@@ -193,12 +195,13 @@ async fn measurement(
 impl Workload for Calls {
     type Answer = Duration;
 
-    async fn round(&self, turn: RoundContext<'_, Duration>) -> anyhow::Result<()> {
-        let client = turn.client;
-        let begun = Instant::now();
-        let number = turn.worker + turn.round;
+    async fn round(&self, context: RoundContext<'_, Duration>) -> anyhow::Result<()> {
+        let client = context.client;
+        let started_at = Instant::now();
+        let number = context.worker + context.round;
+
         if let Some(value) = &self.value {
-            let lane = format!("lane-{}-{:?}", turn.worker, self.started_at);
+            let lane = format!("lane-{}-{:?}", context.worker, self.started_at);
             client
                 .set_attested(&fields(&lane, number), value, TTL)
                 .await?;
@@ -207,7 +210,8 @@ impl Workload for Calls {
             let result: Option<Vec<u8>> = client.get_verified(&request).await?;
             anyhow::ensure!(result.is_some(), "a result that was set is missing");
         }
-        turn.answers.push(begun.elapsed());
+
+        context.answers.push(started_at.elapsed());
         Ok(())
     }
 }
@@ -216,7 +220,7 @@ impl Workload for Calls {
 /// forwarded.
 fn clients(arguments: &Arguments, cluster: Option<&Cluster>) -> anyhow::Result<Vec<Client>> {
     let max = arguments.clients.iter().copied().max().unwrap_or(1);
-    let one = |number: usize| match (&arguments.config, cluster) {
+    let connect = |number: usize| match (&arguments.config, cluster) {
         (Some(config), _) => {
             Client::from_config(config).with_context(|| format!("`{}`", config.display()))
         }
@@ -227,7 +231,7 @@ fn clients(arguments: &Arguments, cluster: Option<&Cluster>) -> anyhow::Result<V
         }
         (None, None) => anyhow::bail!("no cluster to measure"),
     };
-    (0..max.min(CONNECTIONS_MAX)).map(one).collect()
+    (0..max.min(CONNECTIONS_MAX)).map(connect).collect()
 }
 
 /// Measures the raw rate of synced appends per second in a directory.
@@ -239,6 +243,7 @@ fn disk_rate(folder: &Path) -> anyhow::Result<f64> {
         file.write_all(&DISK_BLOCK)?;
         file.sync_data()?;
     }
+
     let taken = started.elapsed().as_secs_f64();
     std::fs::remove_file(&path)?;
     Ok(f64::from(DISK_WRITES) / taken)

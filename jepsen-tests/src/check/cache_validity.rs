@@ -88,9 +88,15 @@ impl<'a> KeyHistory<'a> {
             }
             (Invocation::Reinstate { output, .. }, None | Some(OpResult::Reinstated { .. })) => {
                 // An unknown reinstatement may take effect at any time.
-                let ended = completed.filter(|_| result.is_some()).unwrap_or(u64::MAX);
-                let those = self.reinstated.entry(output).or_default();
-                those.put(invoked, ended);
+                let ended = if result.is_some() {
+                    completed.unwrap_or(u64::MAX)
+                } else {
+                    u64::MAX
+                };
+                self.reinstated
+                    .entry(output)
+                    .or_default()
+                    .put(invoked, ended);
             }
             (Invocation::Supersede { .. }, Some(OpResult::Superseded)) => {
                 let first = [self.superseded, completed].into_iter().flatten().min();
@@ -104,6 +110,7 @@ impl<'a> KeyHistory<'a> {
     fn violation(&self, hit: &Operation, output: &str) -> Option<String> {
         let invoked_at = hit.invoked_ns;
         let completed_at = hit.completed_ns.unwrap_or(u64::MAX);
+
         if self
             .set
             .get(output)
@@ -122,10 +129,14 @@ impl<'a> KeyHistory<'a> {
         let revoked = self
             .revoked
             .get(output)
-            .and_then(|item| item.before(invoked_at));
-        let back = self.reinstated.get(output);
-        let back = back.and_then(|back| back.upto(completed_at));
-        if let Some(since) = revoked.filter(|since| back < Some(*since)) {
+            .and_then(|revocations| revocations.before(invoked_at));
+        let reinstated = self
+            .reinstated
+            .get(output)
+            .and_then(|reinstatements| reinstatements.upto(completed_at));
+        if let Some(since) = revoked
+            && reinstated < Some(since)
+        {
             return Some(format!(
                 "it was revoked by an operation that was invoked at {} ms and completed earlier",
                 describe::millis(since)

@@ -22,9 +22,9 @@ pub(super) fn check(run: &Run) -> CheckResult {
         if chain.is_empty() {
             findings.violated(format!("node {node} has no entries"));
         }
-        walk(*node, chain, &mut findings);
+        check_links(*node, chain, &mut findings);
         compare(run, *node, chain, &mut findings);
-        ends(run, *node, chain, &mut findings);
+        check_length(run, *node, chain, &mut findings);
     }
 
     for (node, chain) in &run.left {
@@ -34,10 +34,12 @@ pub(super) fn check(run: &Run) -> CheckResult {
 }
 
 /// Checks each entry's position, link, time and ordinal within its lifecycle.
-fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
+fn check_links(node: u64, chain: &[Record], findings: &mut Findings) {
     let mut prev = FIRST_PREV.to_owned();
     let mut time_us = 0;
-    let mut ends: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
+    // The ordinal and the sequence number of each lifecycle's latest entry.
+    let mut last_by_lifecycle: BTreeMap<(&str, &str), (u64, u64)> = BTreeMap::new();
+
     for (seq, record) in (0_u64..).zip(chain) {
         findings.count_item();
         let here = || format!("node {node}, entry {seq}");
@@ -55,12 +57,13 @@ fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
         findings.require(time >= Some(time_us), || {
             format!("{}: time is missing or goes back", here())
         });
+
         let Some(lifecycle) = record.lifecycle() else {
             findings.violated(format!("{}: no tenant or no subject", here()));
             return;
         };
 
-        let last = ends.get(&lifecycle).copied();
+        let last = last_by_lifecycle.get(&lifecycle).copied();
         let n = last.map_or(1, |(n, _)| n + 1);
         let linked = record.int("n") == Some(n)
             && record.int_or_null("subject_prev") == Some(last.map(|(_, seq)| seq));
@@ -71,7 +74,8 @@ fn walk(node: u64, chain: &[Record], findings: &mut Findings) {
                 lifecycle.1
             )
         });
-        ends.insert(lifecycle, (n, seq));
+
+        last_by_lifecycle.insert(lifecycle, (n, seq));
         time_us = time.unwrap_or(time_us);
         prev = record.digest();
     }
@@ -83,7 +87,7 @@ fn compare(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
     let differs = chain
         .iter()
         .zip(ledger)
-        .position(|(one, other)| one.line != other.line);
+        .position(|(record, reference)| record.line != reference.line);
     if let Some(seq) = differs {
         findings.violated(format!(
             "entry {seq} of node {node} differs from that of another node: forked"
@@ -92,10 +96,10 @@ fn compare(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
 }
 
 /// The nodes were settled at the end, so no chain may be shorter than the longest.
-fn ends(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
-    let ends = chain.len();
+fn check_length(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
+    let length = chain.len();
     let longest = run.ledger().len();
-    findings.require(ends == longest, || {
-        format!("node {node} ends after {ends} entries, another after {longest}")
+    findings.require(length == longest, || {
+        format!("node {node} ends after {length} entries, another after {longest}")
     });
 }

@@ -23,11 +23,14 @@ pub(super) const NAME: &str = "checkpoints";
 pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
     let by_size = collect_by_size(run, &mut findings);
+
     let mut waiting = by_size.iter().peekable();
     let mut tree = Tree::default();
     for (size, record) in (1_u64..).zip(run.ledger()) {
         tree.push(leaf(record.line.as_bytes()));
-        while let Some((_, checkpoint)) = waiting.next_if(|(of, _)| **of == size) {
+        while let Some((_, checkpoint)) =
+            waiting.next_if(|(checkpoint_size, _)| **checkpoint_size == size)
+        {
             compare(checkpoint, record, tree.root(), &mut findings);
             let genesis = run.ledger().first();
             let origin = genesis.and_then(|genesis| genesis.body_str("origin"));
@@ -49,15 +52,16 @@ pub(super) fn check(run: &Run) -> CheckResult {
 /// Collects the observed checkpoints by size, and reports conflicting ones.
 fn collect_by_size(run: &Run, findings: &mut Findings) -> BTreeMap<u64, ParsedCheckpoint> {
     let mut by_size: BTreeMap<u64, ParsedCheckpoint> = BTreeMap::new();
-    let seen = run
+    let observed = run
         .checkpoints
         .iter()
-        .map(|seen| (format!("node {}", seen.node), seen.note.clone()));
-    let given = run.receipts.iter().filter_map(|given| {
-        let note = ParsedReceipt::read(&given.receipt)?.note;
-        Some((format!("the receipt of [{}]", given.index), note))
+        .map(|observed| (format!("node {}", observed.node), observed.note.clone()));
+    let issued = run.receipts.iter().filter_map(|issued| {
+        let note = ParsedReceipt::read(&issued.receipt)?.note;
+        Some((format!("the receipt of [{}]", issued.index), note))
     });
-    for (source, note) in seen.chain(given) {
+
+    for (source, note) in observed.chain(issued) {
         findings.count_item();
         let Some(checkpoint) = ParsedCheckpoint::read(&note) else {
             findings.violated(format!("the note from {source} is not a checkpoint"));
@@ -84,6 +88,7 @@ fn check_response_sizes(run: &Run, findings: &mut Findings) {
         let Some(size) = operation.response().and_then(|response| response.size) else {
             continue;
         };
+
         let last = size.checked_sub(1).and_then(|at| usize::try_from(at).ok());
         let last = last.and_then(|at| run.ledger().get(at));
         findings.require(last.is_some_and(|last| last.op() == "ledger.seal"), || {

@@ -14,28 +14,28 @@ pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
     let demands = &run.plan.demands;
     let mut ok = 0;
-    let mut by_f = BTreeMap::<F, u64>::new();
+    let mut by_function = BTreeMap::<F, u64>::new();
     for operation in run.all().iter().filter(|op| op.response().is_some()) {
         findings.count_item();
         ok += 1;
-        *by_f.entry(operation.invocation.f()).or_default() += 1;
+        *by_function.entry(operation.invocation.f()).or_default() += 1;
     }
 
-    let mut want = |label: &str, want: u64, got: u64| {
-        findings.require(got >= want, || {
-            format!("{got} responses {label}, but the plan requires {want}")
+    let mut require_responses = |label: &str, required: u64, actual: u64| {
+        findings.require(actual >= required, || {
+            format!("{actual} responses {label}, but the plan requires {required}")
         });
     };
-    want("in total", demands.ok, ok);
+    require_responses("in total", demands.ok, ok);
     for f in F::ALL {
-        let got = by_f.get(&f).copied().unwrap_or_default();
-        want(&format!("to `{}`", f.as_str()), demands.of(f), got);
+        let got = by_function.get(&f).copied().unwrap_or_default();
+        require_responses(&format!("to `{}`", f.as_str()), demands.of(f), got);
     }
 
     let during = during(run);
     for (fault, min) in &demands.ok_during {
         let got = during.get(&Some(fault.as_str()));
-        let got = got.map(|by_f| by_f.values().sum::<u64>());
+        let got = got.map(|by_function| by_function.values().sum::<u64>());
         match got {
             None => findings.violated(format!("fault `{fault}` never happened")),
             Some(got) => findings.require(got >= *min, || {
@@ -61,10 +61,13 @@ pub(super) fn check(run: &Run) -> CheckResult {
 pub(super) fn during(run: &Run) -> BTreeMap<Option<&str>, BTreeMap<F, u64>> {
     let mut active = ActiveFaults::default();
     let mut responses: BTreeMap<Option<&str>, BTreeMap<F, u64>> = BTreeMap::new();
-    let acknowledged = run.all().iter().filter(|op| op.response().is_some());
-    let acknowledged: BTreeMap<u64, F> = acknowledged
+    let acknowledged: BTreeMap<u64, F> = run
+        .all()
+        .iter()
+        .filter(|op| op.response().is_some())
         .map(|op| (op.index, op.invocation.f()))
         .collect();
+
     for event in &run.history.events {
         if let EventKind::Fault(fault) = &event.kind {
             active.apply(fault);

@@ -29,18 +29,19 @@ impl Coverage {
     /// Computes one run's coverage from its check results.
     pub fn of(run: &Run, check_results: &[CheckResult]) -> Self {
         let during = coverage::during(run);
-        let good = check_results
+        let passed = check_results
             .iter()
             .filter(|result| result.verdict == Verdict::True);
-        let counts: BTreeMap<String, u64> = good
+        let counts: BTreeMap<String, u64> = passed
             .map(|result| (result.checker.to_owned(), result.looked_at))
             .collect();
+
         let mut answers = BTreeMap::new();
-        for (fault, by_f) in &during {
-            let by_f = by_f
+        for (fault, by_function) in &during {
+            let by_function = by_function
                 .iter()
                 .map(|(f, count)| (f.as_str().to_owned(), *count));
-            answers.insert(fault.unwrap_or(NO_FAULT).to_owned(), by_f.collect());
+            answers.insert(fault.unwrap_or(NO_FAULT).to_owned(), by_function.collect());
         }
 
         let faults = during.keys().map(|fault| fault.unwrap_or(NO_FAULT));
@@ -74,16 +75,17 @@ impl Coverage {
         let mut holes = Vec::new();
         let names = || ALL.iter().map(|checker| checker.name);
         for fault in faults {
-            let none = |table: &BTreeMap<String, BTreeMap<String, u64>>, column: &str| {
+            let is_uncovered = |table: &BTreeMap<String, BTreeMap<String, u64>>, column: &str| {
                 table
                     .get(*fault)
                     .and_then(|row| row.get(column))
                     .is_none_or(|count| *count == 0)
             };
+
             let missing_operations = F::ALL.iter().map(|f| f.as_str());
             let missing_operations =
-                missing_operations.filter(|column| none(&self.answers, column));
-            let missing_checkers = names().filter(|column| none(&self.looked_at, column));
+                missing_operations.filter(|column| is_uncovered(&self.answers, column));
+            let missing_checkers = names().filter(|column| is_uncovered(&self.looked_at, column));
             holes.extend(
                 missing_operations
                     .chain(missing_checkers)
@@ -115,9 +117,11 @@ impl Coverage {
 
     fn tables(&self, command: &str) -> String {
         let mut text = format!("\n`{command}`: {} runs, all valid.\n", self.runs);
+
         let operations: Vec<&str> = F::ALL.iter().map(|f| f.as_str()).collect();
         text += "\nVerified responses to operations invoked during each fault:\n\n";
         table(&mut text, &operations, &self.answers);
+
         let checkers: Vec<&str> = ALL.iter().map(|checker| checker.name).collect();
         text += "\nItems checked in the runs that had each fault:\n\n";
         let mut rows = self.looked_at.values();

@@ -34,11 +34,12 @@ pub(super) fn check(run: &Run) -> CheckResult {
     for (id, records) in &requests {
         check_single_effect(id, records, &mut findings);
     }
-    responses(run.all(), &mut findings);
-    entries(&run.merged, &mut findings);
+
+    check_responses(run.all(), &mut findings);
+    check_distinct_entries(&run.merged, &mut findings);
     check_invocations(run.all(), &requests, &mut findings);
-    failures(run.all(), &requests, &mut findings);
-    phantoms(run.all(), &requests, &mut findings);
+    check_failures(run.all(), &requests, &mut findings);
+    check_phantoms(run.all(), &requests, &mut findings);
     findings.finish(NAME, "entries")
 }
 
@@ -63,6 +64,7 @@ fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
         if op.starts_with("ledger.") {
             continue;
         }
+
         findings.count_item();
         let is_known = run.plan.actors.iter().any(|known| known == actor);
         findings.require(is_known, || {
@@ -77,11 +79,11 @@ fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
 }
 
 fn check_single_effect(id: &str, records: &[&Record], findings: &mut Findings) {
-    let changes = records.iter().filter(|item| item.is_change()).count();
+    let changes = records.iter().filter(|record| record.is_change()).count();
     let seqs = || {
         records
             .iter()
-            .filter_map(|item| item.seq())
+            .filter_map(|record| record.seq())
             .collect::<Vec<_>>()
     };
     findings.require(changes <= 1, || {
@@ -91,8 +93,10 @@ fn check_single_effect(id: &str, records: &[&Record], findings: &mut Findings) {
         )
     });
 
-    let match_key = |record: &&&Record| record.invocation().as_ref().map(match_key_of);
-    let mut distinct: Vec<_> = records.iter().map(|record| match_key(&record)).collect();
+    let mut distinct: Vec<_> = records
+        .iter()
+        .map(|record| record.invocation().as_ref().map(match_key))
+        .collect();
     distinct.dedup();
     findings.require(distinct.len() == 1, || {
         format!(
@@ -103,24 +107,27 @@ fn check_single_effect(id: &str, records: &[&Record], findings: &mut Findings) {
 }
 
 /// Checks that all responses to a change with one ID refer to the same entry.
-fn responses(all: &[Operation], findings: &mut Findings) {
+fn check_responses(all: &[Operation], findings: &mut Findings) {
     let mut first_by_key: BTreeMap<&str, &Operation> = BTreeMap::new();
-    for operation in all.iter().filter(|one| one.invocation.f().is_change()) {
+    for operation in all.iter().filter(|op| op.invocation.f().is_change()) {
         let (Some(response), Some(id)) = (operation.response(), operation.request()) else {
             continue;
         };
+
         let first = *first_by_key.entry(id).or_insert(operation);
-        let same = first.response().is_some_and(|one| one.seq == response.seq);
+        let same = first
+            .response()
+            .is_some_and(|earlier| earlier.seq == response.seq);
         findings.require(same, || {
-            let one = describe::operation(first);
-            let other = describe::operation(operation);
-            format!("one request, two entries: {one} and {other}")
+            let first = describe::operation(first);
+            let second = describe::operation(operation);
+            format!("one request, two entries: {first} and {second}")
         });
     }
 }
 
 /// Checks that no two operations share an entry.
-fn entries(merged: &[Operation], findings: &mut Findings) {
+fn check_distinct_entries(merged: &[Operation], findings: &mut Findings) {
     let mut first_by_key: BTreeMap<u64, &Operation> = BTreeMap::new();
     for operation in merged.iter().filter(|op| op.invocation.f().makes_entry()) {
         let Some(response) = operation.response() else {
@@ -136,8 +143,8 @@ fn entries(merged: &[Operation], findings: &mut Findings) {
 
 /// Checks that every entry matches the operation with its ID, even if the outcome is unknown.
 fn check_invocations(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
-    let own = all.iter().filter(|op| op.invocation.f().makes_entry());
-    for operation in own.filter(|op| !matches!(op.outcome, Outcome::Failed(_))) {
+    let recording = all.iter().filter(|op| op.invocation.f().makes_entry());
+    for operation in recording.filter(|op| !matches!(op.outcome, Outcome::Failed(_))) {
         let records = operation.request().and_then(|id| requests.get(id));
         let mut others = records.into_iter().flatten();
         if let Some(other) = others.find(|record| !record.is_of(&operation.invocation)) {
@@ -150,17 +157,18 @@ fn check_invocations(all: &[Operation], requests: &Requests<'_>, findings: &mut 
     }
 }
 
-fn failures(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
-    let own = all.iter().filter(|op| op.invocation.f().makes_entry());
+fn check_failures(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
+    let recording = all.iter().filter(|op| op.invocation.f().makes_entry());
     let (failed, others): (Vec<&Operation>, Vec<_>) =
-        own.partition(|op| matches!(op.outcome, Outcome::Failed(_)));
+        recording.partition(|op| matches!(op.outcome, Outcome::Failed(_)));
 
     // An ID may have been sent twice and rejected only the second time.
     let elsewhere: BTreeSet<&str> = others.iter().filter_map(|op| op.request()).collect();
     for operation in failed {
-        let mut id = operation.request().into_iter();
         findings.require(
-            id.all(|id| elsewhere.contains(id) || !requests.contains_key(id)),
+            operation
+                .request()
+                .is_none_or(|id| elsewhere.contains(id) || !requests.contains_key(id)),
             || {
                 format!(
                     "{}: it failed, and has an entry",
@@ -178,19 +186,20 @@ type MatchKey = (F, String, String);
 /// everything that completed before its invocation) and its index.
 type Calls = BTreeMap<MatchKey, BTreeSet<(u64, u64)>>;
 
-fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
+fn check_phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings) {
     let mut unknown = Calls::new();
     let mut claimed: BTreeSet<&str> = BTreeSet::new();
+
     // A receipt request does not create the entry that it refers to.
-    let own = || all.iter().filter(|op| op.invocation.f().makes_entry());
+    let recording = || all.iter().filter(|op| op.invocation.f().makes_entry());
     let mut next: PrefixMax<u64> = PrefixMax::default();
-    for operation in own() {
+    for operation in recording() {
         if let (Some(response), Some(completed)) = (operation.response(), operation.completed_ns) {
             next.put(completed, response.seq + 1);
         }
     }
 
-    for operation in own() {
+    for operation in recording() {
         match operation.request() {
             Some(id) => {
                 claimed.insert(id);
@@ -199,35 +208,34 @@ fn phantoms(all: &[Operation], requests: &Requests<'_>, findings: &mut Findings)
             None if operation.response().is_some() => {}
             None if operation.is_unknown() => {
                 let first = next.before(operation.invoked_ns).unwrap_or_default();
-                let calls = unknown
-                    .entry(match_key_of(&operation.invocation))
-                    .or_default();
+                let calls = unknown.entry(match_key(&operation.invocation)).or_default();
                 calls.insert((first, operation.index));
             }
             None => {}
         }
     }
 
-    let seqs: BTreeSet<u64> = own().filter_map(|op| Some(op.response()?.seq)).collect();
+    let seqs: BTreeSet<u64> = recording()
+        .filter_map(|op| Some(op.response()?.seq))
+        .collect();
     let acknowledged = |record: &Record| record.seq().is_some_and(|seq| seqs.contains(&seq));
-    let is_open = |(id, records): &(&&str, &Vec<&Record>)| {
-        !claimed.contains(**id) && !records.iter().any(|op| acknowledged(op))
+    let is_unclaimed = |(id, records): &(&&str, &Vec<&Record>)| {
+        !claimed.contains(**id) && !records.iter().any(|record| acknowledged(record))
     };
-    let open = requests.iter().filter(is_open);
-    let open = open.filter_map(|(_, records)| records.first().copied());
+    let unclaimed = requests.iter().filter(is_unclaimed);
+    let unclaimed = unclaimed.filter_map(|(_, records)| records.first().copied());
 
     // A refusal's entry may lack the output, so match the entries that have one first.
-    let is_vague = |record: &&Record| {
-        let invocation = record
-            .invocation()
-            .map(|invocation| match_key_of(&invocation));
+    let lacks_output = |record: &&Record| {
+        let invocation = record.invocation().map(|invocation| match_key(&invocation));
         invocation.is_some_and(|(_, _, output)| output.is_empty())
     };
-    let mut open: Vec<&Record> = open.collect();
-    open.sort_by_key(|record| record.seq());
+    let mut unclaimed: Vec<&Record> = unclaimed.collect();
+    unclaimed.sort_by_key(|record| record.seq());
 
-    let (vague, plain): (Vec<_>, Vec<_>) = open.into_iter().partition(is_vague);
-    for record in plain.into_iter().chain(vague) {
+    let (without_output, with_output): (Vec<_>, Vec<_>) =
+        unclaimed.into_iter().partition(lacks_output);
+    for record in with_output.into_iter().chain(without_output) {
         if !take_call(&mut unknown, record) {
             findings.violated(format!(
                 "entry {:?}, `{}`: no operation requested it: {}",
@@ -246,12 +254,13 @@ fn take_call(unknown: &mut Calls, record: &Record) -> bool {
         return false;
     };
 
-    let (f, key, output) = match_key_of(&invocation);
+    let (f, key, output) = match_key(&invocation);
     // An entry without an output matches any output. Those keys sort directly after it.
-    let any = output.is_empty();
-    let from = unknown.range_mut((f, key.clone(), output.clone())..);
-    let like = |call: &MatchKey| call.0 == f && call.1 == key && (any || call.2 == output);
-    let calls = from.take_while(|(call, _)| like(call));
+    let matches_any_output = output.is_empty();
+    let candidates = unknown.range_mut((f, key.clone(), output.clone())..);
+    let is_match =
+        |call: &MatchKey| call.0 == f && call.1 == key && (matches_any_output || call.2 == output);
+    let calls = candidates.take_while(|(call, _)| is_match(call));
 
     // Take the call invoked last, which can match the fewest other entries.
     let last = |calls: &BTreeSet<(u64, u64)>| calls.range(..=(seq, u64::MAX)).next_back().copied();
@@ -261,7 +270,7 @@ fn take_call(unknown: &mut Calls, record: &Record) -> bool {
     last(calls).is_some_and(|call| calls.remove(&call))
 }
 
-fn match_key_of(invocation: &Invocation) -> MatchKey {
+fn match_key(invocation: &Invocation) -> MatchKey {
     let output = match invocation {
         Invocation::Set { output, .. }
         | Invocation::Revoke { output, .. }

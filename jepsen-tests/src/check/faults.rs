@@ -16,16 +16,17 @@ impl<'a> ActiveFaults<'a> {
             [] => vec![None],
             nodes => nodes.iter().copied().map(Some).collect(),
         };
-        let all = nodes.into_iter().map(|node| (&*fault.name, node));
+        let affected = nodes.into_iter().map(|node| (&*fault.name, node));
+
         match fault.step {
             Step::Start => {
-                self.0.extend(all);
+                self.0.extend(affected);
                 true
             }
             Step::Stop => {
-                let over: BTreeSet<_> = all.collect();
-                let was_active = over.is_subset(&self.0);
-                self.0 = &self.0 - &over;
+                let stopped: BTreeSet<_> = affected.collect();
+                let was_active = stopped.is_subset(&self.0);
+                self.0 = &self.0 - &stopped;
                 was_active
             }
         }

@@ -25,21 +25,21 @@ pub(super) const NAME: &str = "ledger_order";
 /// Checks a run.
 pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
-    compare_answers(run, &mut findings);
+    compare_responses(run, &mut findings);
     replay(run.ledger(), &mut findings);
-    sweep(run, &mut findings);
+    check_real_time_order(run, &mut findings);
     findings.finish(NAME, "responses")
 }
 
-fn compare_answers(run: &Run, findings: &mut Findings) {
+fn compare_responses(run: &Run, findings: &mut Findings) {
     let ledger = run.ledger();
     for operation in run.all() {
-        let Some(response) = operation
-            .response()
-            .filter(|_| operation.invocation.f().makes_entry())
-        else {
+        let Some(response) = operation.response() else {
             continue;
         };
+        if !operation.invocation.f().makes_entry() {
+            continue;
+        }
 
         findings.count_item();
         let record = usize::try_from(response.seq)
@@ -72,15 +72,17 @@ fn difference(operation: &Operation, response: &Response, record: &Record) -> Op
         return Some(format!("it records another operation: {}", record.line));
     }
 
-    if !is_answer(&response.result, &result) {
+    if !matches_entry(&response.result, &result) {
         return Some(format!("it records {}", describe::op_result(&result)));
     }
-    let time = response.time_us.is_some() && response.time_us != record.time_us();
-    time.then(|| "it has another time".to_owned())
+    if response.time_us.is_some() && response.time_us != record.time_us() {
+        return Some("it has another time".to_owned());
+    }
+    None
 }
 
-fn is_answer(response: &OpResult, held: &OpResult) -> bool {
-    match (response, held) {
+fn matches_entry(response: &OpResult, recorded: &OpResult) -> bool {
+    match (response, recorded) {
         // An entry has no renewal flag. Its version implies it, and the replay checks that.
         (
             OpResult::Written {
@@ -89,12 +91,12 @@ fn is_answer(response: &OpResult, held: &OpResult) -> bool {
                 ..
             },
             OpResult::Written {
-                version: held_version,
-                expires_us: held_expires,
+                version: recorded_version,
+                expires_us: recorded_expires,
                 ..
             },
-        ) => version == held_version && expires_us == held_expires,
-        _ => response == held,
+        ) => version == recorded_version && expires_us == recorded_expires,
+        _ => response == recorded,
     }
 }
 
@@ -135,7 +137,7 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
             findings.inconclusive(format!("entry {seq}: `{op}` is not understood"));
             return;
         };
-        if let Some(message) = take(&mut models, seq, record, &invocation, &result) {
+        if let Some(message) = apply_entry(&mut models, seq, record, &invocation, &result) {
             findings.violated(format!(
                 "entry {seq}, `{op}` of `{}`: {message}",
                 brief(&key)
@@ -145,7 +147,7 @@ fn replay(ledger: &[Record], findings: &mut Findings) {
 }
 
 /// Applies an entry to the models. Returns a description if it is invalid.
-fn take(
+fn apply_entry(
     models: &mut BTreeMap<String, TrackedResult>,
     seq: u64,
     record: &Record,
@@ -158,6 +160,7 @@ fn take(
         Invocation::Supersede { successor, .. } => successor_error(models, &key, successor),
         _ => None,
     };
+
     let tracked = models.entry(key).or_default();
     let current = tracked.state_at(now_us);
     let before = current.describe();
@@ -169,7 +172,8 @@ fn take(
         tracked.model = after;
     }
 
-    let held = match (result, &expected) {
+    // An entry has no renewal flag, so the comparison takes the model's.
+    let recorded = match (result, &expected) {
         (
             OpResult::Written {
                 version,
@@ -187,7 +191,7 @@ fn take(
         }
         _ => result.clone(),
     };
-    if !agrees(&expected, &held) {
+    if !agrees(&expected, &recorded) {
         let expected = describe::op_result(&expected);
         let result = describe::op_result(result);
         return Some(format!(
@@ -210,14 +214,14 @@ fn successor_error(
     successor: &str,
 ) -> Option<&'static str> {
     const CHAIN_LEN_MAX: usize = 64;
-    let mut at = successor;
+    let mut current = successor;
     for step in 0..CHAIN_LEN_MAX {
-        if at == key {
+        if current == key {
             return Some("successor_circular");
         }
-        match models.get(at).map(|tracked| &tracked.model.status) {
+        match models.get(current).map(|tracked| &tracked.model.status) {
             None | Some(Status::Absent) if step == 0 => return Some("successor_absent"),
-            Some(Status::Superseded(next)) => at = next,
+            Some(Status::Superseded(next)) => current = next,
             _ => return None,
         }
     }
@@ -240,8 +244,10 @@ impl TrackedResult {
         let overdue = self
             .deadline_us()
             .is_some_and(|deadline| deadline <= now_us);
-        let expired = self.model.expired().filter(|_| overdue);
-        expired.unwrap_or_else(|| self.model.clone())
+        match self.model.expired() {
+            Some(expired) if overdue => expired,
+            _ => self.model.clone(),
+        }
     }
 
     fn expire(&mut self, record: &Record) -> Option<String> {
@@ -266,9 +272,9 @@ impl TrackedResult {
 /// Checks real-time order. Sweeps the operations by invocation, tracking the highest sequence
 /// number completed so far. A retried operation counts from its first attempt; an unknown one is
 /// placed at its ID's entry, if there is one.
-fn sweep(run: &Run, findings: &mut Findings) {
+fn check_real_time_order(run: &Run, findings: &mut Findings) {
     let ids = positions(run.ledger());
-    let own = run
+    let recording = run
         .merged
         .iter()
         .filter(|op| op.invocation.f().makes_entry());
@@ -277,7 +283,8 @@ fn sweep(run: &Run, findings: &mut Findings) {
         Outcome::Unknown(_) => ids.get(op.request()?).copied(),
         Outcome::Failed(_) => None,
     };
-    let mut ends: Vec<(u64, u64, u64)> = own
+
+    let mut ends: Vec<(u64, u64, u64)> = recording
         .clone()
         .filter_map(|op| Some((op.completed_ns?, op.response()?.seq, op.index)))
         .collect();
@@ -285,19 +292,20 @@ fn sweep(run: &Run, findings: &mut Findings) {
 
     let mut ends = ends.into_iter().peekable();
     let mut greatest = None;
-    let mut of = 0;
-    for operation in own {
+    let mut greatest_index = 0;
+    for operation in recording {
         while let Some((_, seq, index)) =
             ends.next_if(|(completed, _, _)| *completed < operation.invoked_ns)
         {
             if Some(seq) > greatest {
-                (greatest, of) = (Some(seq), index);
+                greatest = Some(seq);
+                greatest_index = index;
             }
         }
 
         if let Some(position) = position(operation).filter(|position| Some(*position) <= greatest) {
             findings.violated(format!(
-                "{} is at {position}, although [{of}] completed earlier at {}",
+                "{} is at {position}, although [{greatest_index}] completed earlier at {}",
                 describe::operation(operation),
                 greatest.unwrap_or_default()
             ));
@@ -308,7 +316,10 @@ fn sweep(run: &Run, findings: &mut Findings) {
 /// Maps each request ID to the sequence number of its first change.
 fn positions(ledger: &[Record]) -> BTreeMap<&str, u64> {
     let mut positions = BTreeMap::new();
-    for (seq, record) in (0_u64..).zip(ledger).filter(|(_, one)| one.is_change()) {
+    for (seq, record) in (0_u64..)
+        .zip(ledger)
+        .filter(|(_, record)| record.is_change())
+    {
         if let Some(id) = record.request() {
             positions.entry(id).or_insert(seq);
         }

@@ -22,21 +22,24 @@ pub(super) fn check(run: &Run) -> CheckResult {
         findings.count_item();
         let millis = run.plan.timeout_ms.saturating_add(GRACE_MS);
         let allowed_ns = millis.saturating_mul(1_000_000);
-        let took = operation.completed_ns.map(|at| at - operation.invoked_ns);
-        findings.require(took.is_some_and(|took| took <= allowed_ns), || {
-            format!("{}: not within {millis} ms", describe::operation(operation))
-        });
+        let duration_ns = operation.completed_ns.map(|at| at - operation.invoked_ns);
+        findings.require(
+            duration_ns.is_some_and(|duration_ns| duration_ns <= allowed_ns),
+            || format!("{}: not within {millis} ms", describe::operation(operation)),
+        );
+
         if let Outcome::Failed(failure) | Outcome::Unknown(Some(failure)) = &operation.outcome {
             findings.require(!failure.error.is_empty(), || {
                 format!("{}: has no error code", describe::operation(operation))
             });
         }
     }
-    recovers(run, &mut findings);
+
+    check_recovery(run, &mut findings);
     findings.finish(NAME, "operations")
 }
 
-fn recovers(run: &Run, findings: &mut Findings) {
+fn check_recovery(run: &Run, findings: &mut Findings) {
     let mut active = ActiveFaults::default();
     let first = run.history.events.first();
     let mut healed_ns = first.map_or(0, |event| event.time_ns);
@@ -57,6 +60,7 @@ fn recovers(run: &Run, findings: &mut Findings) {
     let after = run.all().iter().filter(|op| op.invoked_ns >= healed_ns);
     let changes = after.filter(|op| op.invocation.f().is_change() && op.response().is_some());
     let first = changes.filter_map(|op| op.completed_ns).min();
+
     let bound_ns = run.plan.recovery_ms.saturating_mul(1_000_000);
     let bound_ns = bound_ns.saturating_add(healed_ns);
     findings.require(first.is_some_and(|first| first <= bound_ns), || {

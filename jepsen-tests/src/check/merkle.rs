@@ -55,13 +55,15 @@ pub(super) fn root_of_path(leaf: Hash, index: u64, size: u64, path: &[Hash]) -> 
 
         if at % 2 == 1 || at == last {
             hash = inner(sibling, &hash);
-            while at % 2 == 0 && at != 0 {
-                (at, last) = (at / 2, last / 2);
+            while at.is_multiple_of(2) && at != 0 {
+                at /= 2;
+                last /= 2;
             }
         } else {
             hash = inner(&hash, sibling);
         }
-        (at, last) = (at / 2, last / 2);
+        at /= 2;
+        last /= 2;
     }
     (last == 0).then_some(hash)
 }
@@ -91,10 +93,11 @@ mod tests {
             for index in 0..size {
                 let path = inclusion_path(&nodes, Seq(index), TreeSize(size)).unwrap();
                 let path: Vec<Hash> = path.into_iter().map(|hash| hash.0).collect();
-                let of = |path: &[Hash]| root_of_path(leaf(&entry(index)), index, size, path);
-                assert_eq!(of(&path), root, "{index} of {size}");
-                assert_ne!(of(&[&path[..], &[[7; 32]]].concat()), root, "longer");
-                assert!(path.is_empty() || of(&path[1..]) != root, "shorter");
+                let root_from =
+                    |path: &[Hash]| root_of_path(leaf(&entry(index)), index, size, path);
+                assert_eq!(root_from(&path), root, "{index} of {size}");
+                assert_ne!(root_from(&[&path[..], &[[7; 32]]].concat()), root, "longer");
+                assert!(path.is_empty() || root_from(&path[1..]) != root, "shorter");
             }
         }
     }

@@ -34,11 +34,12 @@ impl ParsedCheckpoint {
         let origin = lines.next()?;
         let size = lines.next()?;
         let root = lines.next()?;
-        let mut rest = |prefix: &str| lines.next()?.strip_prefix(prefix);
-        rest("candor 1")?;
-        let chain = rest("chain sha3-256 ")?;
-        let keyset = rest("keyset sha3-256 ")?;
-        let sealed = rest("sealed ")?.to_owned();
+
+        let mut next_line_after = |prefix: &str| lines.next()?.strip_prefix(prefix);
+        next_line_after("candor 1")?;
+        let chain = next_line_after("chain sha3-256 ")?;
+        let keyset = next_line_after("keyset sha3-256 ")?;
+        let sealed = next_line_after("sealed ")?.to_owned();
         if lines.next().is_some() {
             return None;
         }

@@ -22,12 +22,13 @@ impl<V: Copy + Ord> PrefixMax<V> {
             return;
         }
 
-        let later = self.steps.range(at..);
-        let beaten: Vec<u64> = later
+        let dominated: Vec<u64> = self
+            .steps
+            .range(at..)
             .take_while(|(_, later)| **later <= value)
             .map(|(at, _)| *at)
             .collect();
-        for at in beaten {
+        for at in dominated {
             self.steps.remove(&at);
         }
         self.steps.insert(at, value);

@@ -20,21 +20,27 @@ pub(super) const NAME: &str = "receipts";
 pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
     let mut with_receipt: BTreeSet<u64> = BTreeSet::new();
-    let by_index: BTreeMap<u64, &Operation> =
-        run.all().iter().map(|one| (one.index, one)).collect();
+    let by_index: BTreeMap<u64, &Operation> = run
+        .all()
+        .iter()
+        .map(|operation| (operation.index, operation))
+        .collect();
+
     for issued in &run.receipts {
         findings.count_item();
         with_receipt.insert(issued.index);
-        let response = by_index.get(&issued.index).and_then(|one| one.response());
-        match response.map(|response| violation(run, response, issued)) {
-            None => findings.inconclusive(format!(
+        let response = by_index
+            .get(&issued.index)
+            .and_then(|operation| operation.response());
+        let Some(response) = response else {
+            findings.inconclusive(format!(
                 "the receipt of [{}]: that operation has no response",
                 issued.index
-            )),
-            Some(None) => {}
-            Some(Some(violation)) => {
-                findings.violated(format!("the receipt of [{}]: {violation}", issued.index));
-            }
+            ));
+            continue;
+        };
+        if let Some(violation) = violation(run, response, issued) {
+            findings.violated(format!("the receipt of [{}]: {violation}", issued.index));
         }
     }
 
@@ -79,10 +85,10 @@ fn violation(run: &Run, response: &Response, issued: &IssuedReceipt) -> Option<S
         return Some("its path does not lead to the root of its checkpoint".to_owned());
     }
 
-    let now = usize::try_from(parsed.index)
+    let final_entry = usize::try_from(parsed.index)
         .ok()
         .and_then(|at| run.ledger().get(at));
-    match now {
+    match final_entry {
         None => Some(format!(
             "entry {} is not in the ledger any more",
             parsed.index

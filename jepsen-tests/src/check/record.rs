@@ -158,40 +158,53 @@ impl Record {
 
     /// Whether the entry matches this invocation, in all arguments that its kind records.
     pub fn is_of(&self, invocation: &Invocation) -> bool {
-        let Some(held) = self.invocation() else {
+        let Some(recorded) = self.invocation() else {
             return false;
         };
 
         // A refusal records the output only if that is the reason.
-        let output_matches = |held: &String, output| {
-            held == output || (held.is_empty() && self.op() == "cache.refused")
+        let output_matches = |recorded: &String, output| {
+            recorded == output || (recorded.is_empty() && self.op() == "cache.refused")
         };
-        let same = match (invocation, &held) {
+        let same = match (invocation, &recorded) {
             (
                 Invocation::Set { output, ttl_ms, .. },
                 Invocation::Set {
-                    output: held,
-                    ttl_ms: held_ttl,
+                    output: recorded,
+                    ttl_ms: recorded_ttl,
                     ..
                 },
-            ) => output_matches(held, output) && (self.op() != "cache.write" || ttl_ms == held_ttl),
-            (Invocation::Revoke { output, .. }, Invocation::Revoke { output: held, .. })
-            | (Invocation::Reinstate { output, .. }, Invocation::Reinstate { output: held, .. }) => {
-                output_matches(held, output)
+            ) => {
+                output_matches(recorded, output)
+                    && (self.op() != "cache.write" || ttl_ms == recorded_ttl)
             }
+            (
+                Invocation::Revoke { output, .. },
+                Invocation::Revoke {
+                    output: recorded, ..
+                },
+            )
+            | (
+                Invocation::Reinstate { output, .. },
+                Invocation::Reinstate {
+                    output: recorded, ..
+                },
+            ) => output_matches(recorded, output),
             // A refusal due to the state records the existing successor, not the requested one.
             (
                 Invocation::Supersede { successor, .. },
                 Invocation::Supersede {
-                    successor: held, ..
+                    successor: recorded,
+                    ..
                 },
             ) => {
-                let of_state = self.op() == "cache.refused" && !self.is_about_successor();
-                of_state || held == successor
+                let is_refused_for_state =
+                    self.op() == "cache.refused" && !self.is_about_successor();
+                is_refused_for_state || recorded == successor
             }
-            _ => invocation.f() == held.f(),
+            _ => invocation.f() == recorded.f(),
         };
-        same && invocation.key() == held.key()
+        same && invocation.key() == recorded.key()
     }
 
     fn is_about_successor(&self) -> bool {

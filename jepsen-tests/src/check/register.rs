@@ -59,7 +59,7 @@ impl RegisterOp {
         let mut lines = String::new();
         for (key, calls) in by_key(all) {
             for call in calls {
-                let (name, value) = Self::of(&call.op).parts();
+                let (name, value) = Self::project(&call.op).parts();
                 let line = json!({
                     "key": key,
                     "index": call.op.index,
@@ -88,7 +88,7 @@ impl RegisterOp {
     pub fn by_key(all: &[Operation]) -> BTreeMap<String, Vec<Call<Self>>> {
         let calls = |(key, calls): (String, Vec<Call<SearchOp>>)| {
             let project = |call: &Call<SearchOp>| Call {
-                op: Self::of(&call.op),
+                op: Self::project(&call.op),
                 invoked: call.invoked,
                 completed: call.completed,
             };
@@ -97,7 +97,7 @@ impl RegisterOp {
         by_key(all).into_iter().map(calls).collect()
     }
 
-    fn of(op: &SearchOp) -> Self {
+    fn project(op: &SearchOp) -> Self {
         match (&op.result, &op.invocation) {
             (None, Invocation::Set { output, .. } | Invocation::Reinstate { output, .. }) => {
                 Self::Maybe(Some(output.clone()))

@@ -153,6 +153,7 @@ impl Run {
                 |node: &u64| Ok((*node, folder.ledger(&format!("{prefix}-{node}.jsonl"))?));
             nodes.iter().map(ledger).collect::<Result<_, RunError>>()
         };
+
         let operations = history.operations();
         Ok(Self {
             merged: merge_retries(operations.as_deref().unwrap_or_default()),
@@ -204,17 +205,21 @@ impl Folder<'_> {
     fn history(&self) -> Result<History, RunError> {
         let edn = self.text("history.edn")?;
         let jsonl = self.text("history.jsonl")?;
-        let read = |error: crate::history::ParseError| error.to_string();
+
+        let to_message = |error: crate::history::ParseError| error.to_string();
         let parsed = match (edn, jsonl) {
             (None, None) => Err("there is no history".to_owned()),
-            (Some(edn), None) => History::parse_edn(&edn).map_err(read),
-            (None, Some(jsonl)) => History::parse_jsonl(&jsonl).map_err(read),
+            (Some(edn), None) => History::parse_edn(&edn).map_err(to_message),
+            (None, Some(jsonl)) => History::parse_jsonl(&jsonl).map_err(to_message),
             (Some(edn), Some(jsonl)) => History::parse_edn(&edn)
                 .and_then(|edn| Ok((edn, History::parse_jsonl(&jsonl)?)))
-                .map_err(read)
+                .map_err(to_message)
                 .and_then(|(edn, jsonl)| {
-                    let same = (edn == jsonl).then_some(edn);
-                    same.ok_or_else(|| "history.edn and history.jsonl differ".to_owned())
+                    if edn == jsonl {
+                        Ok(edn)
+                    } else {
+                        Err("history.edn and history.jsonl differ".to_owned())
+                    }
                 }),
         };
         parsed.map_err(|message| self.invalid("history.edn", message))

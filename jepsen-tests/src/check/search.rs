@@ -67,20 +67,24 @@ pub fn search<O, S: Clone + Ord>(
         placed: Vec::new(),
         state: init,
     };
+
     let mut at = list.first();
     while remaining > 0 {
         if let Some(Point::Call(call)) = list.point(at) {
             if let Some(next) = step(&state, &calls[call].op) {
                 placed.insert(call);
-                let unused = states.len();
-                let number = *states.entry(next.clone()).or_insert(unused);
+                let next_number = states.len();
+                let number = *states.entry(next.clone()).or_insert(next_number);
                 if tried.insert((placed.clone(), number)) {
                     if tried.len() > budget {
                         return Search::Exhausted;
                     }
-                    remaining -= usize::from(calls[call].completed.is_some());
+
+                    if calls[call].completed.is_some() {
+                        remaining -= 1;
+                    }
                     order.push((call, std::mem::replace(&mut state, next)));
-                    list.lift(call);
+                    list.unlink(call);
                     at = list.first();
                     continue;
                 }
@@ -99,10 +103,12 @@ pub fn search<O, S: Clone + Ord>(
             return Search::Violated(longest);
         };
 
-        remaining += usize::from(calls[call].completed.is_some());
+        if calls[call].completed.is_some() {
+            remaining += 1;
+        }
         state = before;
         placed.remove(call);
-        list.put_back(call);
+        list.relink(call);
         at = list.after(list.call_at[call]);
     }
     Search::Linearizable(order.into_iter().map(|(call, _)| call).collect())
@@ -145,14 +151,14 @@ struct List {
 impl List {
     fn new<O>(calls: &[Call<O>]) -> Self {
         // At equal times, calls sort before returns, which makes them concurrent.
-        let mut all: Vec<(u64, bool, usize)> = Vec::with_capacity(calls.len() * 2);
+        let mut events: Vec<(u64, bool, usize)> = Vec::with_capacity(calls.len() * 2);
         for (at, call) in calls.iter().enumerate() {
-            all.push((call.invoked, false, at));
-            all.push((call.completed.unwrap_or(u64::MAX), true, at));
+            events.push((call.invoked, false, at));
+            events.push((call.completed.unwrap_or(u64::MAX), true, at));
         }
 
-        all.sort_unstable();
-        let len = all.len();
+        events.sort_unstable();
+        let len = events.len();
         let mut list = Self {
             points: vec![Point::Return; len + 2],
             next: (1..=len + 2).collect(),
@@ -160,7 +166,7 @@ impl List {
             call_at: vec![0; calls.len()],
             return_at: vec![0; calls.len()],
         };
-        for (at, (_, is_return, call)) in (1..).zip(all) {
+        for (at, (_, is_return, call)) in (1..).zip(events) {
             if is_return {
                 list.return_at[call] = at;
             } else {
@@ -184,7 +190,7 @@ impl List {
         (at + 1 < self.points.len()).then(|| self.points[at])
     }
 
-    fn lift(&mut self, call: usize) {
+    fn unlink(&mut self, call: usize) {
         for at in [self.call_at[call], self.return_at[call]] {
             let prev = self.prev[at];
             let next = self.next[at];
@@ -194,7 +200,7 @@ impl List {
     }
 
     /// Reinserts a call, which must be the one removed last.
-    fn put_back(&mut self, call: usize) {
+    fn relink(&mut self, call: usize) {
         for at in [self.return_at[call], self.call_at[call]] {
             let prev = self.prev[at];
             let next = self.next[at];

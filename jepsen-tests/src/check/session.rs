@@ -24,10 +24,11 @@ pub(super) fn check(run: &Run) -> CheckResult {
         let Some(response) = operation.response() else {
             continue;
         };
+
         findings.count_item();
         let session = sessions.entry(run.thread(operation.process)).or_default();
-        let is_own = operation.invocation.f().makes_entry() && !is_retry;
-        if let Some(message) = session.observe(is_own, response) {
+        let is_own_entry = operation.invocation.f().makes_entry() && !is_retry;
+        if let Some(message) = session.observe(is_own_entry, response) {
             findings.violated(format!("{}: {message}", describe::operation(operation)));
         }
     }
@@ -43,16 +44,17 @@ struct SessionState {
 }
 
 impl SessionState {
-    fn observe(&mut self, own: bool, response: &Response) -> Option<String> {
+    fn observe(&mut self, is_own_entry: bool, response: &Response) -> Option<String> {
         let seq = self.seq;
         let time = self.time_us;
         let size = self.size;
-        let message = if own && Some(response.seq) <= seq {
+
+        let message = if is_own_entry && Some(response.seq) <= seq {
             Some(format!(
                 "its entry is {}, after the previous {seq:?}",
                 response.seq
             ))
-        } else if own && response.time_us.is_some() && response.time_us < time {
+        } else if is_own_entry && response.time_us.is_some() && response.time_us < time {
             Some(format!(
                 "its time is {:?}, after the previous {time:?}",
                 response.time_us
@@ -65,7 +67,8 @@ impl SessionState {
         } else {
             None
         };
-        if own {
+
+        if is_own_entry {
             self.seq = seq.max(Some(response.seq));
             self.time_us = time.max(response.time_us);
         }

@@ -19,13 +19,14 @@ pub(super) fn check(run: &Run) -> CheckResult {
     let mut findings = Findings::default();
     let mut recovered = 0_u64;
     let mut lost_unknown = 0_u64;
-    let held = held(run);
+    let node_contents = node_contents(run);
+
     for operation in run
         .all()
         .iter()
         .filter(|op| op.invocation.f().makes_entry())
     {
-        let missing = missing(&held, operation);
+        let missing = missing(&node_contents, operation);
         let description = || describe::operation(operation);
         match (operation.response(), operation.request()) {
             (Some(_), _) => {
@@ -35,18 +36,22 @@ pub(super) fn check(run: &Run) -> CheckResult {
                 });
             }
             (None, Some(_)) if operation.is_unknown() => {
-                let known = missing.is_empty() || missing.len() == held.len();
-                findings.require(known, || {
+                let is_on_all_or_none = missing.is_empty() || missing.len() == node_contents.len();
+                findings.require(is_on_all_or_none, || {
                     format!("{} is on some nodes and not on {missing:?}", description())
                 });
-                recovered += u64::from(missing.is_empty());
-                lost_unknown += u64::from(!missing.is_empty());
+                if missing.is_empty() {
+                    recovered += 1;
+                } else {
+                    lost_unknown += 1;
+                }
             }
             _ => {}
         }
     }
-    let of = format!("responses ({recovered} unknown were recorded, {lost_unknown} not)");
-    findings.finish(NAME, &of)
+
+    let unit = format!("responses ({recovered} unknown were recorded, {lost_unknown} not)");
+    findings.finish(NAME, &unit)
 }
 
 /// The request IDs and the length of one node's ledger.
@@ -55,23 +60,23 @@ struct NodeContents<'a> {
     len: u64,
 }
 
-fn held<'a>(run: &'a Run) -> BTreeMap<u64, NodeContents<'a>> {
-    let of = |(node, chain): (&u64, &'a Vec<Record>)| {
+fn node_contents<'a>(run: &'a Run) -> BTreeMap<u64, NodeContents<'a>> {
+    let summarize = |(node, chain): (&u64, &'a Vec<Record>)| {
         let ids = chain.iter().filter_map(Record::request).collect();
         let len = u64::try_from(chain.len()).unwrap_or(u64::MAX);
         (*node, NodeContents { ids, len })
     };
-    run.chains.iter().map(of).collect()
+    run.chains.iter().map(summarize).collect()
 }
 
 /// Returns the nodes that lack an operation's entry. Without an ID, those are the nodes whose
 /// ledger is too short.
 fn missing(nodes: &BTreeMap<u64, NodeContents<'_>>, operation: &Operation) -> Vec<u64> {
-    let lacks = |held: &NodeContents<'_>| match (operation.request(), operation.response()) {
-        (Some(id), _) => !held.ids.contains(id),
-        (None, Some(response)) => response.seq >= held.len,
+    let lacks = |contents: &NodeContents<'_>| match (operation.request(), operation.response()) {
+        (Some(id), _) => !contents.ids.contains(id),
+        (None, Some(response)) => response.seq >= contents.len,
         (None, None) => true,
     };
-    let lacking = nodes.iter().filter(|(_, held)| lacks(held));
+    let lacking = nodes.iter().filter(|(_, contents)| lacks(contents));
     lacking.map(|(node, _)| *node).collect()
 }

@@ -19,20 +19,20 @@ pub(super) fn check(run: &Run) -> CheckResult {
     match policy {
         None => findings.inconclusive("there is no policy".to_owned()),
         Some(Err(error)) => findings.inconclusive(format!("the policy cannot be read: {error}")),
-        Some(Ok(policy)) => all(run, &policy, &mut findings),
+        Some(Ok(policy)) => check_notes(run, &policy, &mut findings),
     }
     findings.finish(NAME, "notes")
 }
 
-fn all(run: &Run, policy: &Policy, findings: &mut Findings) {
-    let seen = run.checkpoints.iter().map(|seen| seen.note.clone());
-    let given = run
+fn check_notes(run: &Run, policy: &Policy, findings: &mut Findings) {
+    let observed = run.checkpoints.iter().map(|observed| observed.note.clone());
+    let issued = run
         .receipts
         .iter()
-        .filter_map(|given| Some(ParsedReceipt::read(&given.receipt)?.note));
+        .filter_map(|issued| Some(ParsedReceipt::read(&issued.receipt)?.note));
 
     // Deduplicate, since notes repeat often and each takes milliseconds to verify.
-    let distinct: std::collections::BTreeSet<String> = seen.chain(given).collect();
+    let distinct: std::collections::BTreeSet<String> = observed.chain(issued).collect();
     for note in distinct {
         findings.count_item();
         let size = note.lines().nth(1).unwrap_or_default().to_owned();

@@ -39,7 +39,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
         match &response.result {
             OpResult::Hit { output, .. } => {
                 findings.count_item();
-                if let Some(message) = history.late(operation, output, error_ns) {
+                if let Some(message) = history.late_hit(operation, output, error_ns) {
                     findings.violated(format!("{}: {message}", describe::operation(operation)));
                 }
             }
@@ -49,18 +49,18 @@ pub(super) fn check(run: &Run) -> CheckResult {
     }
 
     for history in keys.values_mut() {
-        history.early(error_ns, &mut findings);
+        history.check_early_misses(error_ns, &mut findings);
     }
-    clocks(run, error_ns, &mut findings);
+    check_clock_drift(run, error_ns, &mut findings);
     findings.finish(NAME, "hits and expired misses")
 }
 
 /// Checks the drift of the ledger's time. Each entry was timestamped between its invocation and
 /// completion. The harness's clock has another origin, so only the spread between the largest and
 /// smallest offset is known.
-fn clocks(run: &Run, error_ns: u64, findings: &mut Findings) {
+fn check_clock_drift(run: &Run, error_ns: u64, findings: &mut Findings) {
     let mut ahead: Option<(i128, &Operation)> = None;
-    let mut late: Option<(i128, &Operation)> = None;
+    let mut behind: Option<(i128, &Operation)> = None;
     for operation in run
         .merged
         .iter()
@@ -77,12 +77,12 @@ fn clocks(run: &Run, error_ns: u64, findings: &mut Findings) {
         if ahead.is_none_or(|(before, _)| before < min) {
             ahead = Some((min, operation));
         }
-        if late.is_none_or(|(before, _)| before > max) {
-            late = Some((max, operation));
+        if behind.is_none_or(|(before, _)| before > max) {
+            behind = Some((max, operation));
         }
     }
 
-    if let (Some((min, first)), Some((max, last))) = (ahead, late) {
+    if let (Some((min, first)), Some((max, last))) = (ahead, behind) {
         findings.require(min - max <= i128::from(error_ns), || {
             let first = describe::operation(first);
             let last = describe::operation(last);
@@ -124,9 +124,10 @@ impl<'a> KeyHistory<'a> {
             Outcome::Unknown(_) => u64::MAX,
             Outcome::Ok(_) => operation.completed_ns.unwrap_or(u64::MAX),
         };
+
         match (
             &operation.invocation,
-            operation.response().map(|item| &item.result),
+            operation.response().map(|response| &response.result),
         ) {
             (Invocation::Set { output, ttl_ms, .. }, None | Some(OpResult::Written { .. })) => {
                 let ttl_ns = ttl_ms.saturating_mul(1_000_000);
@@ -150,11 +151,12 @@ impl<'a> KeyHistory<'a> {
     }
 
     /// Reports a hit that was invoked after every possible expiry time of its output.
-    fn late(&self, hit: &Operation, output: &str, error_ns: u64) -> Option<String> {
+    fn late_hit(&self, hit: &Operation, output: &str, error_ns: u64) -> Option<String> {
         let completed_ns = hit.completed_ns.unwrap_or(u64::MAX);
         // `cache_validity` reports a hit without any set.
         let last = self.deadlines.get(output)?.upto(completed_ns)?;
         let last = last.saturating_add(error_ns);
+
         let description = || {
             format!(
                 "its deadline was {} ms at the latest",
@@ -166,7 +168,7 @@ impl<'a> KeyHistory<'a> {
 
     /// Reports expired misses that completed before the earliest applicable expiry time: that of
     /// the last set completed before the miss was invoked, or of any set that may have followed it.
-    fn early(&mut self, error_ns: u64, findings: &mut Findings) {
+    fn check_early_misses(&mut self, error_ns: u64, findings: &mut Findings) {
         let done = &self.done;
         let last = |miss: &Operation| done.before(miss.invoked_ns);
         self.missed.sort_by_key(|miss| Reverse(last(miss)));
@@ -186,9 +188,10 @@ impl<'a> KeyHistory<'a> {
             let Some(Reverse(ttl_ns)) = shortest.upto(completed_ns) else {
                 continue;
             };
+
             let first = last.saturating_add(ttl_ns).saturating_sub(error_ns);
-            let is_back = self.reinstated.upto(completed_ns) >= Some(last);
-            findings.require(completed_ns >= first || is_back, || {
+            let may_be_reinstated = self.reinstated.upto(completed_ns) >= Some(last);
+            findings.require(completed_ns >= first || may_be_reinstated, || {
                 let miss = describe::operation(miss);
                 let first = describe::millis(first);
                 format!("{miss}: its deadline was {first} ms at the earliest")

@@ -103,6 +103,8 @@ fn call(operation: &Operation) -> Option<Call<SearchOp>> {
         }
         Outcome::Unknown(_) => None,
     };
+
+    // A call without a result may take effect at any later time, so it counts as open.
     let completed = result.as_ref().and(operation.completed_ns);
     Some(Call {
         invoked: operation.invoked_ns,
@@ -127,18 +129,24 @@ fn counterexample(
         let result = run.all().iter().find(|item| item.index == call.op.index);
         result.map(operation).unwrap_or_default()
     };
+
     let placed: BTreeSet<usize> = prefix.placed.iter().copied().collect();
-    let left = calls
+    let unplaced: Vec<&Call<SearchOp>> = calls
         .iter()
         .enumerate()
-        .filter(|(at, _)| !placed.contains(at));
-    let left: Vec<&Call<SearchOp>> = left.map(|(_, call)| call).collect();
-    let ends = left.iter().filter_map(|call| call.completed).min();
-    let next = left.iter().filter(|call| Some(call.invoked) <= ends);
-    let next: Vec<String> = next
+        .filter(|(index, _)| !placed.contains(index))
+        .map(|(_, call)| call)
+        .collect();
+
+    // Only a call that began before the first remaining completion could have come next.
+    let first_completion = unplaced.iter().filter_map(|call| call.completed).min();
+    let next: Vec<String> = unplaced
+        .iter()
+        .filter(|call| Some(call.invoked) <= first_completion)
         .take(EXAMPLES_MAX)
         .map(|call| format_call(call))
         .collect();
+
     let before = prefix.placed.iter().rev().take(EXAMPLES_MAX).rev();
     let before: Vec<String> = before
         .filter_map(|at| calls.get(*at))
@@ -149,6 +157,7 @@ fn counterexample(
         .iter()
         .map(|ModelState(model)| model.describe())
         .collect();
+
     format!(
         "key `{}`: its {} operations are not linearizable. The longest prefix has {}, \
              ending with [{}]; the state is then {}; none of these can follow: [{}]",

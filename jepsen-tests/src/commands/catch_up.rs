@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use candor_jepsen::faults::catch_up::{self, CaughtUp, NODES, Plan, Report, SECTIONS};
 use candor_jepsen::harness::Setup;
-use candor_jepsen::sustained::{GetMix, LoadPlan, Pace, mib, print_usage};
+use candor_jepsen::sustained::{GetMix, Intensity, LoadPlan, mib, print_usage};
 use clap::Args;
 
 #[derive(Args)]
@@ -57,7 +57,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
             duration: Duration::from_mins(arguments.minutes),
             entries: arguments.entries,
             workers: arguments.workers,
-            pace: Pace {
+            pace: Intensity {
                 mix: arguments.workload,
                 batch: arguments.batch,
                 rest: Duration::ZERO,
@@ -68,6 +68,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         absent_after: arguments.absent_after,
         kills: arguments.kills,
     };
+
     let outcome = catch_up::run(&mut cluster, &plan).await;
     let report = outcome.inspect_err(|error| {
         eprintln!("{error:#}");
@@ -105,18 +106,19 @@ fn print(plan: &Plan, report: &Report) {
     for (name, caught) in ["long absent", "new"].iter().zip(&report.caught_up) {
         print_caught_up(name, caught);
     }
-    let all = &report.counts_in_all;
+
+    let totals = &report.counts_in_all;
     println!(
         "| acknowledged and present | {} hits, {} misses and {} sets: {} entries, one per \
              request, plus {} from retried gets; {} entries from {} requests without a response, \
              {} internal; {} in total |",
-        all.gets,
-        all.misses,
-        all.sets,
+        totals.gets,
+        totals.misses,
+        totals.sets,
         report.reconciliation.acknowledged,
         report.reconciliation.again,
         report.reconciliation.failed,
-        all.failed,
+        totals.failed,
         report.reconciliation.internal,
         report.reconciliation.entries
     );

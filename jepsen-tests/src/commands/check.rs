@@ -20,10 +20,11 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let mut bad = Vec::new();
+    let mut invalid = Vec::new();
     for folder in &arguments.folders {
         let run = Run::read(folder)?;
         let check_results = check::check_all(&run);
+
         println!(
             "{}: {} events, {} operations, seed {}",
             folder.display(),
@@ -36,24 +37,25 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
 
         if arguments.write {
-            let touches = RegisterOp::to_jsonl(run.all());
+            let register_ops = RegisterOp::to_jsonl(run.all());
             for (name, text) in [
                 ("results.edn", results(&check_results)),
-                ("porcupine.jsonl", touches),
+                ("porcupine.jsonl", register_ops),
             ] {
                 let path = folder.join(name);
                 fs::write(&path, text).with_context(|| format!("`{}`", path.display()))?;
             }
         }
 
-        let good = check_results
+        let is_valid = check_results
             .iter()
             .all(|result| result.verdict == Verdict::True);
-        if !good {
-            bad.push(folder.display().to_string());
+        if !is_valid {
+            invalid.push(folder.display().to_string());
         }
     }
-    ensure!(bad.is_empty(), "invalid runs: {}", bad.join(", "));
+
+    ensure!(invalid.is_empty(), "invalid runs: {}", invalid.join(", "));
     Ok(())
 }
 
@@ -93,6 +95,7 @@ fn results(check_results: &[CheckResult]) -> String {
         let members = members.map(|(key, value)| (key.to_owned(), value));
         (check_result.checker.to_owned(), Term::Map(members.into()))
     };
+
     let mut members: Vec<_> = check_results.iter().map(entry).collect();
     let verdicts = || check_results.iter().map(|result| result.verdict);
     let overall = match verdicts().find(|result| *result == Verdict::False) {

@@ -22,24 +22,26 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         program: std::env::current_exe()?,
     };
     println!("{} rounds, seed {}", plan.rounds, plan.seed);
+
     let mut ended = 0;
     let mut not_started = 0;
     let mut last = None;
     let done = disk_full::run(&plan, |round| {
         let Round {
-            ended: now,
+            ended: exited,
             not_started: refused,
             checked,
             took,
         } = round;
         println!(
-            "{took:.1?}: {now} nodes exited, {refused} of them could not restart; {checked:?}"
+            "{took:.1?}: {exited} nodes exited, {refused} of them could not restart; {checked:?}"
         );
-        ended += now;
+        ended += exited;
         not_started += refused;
         last = Some(*checked);
     });
     done.await.with_context(|| format!("seed {}", plan.seed))?;
+
     println!(
         "nearly full {} times, each reported as STORAGE_FULL; on the full disk {ended} \
              nodes exited and {not_started} restarts failed, all with the cause",

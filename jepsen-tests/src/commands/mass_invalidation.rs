@@ -37,6 +37,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         timeout: Duration::from_hours(1),
     };
     let report = mass_invalidation::run(&mut cluster, &plan).await?;
+
     println!(
         "{} results invalidated by {:?}, with exactly one entry each, within {:.1?}; leader \
              killed after {}; {} later lookups, none served",
@@ -47,10 +48,11 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         plan.workers, report.longest
     );
     for (name, latencies) in ["before", "during", "after"].iter().zip(&report.others) {
-        let [p50, p99] = [50, 99].map(|at| percentile(latencies, at));
-        let most = latencies.last().copied().unwrap_or_default();
+        let p50 = percentile(latencies, 50);
+        let p99 = percentile(latencies, 99);
+        let max = latencies.last().copied().unwrap_or_default();
         println!(
-            "{name:>8}: {:>7} operations, p50 {p50:.1?}, p99 {p99:.1?}, max {most:.1?}",
+            "{name:>8}: {:>7} operations, p50 {p50:.1?}, p99 {p99:.1?}, max {max:.1?}",
             latencies.len()
         );
     }

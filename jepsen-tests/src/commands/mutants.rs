@@ -73,7 +73,7 @@ enum Detection {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
-    let mut mutants = listed()?;
+    let mut mutants = listed_mutants()?;
     let patches = patches(&mutants)?;
     for name in &arguments.only {
         let is_listed = mutants.iter().any(|mutant| mutant.name == name);
@@ -98,14 +98,14 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
     let started_at = Instant::now();
     let copy = PatchedTree::plant(&patches)?;
-    let missed = by_seeds(&mutants, &copy, arguments)? + by_tests(&mutants, &copy, arguments)?;
+    let missed = run_seeds(&mutants, &copy, arguments)? + run_tests(&mutants, &copy, arguments)?;
     let took = started_at.elapsed().as_secs();
     println!("{missed} not caught, {took} s");
     ensure!(missed == 0, "not every bug was caught");
     Ok(())
 }
 
-fn listed() -> anyhow::Result<Vec<Mutant>> {
+fn listed_mutants() -> anyhow::Result<Vec<Mutant>> {
     let lines = LIST.lines();
     let lines = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     let mutant = |line: &'static str| {
@@ -144,6 +144,7 @@ fn patches(mutants: &[Mutant]) -> anyhow::Result<Vec<String>> {
                  `jepsen-tests/mutants/README`"
             )
         })?;
+
         let text = fs::read_to_string(sources().join(patch))?;
         let calls = text.split("planted(\"").skip(1);
         planted.extend(calls.filter_map(|call| Some(call.split_once('"')?.0.to_owned())));
@@ -188,6 +189,7 @@ impl PatchedTree {
         apply.extend(patches.iter().map(String::as_str));
         git(&apply, &next)?;
         let planted = git(&["write-tree"], &next)?;
+
         let copied = [
             ("GIT_INDEX_FILE", copied.as_path()),
             ("GIT_WORK_TREE", &tree),
@@ -244,7 +246,7 @@ fn git(arguments: &[&str], environment: &[(&str, &Path)]) -> anyhow::Result<Stri
 
 /// Runs seeds against each mutant until one fails, and prints a table row for each. Returns the
 /// number of mutants missed.
-fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
+fn run_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
     let faults = |mutant| match mutant {
         &Mutant {
             by: Detection::Seeds(faults),
@@ -264,6 +266,7 @@ fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
         help.status.success(),
         "cannot start the simulation: {error}"
     );
+
     let search = SeedSearch {
         simulation: copy.programs.join("sim/candor-sim"),
         from: arguments
@@ -278,14 +281,16 @@ fn by_seeds(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
         let work = || -> anyhow::Result<u64> {
             let mut missed = 0;
             while let Some((mutant, faults)) = queue.get(next.fetch_add(1, Ordering::Relaxed)) {
-                missed += u64::from(!search.run(mutant, faults)?);
+                if !search.run(mutant, faults)? {
+                    missed += 1;
+                }
             }
             Ok(missed)
         };
         let workers: Vec<_> = (0..arguments.jobs).map(|_| scope.spawn(work)).collect();
-        let ended = workers.into_iter().map(std::thread::ScopedJoinHandle::join);
-        ended
-            .map(|ended| ended.ok().context("a worker panicked")?)
+        workers
+            .into_iter()
+            .map(|worker| worker.join().ok().context("a worker panicked")?)
             .sum()
     })
 }
@@ -306,10 +311,12 @@ impl SeedSearch<'_> {
         let count = self.arguments.seeds;
         for tried in 1..=count {
             let seed = self.from + tried - 1;
-            let (reached, wrong) = self.one(name, faults, seed)?;
+            let (reached, failure) = self.run_seed(name, faults, seed)?;
             reached_total += reached;
             // A failure does not count if the mutant's code never ran.
-            if let Some(finding) = wrong.filter(|_| reached > 0) {
+            if let Some(finding) = failure
+                && reached > 0
+            {
                 let finding = table_cell(&finding);
                 let took = started_at.elapsed().as_secs();
                 println!("| {name} | {breaks} | {finding} | {seed} | {tried} | {took} |");
@@ -325,7 +332,12 @@ impl SeedSearch<'_> {
 
     /// Runs one seed. Returns a lower bound on how often the mutant's code ran, and the failure if
     /// any.
-    fn one(&self, name: &str, faults: &str, seed: u64) -> anyhow::Result<(u64, Option<String>)> {
+    fn run_seed(
+        &self,
+        name: &str,
+        faults: &str,
+        seed: u64,
+    ) -> anyhow::Result<(u64, Option<String>)> {
         let folder = tempfile::tempdir()?;
         let mut command = Command::new("timeout");
         command
@@ -360,9 +372,10 @@ impl SeedSearch<'_> {
             .rev()
             .find_map(|line| line.strip_prefix(REACHED));
         let reached = reached.map_or(Ok(0), str::parse)?;
+
         let mut lines = output.lines();
         let report = lines.find_map(|line| serde_json::from_str::<Report>(line).ok());
-        let wrong = if let Some(report) = report {
+        let failure = if let Some(report) = report {
             caught_by(&report.wrong)
         } else {
             let mut lines = errors.lines();
@@ -370,7 +383,7 @@ impl SeedSearch<'_> {
             panic.with_context(|| format!("seed {seed} of `{name}`: {errors}"))?;
             lines.next().map(|reason| format!("panic: {reason}"))
         };
-        Ok((reached, wrong))
+        Ok((reached, failure))
     }
 }
 
@@ -383,12 +396,13 @@ struct Report {
 /// Summarizes the failing checkers and the first finding, or the error that ended the run.
 /// `unknown` verdicts and insufficient coverage do not count as detections.
 fn caught_by(wrong: &[String]) -> Option<String> {
-    let judged = wrong
+    let verdicts = wrong
         .iter()
         .map(|text| text.split_once(": ").unwrap_or(("", text)));
-    let no = judged.filter(|(name, reason)| *name != "coverage" && !reason.starts_with("unknown"));
-    let (names, whys): (Vec<_>, Vec<_>) = no.unzip();
-    let reason = whys.first()?;
+    let detections =
+        verdicts.filter(|(name, reason)| *name != "coverage" && !reason.starts_with("unknown"));
+    let (names, reasons): (Vec<_>, Vec<_>) = detections.unzip();
+    let reason = reasons.first()?;
     let reason = reason.strip_prefix("false [").unwrap_or(reason);
     Some(format!("{}: {reason}", names.join(", ")))
 }
@@ -405,7 +419,7 @@ fn table_cell(finding: &str) -> String {
 
 /// Runs the tests for the mutants that need one, and prints a table row for each. Returns the
 /// number of mutants missed.
-fn by_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
+fn run_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> anyhow::Result<u64> {
     let mut passing = BTreeSet::new();
     let mut missed = 0;
     for Mutant {
@@ -428,12 +442,16 @@ fn by_tests(mutants: &[Mutant], copy: &PatchedTree, arguments: &Arguments) -> an
         let started_at = Instant::now();
         let (passes, output) = copy.test(test, name)?;
         let took = started_at.elapsed().as_secs();
+
         let mut lines = output.lines();
         let failed = lines.find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
-        let failed = failed.filter(|_| !passes);
-        missed += u64::from(failed.is_none());
-        let missing = || format!("NOT CAUGHT by `cargo test {test}`");
-        let finding = failed.map_or_else(missing, |failed| format!("test `{failed}`"));
+        let finding = match failed {
+            Some(failed) if !passes => format!("test `{failed}`"),
+            _ => {
+                missed += 1;
+                format!("NOT CAUGHT by `cargo test {test}`")
+            }
+        };
         println!("| {name} | {breaks} | {finding} | | | {took} |");
     }
     Ok(missed)

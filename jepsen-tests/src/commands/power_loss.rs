@@ -31,6 +31,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         program: std::env::current_exe()?,
     };
     println!("{:?}: {} cuts, seed {}", plan.kind, plan.cuts, plan.seed);
+
     let mut totals = Totals::default();
     let started_at = Instant::now();
     let mut terminated = signal(SignalKind::terminate())?;
@@ -80,22 +81,23 @@ impl Totals {
             lost.back,
             lost.bytes,
         ];
-        for (all, more) in self.lost.iter_mut().zip(lost) {
-            *all += more;
+        for (total, count) in self.lost.iter_mut().zip(lost) {
+            *total += count;
         }
 
         let controls = &cut.controls;
         let controls = [controls.synced, controls.unsynced_lost, controls.tail_lost];
-        for (all, more) in self.controls.iter_mut().zip(controls) {
-            *all += u64::from(more);
+        for (total, count) in self.controls.iter_mut().zip(controls) {
+            *total += u64::from(count);
         }
 
         self.copied_again += u64::from(cut.copies > 1);
-        for (all, more) in self.states.iter_mut().zip(cut.states) {
-            *all += more;
+        for (total, count) in self.states.iter_mut().zip(cut.states) {
+            *total += count;
         }
         self.longest = self.longest.max(cut.took);
         self.last = Some(cut.checked);
+
         println!(
             "cut {:>2}, {:.1?}: {}, {:.1?} after the trigger; lost {:?}, in the activity's \
                  files {:?}; {:?}",
@@ -115,6 +117,7 @@ impl Totals {
             "{cuts} cuts in {took:.0?}, the longest {:.1?}",
             self.longest
         );
+
         self.after.sort_unstable();
         let median = self.after.get(self.after.len() / 2);
         println!(
@@ -133,6 +136,7 @@ impl Totals {
             "control files: synced intact {synced} of {cuts}; unsynced lost or truncated \
                  {unsynced} of {cuts}; unsynced tails lost {tail} of {cuts}"
         );
+
         let [files, shorter, changed, back, bytes] = self.lost;
         println!(
             "node files: {} of {cuts} cuts lost data, {} in the activity's files; {files} \
@@ -141,9 +145,9 @@ impl Totals {
             self.lost_any, self.lost_in_activity
         );
 
-        let [older, anew] = self.states;
+        let [loaded, rebuilt] = self.states;
         println!(
-            "state stores at restart: {older} loaded, {anew} rebuilt; disk copies repeated \
+            "state stores at restart: {loaded} loaded, {rebuilt} rebuilt; disk copies repeated \
                  because the device was writing: {}",
             self.copied_again
         );

@@ -56,8 +56,8 @@ pub(crate) struct Arguments {
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let first = arguments.seed.choose();
     let mut coverage_total = Coverage::default();
-    for later in 0..arguments.runs {
-        coverage_total.add(&run_seed(arguments, first.wrapping_add(later)).await?);
+    for offset in 0..arguments.runs {
+        coverage_total.add(&run_seed(arguments, first.wrapping_add(offset)).await?);
     }
 
     if let Some(file) = &arguments.coverage {
@@ -122,14 +122,18 @@ async fn run_seed(arguments: &Arguments, seed: u64) -> anyhow::Result<Coverage> 
     for check_result in &report.check_results {
         check::print(check_result);
     }
-    let good = |verdict: Verdict| verdict == Verdict::True;
-    let bad = report.check_results.iter().filter(|op| !good(op.verdict));
-    let bad: Vec<&str> = bad.map(|op| op.checker).collect();
+
+    let failed_checkers: Vec<&str> = report
+        .check_results
+        .iter()
+        .filter(|result| result.verdict != Verdict::True)
+        .map(|result| result.checker)
+        .collect();
     ensure!(
-        bad.is_empty(),
+        failed_checkers.is_empty(),
         "invalid run with seed {}: {}",
         plan.seed,
-        bad.join(", ")
+        failed_checkers.join(", ")
     );
     ensure!(
         report.leader_changes >= arguments.min_leader_changes,
@@ -139,6 +143,7 @@ async fn run_seed(arguments: &Arguments, seed: u64) -> anyhow::Result<Coverage> 
         report.installed >= arguments.min_catch_ups,
         "too few catch-ups by snapshot: see `--min-catch-ups`"
     );
+
     Ok(Coverage::of(&report.run, &report.check_results))
 }
 

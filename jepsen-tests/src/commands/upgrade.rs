@@ -28,15 +28,20 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     let from = arguments.from.canonicalize()?;
-    let to = arguments.to.as_ref();
+    let to = match &arguments.to {
+        Some(program) => program.canonicalize()?,
+        None => std::env::current_exe()?,
+    };
     let plan = Plan {
-        to: to.map_or_else(std::env::current_exe, |program| program.canonicalize())?,
+        to,
         workers: arguments.workers,
         quiet: Duration::from_secs(arguments.quiet_seconds),
     };
+
     let setup = Setup::plain(from).rules(arguments.rules);
     let mut cluster = setup.bootstrap().await?;
     let report = upgrade::run(&mut cluster, &plan).await?;
+
     for (step, pause) in &report.steps {
         println!("longest gap between responses {pause:>8.1?}: {step}");
     }

@@ -15,6 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, SetOptions};
 use candor_ledger::policy::Policy;
 use candor_node::wal::EXIT_DISK;
+use candor_proto::ErrorCode;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -75,6 +76,7 @@ pub async fn run(plan: &Plan, mut report_progress: impl FnMut(&Round)) -> anyhow
         .folders_in(disk.path())
         .sections(&reserve);
     let mut cluster = setup.bootstrap().await?;
+
     let policy = Policy::parse(cluster.policy())?;
     let mut checker = Checker::new(&policy, SettledLedger::new(), true);
     let mut rng = Rng::seed_from_u64(plan.seed);
@@ -122,7 +124,9 @@ async fn round(
     let ended = ended(cluster)?;
     let mut not_started = 0;
     for node in &ended {
-        not_started += u64::from(!starts_on_full(cluster, *node, ballast).await?);
+        if !starts_on_full(cluster, *node, ballast).await? {
+            not_started += 1;
+        }
     }
 
     // 3. Space is freed: all nodes serve again and nothing is lost.
@@ -131,6 +135,7 @@ async fn round(
     load.wait_for(SERVED).await?;
     checker.acknowledged(load.finish().await?);
     cluster.settle().await?;
+
     Ok(Round {
         ended: u64::try_from(ended.len())?,
         not_started,
@@ -163,12 +168,13 @@ async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<(
     let settings = cluster.client_builder("service-b", 1)?;
     let client: Client = settings.retries_max(0).build()?;
     let request = fields(&format!("refused {number}"));
+
     loop {
         let options = SetOptions::default();
         let Err(error) = client.set(&request, b"output", TTL, options).await else {
             bail!("a set was accepted on a nearly full disk");
         };
-        if error.to_string().contains("STORAGE_FULL") {
+        if error.error_code() == Some(ErrorCode::StorageFull) {
             return Ok(());
         }
 
@@ -183,17 +189,17 @@ async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<(
 
 /// Returns the nodes that have exited, and checks that each reported the full disk.
 fn ended(cluster: &mut Cluster) -> anyhow::Result<Vec<u64>> {
-    let mut all = Vec::new();
+    let mut exited = Vec::new();
     for node in cluster.nodes() {
         if let Some((code, log)) = cluster.exit_status(node)? {
             ensure!(
                 code == Some(EXIT_DISK) && log.contains("No space left"),
                 "node {node} exited with {code:?}:\n{log}"
             );
-            all.push(node);
+            exited.push(node);
         }
     }
-    Ok(all)
+    Ok(exited)
 }
 
 /// Restarts a node on the full disk and returns whether it came up. If not, it must report why.
@@ -205,6 +211,7 @@ async fn starts_on_full(
     // Take any space that the nodes have freed in the meantime.
     ballast.fill()?;
     cluster.spawn(node)?;
+
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some((code, log)) = cluster.exit_status(node)? {

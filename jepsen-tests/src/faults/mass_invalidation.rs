@@ -104,6 +104,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
         plan.results,
         start.elapsed()
     );
+
     for number in 0..OTHERS {
         first.set_attested(&other(number), "other", TTL).await?;
     }
@@ -113,6 +114,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     }
     let others = Load::start(&clients, plan.workers, Others);
     tokio::time::sleep(plan.quiet).await;
+
     let (requested_at, started_at, from) = match plan.by {
         By::Supersession => {
             let requested_at = Instant::now();
@@ -129,26 +131,27 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
             (deadline, deadline, from)
         }
     };
-    let ended = Invalidated {
+
+    let invalidated = Invalidated {
         by: plan.by,
         from,
         results: plan.results,
     };
-    let probing = Load::start(&clients, 1, ended);
+    let probing = Load::start(&clients, 1, invalidated);
 
     // 1. Kill the leader a third of the way through.
     let leader = cluster.leader().await?;
     let watched = cluster.nodes().find(|node| *node != leader);
     let watched = watched.context("the cluster has no follower")?;
     let third = plan.results / 3;
-    let at_kill = ended
+    let at_kill = invalidated
         .wait_for(cluster, watched, third, plan.timeout)
         .await?;
     cluster.kill(leader)?;
     cluster.start(leader).await?;
 
     // 2. The next leader completes the invalidation.
-    ended
+    invalidated
         .wait_for(cluster, watched, plan.results, plan.timeout)
         .await?;
     let done = Instant::now();
@@ -158,7 +161,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     cluster.settle().await?;
 
     let ledgers = cluster.compare_ledgers()?;
-    ended.check_entries(&cluster.entries(leader)?)?;
+    invalidated.check_entries(&cluster.entries(leader)?)?;
     Ok(Report {
         took: done - started_at,
         at_kill,
@@ -188,7 +191,7 @@ struct Lifetime {
 }
 
 impl Lifetime {
-    fn left(self) -> Duration {
+    fn ttl(self) -> Duration {
         match self.by {
             By::Supersession => TTL,
             By::Expiry => self.deadline.saturating_duration_since(Instant::now()),
@@ -203,7 +206,7 @@ async fn make_results(clients: &[Client], results: u64, lifetime: Lifetime) -> a
             let mut from = loader * BATCH;
             while from < results {
                 let until = results.min(from + BATCH);
-                let ttl = lifetime.left();
+                let ttl = lifetime.ttl();
                 let items = (from..until).map(|number| SetItem::new(&result(number), "old", ttl));
                 let items = items.collect::<Result<Vec<_>, _>>()?;
                 let timeout = Some(Duration::from_secs(50));
@@ -241,7 +244,7 @@ impl Invalidated {
     ) -> anyhow::Result<u64> {
         let deadline = Instant::now() + timeout;
         let mut next = self.from;
-        let mut ended = BTreeSet::new();
+        let mut invalidated = BTreeSet::new();
         loop {
             let operator = cluster.operator(node)?;
             // Retry a page that fails, for example during an election.
@@ -249,10 +252,13 @@ impl Invalidated {
                 for line in &page.entries {
                     let entry = Entry::parse(line)?;
                     next += 1;
-                    ended.extend(self.end(&entry).map(|(fingerprint, _)| fingerprint));
+                    invalidated.extend(
+                        self.invalidation(&entry)
+                            .map(|(fingerprint, _)| fingerprint),
+                    );
                 }
 
-                let count = u64::try_from(ended.len())?;
+                let count = u64::try_from(invalidated.len())?;
                 if count >= want {
                     return Ok(count);
                 }
@@ -261,7 +267,7 @@ impl Invalidated {
                 }
             }
 
-            let count = ended.len();
+            let count = invalidated.len();
             ensure!(
                 Instant::now() < deadline,
                 "only {count} of {want} results were invalidated"
@@ -271,7 +277,7 @@ impl Invalidated {
     }
 
     /// Returns the result that this entry invalidates, and how.
-    fn end(self, entry: &Entry) -> Option<(Fingerprint, Invalidation)> {
+    fn invalidation(self, entry: &Entry) -> Option<(Fingerprint, Invalidation)> {
         let end = match (&entry.body, self.by) {
             (Body::Supersede(body), By::Supersession) => match &body.by {
                 SupersedeBy::Model { cause, .. } if cause.0 + 1 == self.from => Invalidation::Entry,
@@ -298,7 +304,7 @@ impl Invalidated {
         }
 
         for entry in entries {
-            let end = self.end(entry);
+            let end = self.invalidation(entry);
             let Subject::Fingerprint(fingerprint) = &entry.subject else {
                 continue;
             };
@@ -361,15 +367,15 @@ struct ResultState {
 impl Workload for Invalidated {
     type Answer = ();
 
-    async fn round(&self, turn: RoundContext<'_, ()>) -> anyhow::Result<()> {
+    async fn round(&self, context: RoundContext<'_, ()>) -> anyhow::Result<()> {
         let fields: Vec<_> = {
             let mut rng = rand::rng();
             let numbers = (0..PROBE).map(|_| rng.random_range(0..self.results));
             numbers.map(result).collect()
         };
-        for response in get_each(turn.client, &fields).await? {
+        for response in get_each(context.client, &fields).await? {
             match response {
-                Ok(Lookup::Miss(_)) => turn.answers.push(()),
+                Ok(Lookup::Miss(_)) => context.answers.push(()),
                 // Expiry times differ by milliseconds, so `check_entries` decides whether a hit was
                 // late.
                 Ok(Lookup::Hit(_)) if self.by == By::Expiry => {}
@@ -390,18 +396,18 @@ type Interval = (Instant, Instant);
 impl Workload for Others {
     type Answer = Interval;
 
-    async fn round(&self, turn: RoundContext<'_, Interval>) -> anyhow::Result<()> {
-        let number = turn.worker + turn.round + 1;
+    async fn round(&self, context: RoundContext<'_, Interval>) -> anyhow::Result<()> {
+        let number = context.worker + context.round + 1;
         let fields = other(number % OTHERS);
         let begun = Instant::now();
 
         // Every eighth operation is a set.
         if number.is_multiple_of(8) {
-            turn.client.set_attested(&fields, "other", TTL).await?;
+            context.client.set_attested(&fields, "other", TTL).await?;
         } else {
-            turn.client.get_verified::<Vec<u8>>(&fields).await?;
+            context.client.get_verified::<Vec<u8>>(&fields).await?;
         }
-        turn.answers.push((begun, Instant::now()));
+        context.answers.push((begun, Instant::now()));
         Ok(())
     }
 }
@@ -413,10 +419,11 @@ fn latencies_by_phase(
 ) -> ([Vec<Duration>; 3], Duration) {
     all.sort_unstable_by_key(|(_, end)| *end);
     let gaps = all.windows(2).filter_map(|pair| match pair {
-        [(_, one), (_, next)] => Some(*next - *one),
+        [(_, previous), (_, next)] => Some(*next - *previous),
         _ => None,
     });
     let longest = gaps.max().unwrap_or_default();
+
     let mut latencies_by_phase = [Vec::new(), Vec::new(), Vec::new()];
     let [before, during, after] = &mut latencies_by_phase;
     for (begin, end) in all {

@@ -55,6 +55,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
         Ok(client.build()?)
     });
     let clients: Vec<Client> = clients.collect::<anyhow::Result<_>>()?;
+
     let leader = cluster.leader().await?;
     let followers = cluster.nodes().filter(|node| *node != leader);
     let followers: Vec<u64> = followers.collect();
@@ -107,6 +108,7 @@ impl Run<'_> {
         self.cluster.stop(node).await?;
         self.cluster.replace_program(node, &self.plan.to);
         self.cluster.start(node).await?;
+
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             let response = self.cluster.http_get(node, "/readyz")?;
@@ -125,11 +127,13 @@ impl Run<'_> {
         let mut responses = self.load.finish().await?;
         responses.sort_unstable_by_key(|response| response.at);
         let ids = responses.iter().map(|response| response.id).collect();
+
         self.cluster.settle().await?;
         let ledgers = self.cluster.compare_ledgers()?;
         let node = self.cluster.nodes().next().context("a node")?;
         let reconciliation = count(&self.cluster.folder(node).join("ledger"), ids)?;
         self.cluster.check_no_panics()?;
+
         Ok(Report {
             steps: longest_pauses(self.steps, &responses),
             responses: responses.len(),
@@ -148,7 +152,9 @@ fn longest_pauses(
     let pauses = steps.into_iter().map(|(name, end)| {
         let from = begin.replace(end);
         let pauses = responses.windows(2).filter_map(|pair| match pair {
-            [one, next] if Some(next.at) >= from && one.at <= end => Some(next.at - one.at),
+            [previous, next] if Some(next.at) >= from && previous.at <= end => {
+                Some(next.at - previous.at)
+            }
             _ => None,
         });
         (name, pauses.max().unwrap_or_default())
@@ -169,22 +175,23 @@ struct Response {
 impl Workload for Results {
     type Answer = Response;
 
-    async fn round(&self, turn: RoundContext<'_, Response>) -> anyhow::Result<()> {
+    async fn round(&self, context: RoundContext<'_, Response>) -> anyhow::Result<()> {
         let mut record = |id: Option<RequestId>, name: String| {
             let id = id.context("a response has no request ID")?;
             let at = Instant::now();
-            turn.answers.push(Response { id, at, name });
+            context.answers.push(Response { id, at, name });
             anyhow::Ok(())
         };
-        let client = turn.client;
-        let name = format!("{}/{}", turn.worker, turn.round);
+
+        let client = context.client;
+        let name = format!("{}/{}", context.worker, context.round);
         let options = SetOptions::default();
         let set = client.set(&fields(&name), &name, TTL, options).await?;
         record(set.recorded.entry.request_id, name)?;
 
         // Look up the latest result and one half as old, which the other release may have written.
-        for at in [turn.answers.len() - 1, turn.answers.len() / 2] {
-            let name = turn.answers.get(at).context("an answer")?.name.clone();
+        for at in [context.answers.len() - 1, context.answers.len() / 2] {
+            let name = context.answers.get(at).context("an answer")?.name.clone();
             let result = client.get(&fields(&name), GetOptions::default()).await?;
             let Lookup::Hit(result) = result else {
                 bail!("the acknowledged result `{name}` is not found: {result:?}")
@@ -196,7 +203,7 @@ impl Workload for Results {
             );
             let id = result.provenance().request_id;
             let at = Instant::now();
-            turn.answers.push(Response { id, at, name });
+            context.answers.push(Response { id, at, name });
         }
         Ok(())
     }

@@ -1,19 +1,17 @@
 //! Pauses node processes with SIGSTOP.
 
-use std::io::Write as _;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use candor_local::{Cluster, WAIT_TIMEOUT};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Pauses a node.
 ///
 /// # Errors
 /// Fails if it is not running.
 pub fn pause(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
-    signal(cluster, node, "-STOP")
+    signal_node(cluster, node, Signal::STOP)
 }
 
 /// Resumes a paused node.
@@ -21,46 +19,36 @@ pub fn pause(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
 /// # Errors
 /// Fails if it is not running.
 pub fn resume(cluster: &Cluster, node: u64) -> anyhow::Result<()> {
-    signal(cluster, node, "-CONT")
+    signal_node(cluster, node, Signal::CONT)
 }
 
-fn signal(cluster: &Cluster, node: u64, signal: &str) -> anyhow::Result<()> {
-    let pid = cluster.pid(node);
-    let pid = pid.with_context(|| format!("node {node} is not running"))?;
-    let sent = Command::new("kill")
-        .args([signal, &pid.to_string()])
-        .status();
-    ensure!(
-        sent.context("cannot run `kill`")?.success(),
-        "`kill {signal}` failed for node {node}"
-    );
-    Ok(())
+fn signal_node(cluster: &Cluster, node: u64, signal: Signal) -> anyhow::Result<()> {
+    let pid = cluster
+        .pid(node)
+        .with_context(|| format!("node {node} is not running"))?;
+    send_signal(pid, signal)
+}
+
+pub(super) fn send_signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
+    let process = Pid::from_raw(pid.try_into()?).context("0 is not a process ID")?;
+    kill_process(process, signal)
+        .with_context(|| format!("cannot send {signal:?} to process {pid}"))
 }
 
 /// Pauses all node processes at the same instant.
 #[derive(Debug)]
 pub struct Freezer {
     pids: Vec<u32>,
-    shell: Child,
 }
 
 impl Freezer {
     /// Prepares to pause all currently running nodes.
-    ///
-    /// # Errors
-    /// Fails if a system call or command fails.
     pub fn of(cluster: &Cluster) -> anyhow::Result<Self> {
-        let running = cluster.nodes().filter_map(|node| cluster.pid(node));
-        let pids: Vec<u32> = running.collect();
-        // The shell waits for input, so no process has to be spawned at the critical moment.
-        let shell = Command::new("sh")
-            .args(["-c", "read word && kill -STOP \"$@\"", "freezer"])
-            .args(pids.iter().map(u32::to_string))
-            .stdin(Stdio::piped())
-            .process_group(0)
-            .spawn()
-            .context("cannot run `sh`")?;
-        Ok(Self { pids, shell })
+        let pids = cluster
+            .nodes()
+            .filter_map(|node| cluster.pid(node))
+            .collect();
+        Ok(Self { pids })
     }
 
     /// Sends SIGSTOP to all nodes first, then waits until all their threads have stopped. After
@@ -68,14 +56,11 @@ impl Freezer {
     ///
     /// # Errors
     /// Fails if a system call or command fails.
-    pub fn freeze(mut self) -> anyhow::Result<()> {
-        let mut stdin = self
-            .shell
-            .stdin
-            .take()
-            .context("the shell has no standard input")?;
-        stdin.write_all(b"now\n")?;
-        ensure!(self.shell.wait()?.success(), "`kill -STOP` failed");
+    pub fn freeze(self) -> anyhow::Result<()> {
+        for pid in &self.pids {
+            send_signal(*pid, Signal::STOP)?;
+        }
+
         let deadline = Instant::now() + WAIT_TIMEOUT;
         for pid in &self.pids {
             while !is_frozen(*pid)? {
@@ -84,14 +69,6 @@ impl Freezer {
             }
         }
         Ok(())
-    }
-}
-
-impl Drop for Freezer {
-    fn drop(&mut self) {
-        // The shell exits when its input closes, without pausing anything.
-        drop(self.shell.stdin.take());
-        let _ = self.shell.wait();
     }
 }
 

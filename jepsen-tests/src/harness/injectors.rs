@@ -7,6 +7,9 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
+use rustix::process::Signal;
+
+use super::freeze::send_signal;
 
 /// The multi-threaded library of Debian's `faketime` package, relative to the library directory.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
@@ -50,13 +53,13 @@ impl Clocks {
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub fn set(&self, node: u64, off_ms: i64) -> anyhow::Result<()> {
-        let sign = if off_ms < 0 { '-' } else { '+' };
-        let off = Duration::from_millis(off_ms.unsigned_abs()).as_secs_f64();
+    pub fn set(&self, node: u64, offset_ms: i64) -> anyhow::Result<()> {
+        let sign = if offset_ms < 0 { '-' } else { '+' };
+        let offset_s = Duration::from_millis(offset_ms.unsigned_abs()).as_secs_f64();
         // Replace the file atomically, since it may be read at any moment.
         let file = self.file(node);
         let new = self.folder.join("clock.new");
-        fs::write(&new, format!("{sign}{off:.3}\n"))?;
+        fs::write(&new, format!("{sign}{offset_s:.3}\n"))?;
         Ok(fs::rename(new, file)?)
     }
 
@@ -90,7 +93,7 @@ impl Syncs {
     pub fn slow(pid: u32, by: Duration) -> anyhow::Result<Self> {
         let syncs = Self::inject(pid, &format!("delay_enter={}", by.as_micros()))?;
         let until = Instant::now() + ATTACH_TIMEOUT;
-        while tracer_of(pid)? != Some(syncs.0.id()) {
+        while tracer_pid(pid)? != Some(syncs.0.id()) {
             ensure!(
                 Instant::now() < until,
                 "`strace` did not attach to process {pid}"
@@ -128,8 +131,7 @@ impl Syncs {
     /// Fails if a system call or command fails.
     pub fn end(mut self) -> anyhow::Result<()> {
         if self.0.try_wait()?.is_none() {
-            let status = Command::new("kill").arg(self.0.id().to_string()).status()?;
-            ensure!(status.success(), "`kill` failed for `strace`");
+            send_signal(self.0.id(), Signal::TERM)?;
         }
         self.0.wait()?;
         Ok(())
@@ -144,7 +146,7 @@ impl Drop for Syncs {
     }
 }
 
-fn tracer_of(pid: u32) -> anyhow::Result<Option<u32>> {
+fn tracer_pid(pid: u32) -> anyhow::Result<Option<u32>> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let mut lines = status.lines();
     let tracer = lines.find_map(|line| line.strip_prefix("TracerPid:"));

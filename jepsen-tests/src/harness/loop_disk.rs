@@ -117,6 +117,7 @@ impl LoopDisk {
         let device = self.device()?;
         self.images += 1;
         let file = self.folder.join(format!("{}.img", self.images));
+
         for copies in 1..=COPIES_MAX {
             let before = activity(&device)?;
             run("cp", &["--sparse=always"], &[&self.image, &file])?;
@@ -144,16 +145,18 @@ impl LoopDisk {
     ///
     /// # Errors
     /// Fails if a system command fails.
-    pub fn put_back(&self, of: Image, folder: &Path) -> anyhow::Result<()> {
-        let Image { file, .. } = of;
+    pub fn put_back(&self, image: Image, folder: &Path) -> anyhow::Result<()> {
+        let Image { file, .. } = image;
         let name = folder.strip_prefix(&self.mount)?;
-        let side = self.folder.join("side");
-        fs::create_dir(&side)?;
-        run("mount", &["-o", OPTIONS], &[&file, &side])?;
+
+        let image_mount = self.folder.join("side");
+        fs::create_dir(&image_mount)?;
+        run("mount", &["-o", OPTIONS], &[&file, &image_mount])?;
         fs::remove_dir_all(folder)?;
-        let copied = run("cp", &["--archive"], &[&side.join(name), folder]);
-        run("umount", &[], &[&side])?;
-        fs::remove_dir(&side)?;
+        let copied = run("cp", &["--archive"], &[&image_mount.join(name), folder]);
+
+        run("umount", &[], &[&image_mount])?;
+        fs::remove_dir(&image_mount)?;
         fs::remove_file(&file)?;
         copied?;
 
@@ -249,7 +252,7 @@ impl DiskScan {
             // The file may be renamed in the meantime.
             if let Ok(file) = fs::metadata(root.join(&name)) {
                 let hash = read(&name)
-                    .then(|| hash_of(&root.join(&name)))
+                    .then(|| hash_file(&root.join(&name)))
                     .transpose()?;
                 let file = FileState {
                     len: file.len(),
@@ -262,25 +265,25 @@ impl DiskScan {
         Ok(Self(files))
     }
 
-    /// Compares the files that `of` selects with a later scan.
-    pub fn lost(&self, later: &Self, of: impl Fn(&Path) -> bool) -> Lost {
+    /// Compares the selected files with a later scan.
+    pub fn lost(&self, later: &Self, is_selected: impl Fn(&Path) -> bool) -> Lost {
         let mut lost = Lost::default();
-        for (name, was) in self.0.iter().filter(|(name, _)| of(name)) {
+        for (name, before) in self.0.iter().filter(|(name, _)| is_selected(name)) {
             match later.0.get(name) {
                 None => {
                     lost.files += 1;
-                    lost.bytes += was.len;
+                    lost.bytes += before.len;
                 }
-                Some(left) if left.len < was.len => {
+                Some(after) if after.len < before.len => {
                     lost.shorter += 1;
-                    lost.bytes += was.len - left.len;
+                    lost.bytes += before.len - after.len;
                 }
-                Some(left) => lost.changed += u64::from(left != was),
+                Some(after) => lost.changed += u64::from(after != before),
             }
         }
 
         for name in later.0.keys() {
-            lost.back += u64::from(of(name) && !self.0.contains_key(name));
+            lost.back += u64::from(is_selected(name) && !self.0.contains_key(name));
         }
         lost
     }
@@ -294,11 +297,11 @@ impl Lost {
 }
 
 /// Returns a file's modification time in nanoseconds.
-pub(crate) fn nanoseconds(of: &fs::Metadata) -> i128 {
-    i128::from(of.mtime()) * 1_000_000_000 + i128::from(of.mtime_nsec())
+pub(crate) fn nanoseconds(metadata: &fs::Metadata) -> i128 {
+    i128::from(metadata.mtime()) * 1_000_000_000 + i128::from(metadata.mtime_nsec())
 }
 
-fn hash_of(file: &Path) -> anyhow::Result<u64> {
+fn hash_file(file: &Path) -> anyhow::Result<u64> {
     let mut hasher = DefaultHasher::new();
     hasher.write(&fs::read(file)?);
     Ok(hasher.finish())

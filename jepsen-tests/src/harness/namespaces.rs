@@ -1,8 +1,6 @@
 //! Moves this process into private namespaces, so that none of its changes to the machine outlive
 //! it.
 
-use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
@@ -29,7 +27,11 @@ pub enum Namespaces {
 /// Fails if the process is not root or `unshare` fails.
 pub fn enter(namespaces: Namespaces) -> anyhow::Result<()> {
     ensure!(
-        fs::metadata("/proc/self")?.uid() == 0,
+        cfg!(target_os = "linux"),
+        "this test needs Linux; nothing was tested"
+    );
+    ensure!(
+        rustix::process::geteuid().is_root(),
         "this test mounts file systems and must run as root; nothing was tested"
     );
     if std::env::var_os(ENTERED).is_some() {

@@ -82,6 +82,7 @@ impl Event {
             Process::Nemesis => Term::word("nemesis"),
         };
         let (kind, f, value, error) = self.kind.parts();
+
         let mut members = vec![
             ("index", Term::Int(self.index)),
             ("time", Term::Int(self.time_ns)),
@@ -110,7 +111,7 @@ impl Event {
 
     fn from_term(term: &Term) -> Result<Self, DecodeError> {
         let map = Map(term);
-        let process = match map.want("process")? {
+        let process = match map.require("process")? {
             Term::Int(number) => Process::Client(*number),
             other if other.as_str() == Some("nemesis") => Process::Nemesis,
             other => {
@@ -150,7 +151,7 @@ impl EventKind {
     fn read(map: &Map<'_>, process: Process) -> Result<Self, DecodeError> {
         let kind = map.str("type")?;
         let f = map.str("f")?;
-        let value = Map(map.want("value")?);
+        let value = Map(map.require("value")?);
         if process == Process::Nemesis {
             if kind != "info" {
                 return Err(DecodeError(format!("type `{kind}` of the nemesis")));
@@ -238,7 +239,9 @@ impl Response {
                 .as_deref()
                 .map(|id| ("request", Term::text(id))),
         );
-        members.extend(self.replayed.then_some(("replayed", Term::Bool(true))));
+        if self.replayed {
+            members.push(("replayed", Term::Bool(true)));
+        }
         members.extend(self.size.map(|size| ("size", Term::Int(size))));
         map(members)
     }
@@ -260,6 +263,7 @@ impl OpResult {
         let text = |key, text: &str| (key, Term::text(text));
         let tag = |word| ("found", Term::word(word));
         let version = |version: &u64| ("version", Term::Int(*version));
+
         match self {
             Self::Attested => vec![tag("attested")],
             Self::Conflict { held } => vec![tag("conflict"), text("held", held)],
@@ -377,7 +381,7 @@ impl Fault {
             "stop" => Step::Stop,
             other => return Err(DecodeError(format!("step `{other}` is unknown"))),
         };
-        let Term::List(nodes) = value.want("nodes")? else {
+        let Term::List(nodes) = value.require("nodes")? else {
             return Err(DecodeError("`nodes` is not a list".to_owned()));
         };
 
@@ -409,7 +413,7 @@ fn map(members: Vec<(&'static str, Term)>) -> Term {
 struct Map<'a>(&'a Term);
 
 impl<'a> Map<'a> {
-    fn want(&self, key: &str) -> Result<&'a Term, DecodeError> {
+    fn require(&self, key: &str) -> Result<&'a Term, DecodeError> {
         self.0
             .find(key)
             .ok_or_else(|| DecodeError(format!("`{key}` is missing")))
@@ -428,7 +432,7 @@ impl<'a> Map<'a> {
     }
 
     fn int(&self, key: &str) -> Result<u64, DecodeError> {
-        self.want(key)?;
+        self.require(key)?;
         Ok(self.maybe_int(key)?.unwrap_or_default())
     }
 

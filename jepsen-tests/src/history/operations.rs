@@ -82,14 +82,18 @@ pub fn merge_retries(all: &[Operation]) -> Vec<Operation> {
     let mut merged: Vec<Operation> = Vec::new();
     let mut by_id: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in all {
-        let id = operation
-            .request()
-            .filter(|_| operation.invocation.f().is_change());
+        let id = if operation.invocation.f().is_change() {
+            operation.request()
+        } else {
+            None
+        };
         let before = id.and_then(|id| by_id.get(id).copied());
         if let Some(before) = before.and_then(|at| merged.get_mut(at)) {
             before.merge(operation);
         } else {
-            by_id.extend(id.map(|id| (id, merged.len())));
+            if let Some(id) = id {
+                by_id.insert(id, merged.len());
+            }
             merged.push(operation.clone());
         }
     }

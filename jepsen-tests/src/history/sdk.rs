@@ -18,65 +18,66 @@ pub struct Completion {
 impl Completion {
     /// Converts the result of a tenant's lookup.
     pub fn of_get(tenant: &str, outcome: Result<Lookup, Error>) -> Self {
-        Self::of(F::Get, tenant, outcome, |lookup| match lookup {
-            Lookup::Hit(hit) => (hit_answer(hit.value(), hit.provenance()), None),
-            Lookup::Miss(missed) => (miss_answer(tenant, &missed), None),
+        Self::from_outcome(F::Get, tenant, outcome, |lookup| match lookup {
+            Lookup::Hit(hit) => (hit_response(hit.value(), hit.provenance()), None),
+            Lookup::Miss(missed) => (miss_response(tenant, &missed), None),
         })
     }
 
     /// Converts the result of a set.
     pub fn of_set(tenant: &str, outcome: Result<Attested, Error>) -> Self {
-        Self::of(F::Set, tenant, outcome, |attested| {
+        Self::from_outcome(F::Set, tenant, outcome, |attested| {
             let result = OpResult::Written {
                 version: attested.version,
                 renewed: attested.renewed,
                 expires_us: attested.expires.0,
             };
-            own_answer(&attested.recorded, result)
+            recorded_response(&attested.recorded, result)
         })
     }
 
     /// Converts the result of a revocation.
     pub fn of_revoke(tenant: &str, outcome: Result<Revoked, Error>) -> Self {
-        Self::of(F::Revoke, tenant, outcome, |revoked| {
+        Self::from_outcome(F::Revoke, tenant, outcome, |revoked| {
             let version = revoked.version;
-            own_answer(&revoked.recorded, OpResult::Revoked { version })
+            recorded_response(&revoked.recorded, OpResult::Revoked { version })
         })
     }
 
     /// Converts the result of a reinstatement.
     pub fn of_reinstate(tenant: &str, outcome: Result<Revoked, Error>) -> Self {
-        Self::of(F::Reinstate, tenant, outcome, |revoked| {
+        Self::from_outcome(F::Reinstate, tenant, outcome, |revoked| {
             let version = revoked.version;
-            own_answer(&revoked.recorded, OpResult::Reinstated { version })
+            recorded_response(&revoked.recorded, OpResult::Reinstated { version })
         })
     }
 
     /// Converts the result of a supersession.
     pub fn of_supersede(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
-        Self::of(F::Supersede, tenant, outcome, |recorded| {
-            own_answer(&recorded, OpResult::Superseded)
+        Self::from_outcome(F::Supersede, tenant, outcome, |recorded| {
+            recorded_response(&recorded, OpResult::Superseded)
         })
     }
 
     /// Converts the result of an attestation.
     pub fn of_attest(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
-        Self::of(F::Attest, tenant, outcome, |recorded| {
-            own_answer(&recorded, OpResult::Attested)
+        Self::from_outcome(F::Attest, tenant, outcome, |recorded| {
+            recorded_response(&recorded, OpResult::Attested)
         })
     }
 
     /// Converts the result of a receipt request. The entry belongs to another request, so its ID
     /// and replay flag are dropped.
     pub fn of_receipt(tenant: &str, outcome: Result<Recorded, Error>) -> Self {
-        Self::of(F::Receipt, tenant, outcome, |recorded| {
-            let (mut response, receipt) = own_answer(&recorded, OpResult::Proved);
-            (response.request, response.replayed) = (None, false);
+        Self::from_outcome(F::Receipt, tenant, outcome, |recorded| {
+            let (mut response, receipt) = recorded_response(&recorded, OpResult::Proved);
+            response.request = None;
+            response.replayed = false;
             (response, receipt)
         })
     }
 
-    fn of<T>(
+    fn from_outcome<T>(
         f: F,
         tenant: &str,
         outcome: Result<T, Error>,
@@ -89,7 +90,7 @@ impl Completion {
                 Self { kind, receipt }
             }
             Err(error) => {
-                let kind = of_error(f, tenant, &error);
+                let kind = error_event(f, tenant, &error);
                 let receipt = None;
                 Self { kind, receipt }
             }
@@ -97,7 +98,7 @@ impl Completion {
     }
 }
 
-fn of_error(f: F, tenant: &str, error: &Error) -> EventKind {
+fn error_event(f: F, tenant: &str, error: &Error) -> EventKind {
     let failure = OpError {
         f,
         error: error.code().to_owned(),
@@ -132,20 +133,20 @@ fn of_error(f: F, tenant: &str, error: &Error) -> EventKind {
     }
 }
 
-fn hit_answer(value: &[u8], about: &Provenance) -> Response {
+fn hit_response(value: &[u8], provenance: &Provenance) -> Response {
     let result = OpResult::Hit {
         output: hex::encode(sha3_256(value)),
-        version: about.version,
-        write_seq: about.write_seq.0,
+        version: provenance.version,
+        write_seq: provenance.write_seq.0,
     };
     Response {
-        request: Some(about.request_id.to_string()),
-        size: Some(about.as_of.size.0),
-        ..Response::new(about.read_seq.0, result)
+        request: Some(provenance.request_id.to_string()),
+        size: Some(provenance.as_of.size.0),
+        ..Response::new(provenance.read_seq.0, result)
     }
 }
 
-fn miss_answer(tenant: &str, missed: &Missed) -> Response {
+fn miss_response(tenant: &str, missed: &Missed) -> Response {
     let reason = missed.reason.clone();
     let miss = reason.map(|successor| key_of(tenant, &successor.to_string()));
     Response {
@@ -156,7 +157,7 @@ fn miss_answer(tenant: &str, missed: &Missed) -> Response {
 }
 
 /// Builds the response for a request's own entry, with its receipt if it is sealed.
-fn own_answer(recorded: &Recorded, result: OpResult) -> (Response, Option<String>) {
+fn recorded_response(recorded: &Recorded, result: OpResult) -> (Response, Option<String>) {
     let sealed = recorded.sealed.as_ref();
     let receipt = recorded.receipt().map(|receipt| receipt.encode());
     let response = Response {

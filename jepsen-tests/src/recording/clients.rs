@@ -134,6 +134,7 @@ impl Thread {
             let recorder = &self.shared.recorder;
             let invocation = op.invocation.clone();
             let index = recorder.invoke(self.process, self.node, invocation);
+
             let completion = self.send(&op).await?;
             let (is_unknown, response_seq) = match &completion.kind {
                 EventKind::Ok { response, .. } => (false, Some(Seq(response.seq))),
@@ -142,6 +143,7 @@ impl Thread {
             };
             let recorder = &self.shared.recorder;
             recorder.complete(index, self.process, self.node, completion);
+
             if let Some(seq) = response_seq {
                 self.remember(seq);
                 if op.invocation.key().is_some() {
@@ -172,8 +174,8 @@ impl Thread {
             epoch = epoch.saturating_sub(self.rng.random_range(1..=EPOCHS_BACK));
         }
 
-        let [one, two] = [0, 1].map(|_| self.rng.random_range(0..KEYS_PER_EPOCH));
-        let [name, other] = [one, two].map(|of| format!("{epoch}/{of}"));
+        let name = format!("{epoch}/{}", self.rng.random_range(0..KEYS_PER_EPOCH));
+        let other = format!("{epoch}/{}", self.rng.random_range(0..KEYS_PER_EPOCH));
         let usual = self.rng.random_range(0..10) < 7;
         let variant = if usual {
             0
@@ -184,6 +186,7 @@ impl Thread {
         let key = self.key(&name)?;
         let successor = self.key(&other)?;
         let digest = hex::encode(sha3_256(output.as_bytes()));
+
         let invocation = match self.rng.random_range(0..100) {
             0..55 => Invocation::Get { key },
             55..83 => Invocation::Set {
@@ -253,6 +256,7 @@ impl Thread {
         };
         let digest = sha3_256(output.as_bytes());
         let reason = "a trial";
+
         Ok(match invocation {
             Invocation::Get { .. } => {
                 let result = client.get(&fields(name), GetOptions::default()).await;
@@ -272,14 +276,14 @@ impl Thread {
                 Completion::of_revoke(tenant, revoked.await)
             }
             Invocation::Reinstate { .. } => {
-                let back = client.reinstate(fingerprint(name)?, digest, reason, changes);
-                Completion::of_reinstate(tenant, back.await)
+                let reinstated = client.reinstate(fingerprint(name)?, digest, reason, changes);
+                Completion::of_reinstate(tenant, reinstated.await)
             }
             Invocation::Supersede { .. } => {
-                let of = fingerprint(name)?;
-                let by = fingerprint(other)?;
-                let gone = client.supersede(of, by, reason, changes).await;
-                Completion::of_supersede(tenant, gone)
+                let old = fingerprint(name)?;
+                let successor = fingerprint(other)?;
+                let superseded = client.supersede(old, successor, reason, changes).await;
+                Completion::of_supersede(tenant, superseded)
             }
             Invocation::Receipt { seq } => {
                 let receipt = client.receipt(Seq(*seq)).await;
@@ -298,8 +302,8 @@ impl Thread {
             self.seqs.push(seq);
         } else {
             let at = self.rng.random_range(0..REMEMBERED);
-            if let Some(place) = self.seqs.get_mut(at) {
-                *place = seq;
+            if let Some(slot) = self.seqs.get_mut(at) {
+                *slot = seq;
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Tracks leadership as the nodes report it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// All nodes that claimed leadership, ordered by term and then by node. Openraft's advanced leader
 /// IDs allow a second leader within a term, which replaces the first.
@@ -11,22 +12,18 @@ pub struct Leaders(Mutex<BTreeSet<(u64, u64)>>);
 impl Leaders {
     /// Records that a node claimed leadership in a term.
     pub fn saw(&self, term: u64, node: u64) {
-        self.all().insert((term, node));
+        self.0.lock().insert((term, node));
     }
 
     /// Returns the latest leader observed.
     pub fn last(&self) -> Option<u64> {
-        self.all().last().map(|(_, node)| *node)
+        self.0.lock().last().map(|(_, node)| *node)
     }
 
     /// Returns the number of leader changes.
     pub fn changes(&self) -> usize {
-        let in_order: Vec<u64> = self.all().iter().map(|(_, node)| *node).collect();
+        let in_order: Vec<u64> = self.0.lock().iter().map(|(_, node)| *node).collect();
         let pairs = in_order.windows(2);
         pairs.filter(|pair| pair.first() != pair.last()).count()
-    }
-
-    fn all(&self) -> MutexGuard<'_, BTreeSet<(u64, u64)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

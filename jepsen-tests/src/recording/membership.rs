@@ -1,15 +1,13 @@
 //! Performs membership changes and leadership transfers as an operator would.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use candor_client::Operator;
 use candor_client::operator::messages::MemberStatus;
 use candor_local::member_from_identity;
-
-/// The error code of a permanently refused change.
-const REFUSED: &str = "MEMBERSHIP_REFUSED";
+use candor_proto::ErrorCode;
+use parking_lot::{Mutex, MutexGuard};
 
 /// A requested change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +93,7 @@ impl Membership {
     }
 
     fn roster(&self) -> MutexGuard<'_, Roster> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -125,7 +123,7 @@ pub async fn execute_change(
             }
             if let Err(error) = leader.remove_node(node).await {
                 // A lost node may never have been added. Any other refusal is temporary.
-                let is_refused = error.to_string().contains(REFUSED);
+                let is_refused = error.error_code() == Some(ErrorCode::MembershipRefused);
                 let members = leader.status().await?.members;
                 ensure!(
                     membership.is_lost(node) && is_refused && !is_member(&members, node),
@@ -150,18 +148,12 @@ async fn join(
     joining: &Operator,
     role: JoinRole,
 ) -> anyhow::Result<()> {
-    let known = |members: &[MemberStatus]| {
-        let mut members = members.iter();
-        members
-            .find(|member| member.node.as_ref().is_some_and(|it| it.node_id == node))
-            .map(|member| member.voter)
-    };
     let leader_identity = leader.identity().await?;
     let identity = member_from_identity(joining.identity().await?)?;
     joining
         .prepare_genesis(leader_identity.genesis.to_vec())
         .await?;
-    if known(&leader.status().await?.members).is_none() {
+    if !is_member(&leader.status().await?.members, node) {
         leader.add_node(identity).await?;
     }
 
@@ -187,5 +179,5 @@ async fn leader(
             return Ok(operator);
         }
     }
-    None.context("there is no leader")
+    anyhow::bail!("there is no leader")
 }

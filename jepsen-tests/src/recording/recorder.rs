@@ -1,8 +1,9 @@
 //! Records the history of a run in progress.
 
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::check::{Blamed, IssuedReceipt, ObservedCheckpoint};
 use crate::history::{
@@ -55,17 +56,17 @@ impl Recorder {
         self.write(Process::Client(process), Some(node), kind);
         let index = invocation_index;
         let receipt = receipt.map(|receipt| IssuedReceipt { index, receipt });
-        self.recording().receipts.extend(receipt);
+        self.recording.lock().receipts.extend(receipt);
     }
 
     /// Records the endpoints that a finished client could not verify.
     pub fn blamed(&self, blamed: Vec<candor_client::Blamed>) {
-        let blamed = blamed.into_iter().map(|one| Blamed {
-            endpoint: one.endpoint,
-            answers: one.answers,
-            last: one.last,
+        let blamed = blamed.into_iter().map(|penalty| Blamed {
+            endpoint: penalty.endpoint,
+            answers: penalty.answers,
+            last: penalty.last,
         });
-        self.recording().blamed.extend(blamed);
+        self.recording.lock().blamed.extend(blamed);
     }
 
     /// Records the start or end of a fault.
@@ -80,7 +81,7 @@ impl Recorder {
 
     /// Records a checkpoint that a node served, unless it is the same as that node's last one.
     pub fn saw(&self, node: u64, checkpoint: String) {
-        let mut recording = self.recording();
+        let mut recording = self.recording.lock();
         let mut of_node = recording
             .checkpoints
             .iter()
@@ -103,16 +104,16 @@ impl Recorder {
     /// # Errors
     /// Fails if the history is malformed.
     pub fn operations(&self) -> Result<Vec<Operation>, Malformed> {
-        self.recording().history.operations()
+        self.recording.lock().history.operations()
     }
 
     /// Takes everything recorded so far. Call it once, at the end.
     pub fn finish(&self) -> Recording {
-        std::mem::take(&mut self.recording())
+        std::mem::take(&mut self.recording.lock())
     }
 
     fn write(&self, process: Process, node: Option<u64>, kind: EventKind) -> u64 {
-        let mut recording = self.recording();
+        let mut recording = self.recording.lock();
         let events = &mut recording.history.events;
         let index = u64::try_from(events.len()).unwrap_or(u64::MAX);
 
@@ -131,17 +132,11 @@ impl Recorder {
     fn now_ns(&self) -> u64 {
         u64::try_from((self.clock)().as_nanos()).unwrap_or(u64::MAX)
     }
-
-    fn recording(&self) -> MutexGuard<'_, Recording> {
-        self.recording
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let events = self.recording().history.events.len();
+        let events = self.recording.lock().history.events.len();
         f.debug_struct("Recorder").field("events", &events).finish()
     }
 }

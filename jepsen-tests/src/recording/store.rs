@@ -37,6 +37,7 @@ impl RunFiles<'_> {
             let path = folder.join(name);
             fs::write(&path, bytes).with_context(|| path.display().to_string())
         };
+
         let history = &self.recording.history;
         write("history.edn", history.to_edn().as_bytes())?;
         write("history.jsonl", history.to_jsonl().as_bytes())?;
@@ -44,6 +45,7 @@ impl RunFiles<'_> {
         write("receipts.jsonl", &lines(&self.recording.receipts)?)?;
         write("policy", self.policy.as_bytes())?;
         write("blamed.jsonl", &lines(&self.recording.blamed)?)?;
+
         for (prefix, ledgers) in [("chain", &self.chains), ("left", &self.left)] {
             for (node, entries) in ledgers {
                 let entries: Vec<u8> = entries
@@ -53,14 +55,15 @@ impl RunFiles<'_> {
                 write(&format!("{prefix}-{node}.jsonl"), &entries)?;
             }
         }
+
         write("run.json", &serde_json::to_vec_pretty(self.plan)?)
     }
 }
 
-fn lines<T: Serialize>(all: &[T]) -> anyhow::Result<Vec<u8>> {
+fn lines<T: Serialize>(items: &[T]) -> anyhow::Result<Vec<u8>> {
     let mut text = Vec::new();
-    for one in all {
-        serde_json::to_writer(&mut text, one)?;
+    for item in items {
+        serde_json::to_writer(&mut text, item)?;
         text.push(b'\n');
     }
     Ok(text)

@@ -40,7 +40,7 @@ pub enum GetMix {
 
 /// The intensity of the load.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Intensity {
     /// The fingerprints that gets look up.
     pub mix: GetMix,
     /// Gets per call.
@@ -84,10 +84,11 @@ pub(crate) struct SustainedWorkload {
 pub(crate) async fn start(
     clients: &[Client],
     workers: usize,
-    pace: Pace,
+    pace: Intensity,
 ) -> anyhow::Result<(Load<SustainedWorkload>, Vec<RequestId>)> {
     let workload_state = SustainedWorkload::default();
     workload_state.set_pace(pace);
+
     let first = clients.first().context("there is no client")?;
     let items = (0..RESULTS).map(|number| item(&shared_name(number)));
     let items = items.collect::<anyhow::Result<_>>()?;
@@ -100,20 +101,21 @@ pub(crate) async fn start(
 impl Workload for SustainedWorkload {
     type Answer = RequestId;
 
-    async fn round(&self, turn: RoundContext<'_, RequestId>) -> anyhow::Result<()> {
-        let client = turn.client;
-        let worker = turn.worker;
-        let all = turn.answers;
-        let round = worker + turn.round;
+    async fn round(&self, context: RoundContext<'_, RequestId>) -> anyhow::Result<()> {
+        let client = context.client;
+        let worker = context.worker;
+        let acknowledged = context.answers;
+        let round = worker + context.round;
+
         let before = self.failed.load(Ordering::Relaxed);
         match self.call_kind(round) {
             CallKind::Set => {
                 let items = (0..SETS).map(|at| item(&format!("set/{worker}/{round}/{at}")));
                 let items = items.collect::<anyhow::Result<_>>()?;
-                self.set(client, items, all).await?;
+                self.set(client, items, acknowledged).await?;
             }
-            CallKind::Get(GetMix::Known) => self.get(client, round, all).await?,
-            CallKind::Get(GetMix::New) => self.get_new(client, all).await?,
+            CallKind::Get(GetMix::Known) => self.get(client, round, acknowledged).await?,
+            CallKind::Get(GetMix::New) => self.get_new(client, acknowledged).await?,
         }
 
         let failed = self.failed.load(Ordering::Relaxed) > before;
@@ -125,7 +127,7 @@ impl Workload for SustainedWorkload {
 
 impl SustainedWorkload {
     /// Changes the intensity from now on.
-    pub(crate) fn set_pace(&self, pace: Pace) {
+    pub(crate) fn set_pace(&self, pace: Intensity) {
         self.gets_new
             .store(pace.mix == GetMix::New, Ordering::Relaxed);
         let rest = u64::try_from(pace.rest.as_micros()).unwrap_or(u64::MAX);
@@ -135,12 +137,12 @@ impl SustainedWorkload {
 
     /// Returns the request counts so far.
     pub(crate) fn counts(&self) -> Counts {
-        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counts {
-            gets: of(&self.gets),
-            misses: of(&self.misses),
-            sets: of(&self.sets),
-            failed: of(&self.failed),
+            gets: read(&self.gets),
+            misses: read(&self.misses),
+            sets: read(&self.sets),
+            failed: read(&self.failed),
         }
     }
 
@@ -170,7 +172,7 @@ impl SustainedWorkload {
         &self,
         client: &Client,
         round: u64,
-        all: &mut Vec<RequestId>,
+        acknowledged: &mut Vec<RequestId>,
     ) -> anyhow::Result<()> {
         let count = self.batch.load(Ordering::Relaxed);
         let start = usize::try_from(round).unwrap_or(0) % RESULTS;
@@ -180,11 +182,12 @@ impl SustainedWorkload {
             .collect();
         let requests: Vec<_> = names.iter().map(|name| fields(name)).collect();
         let responses = get_each(client, &requests).await?;
+
         for (name, response) in names.iter().zip(responses) {
             match response {
                 Ok(Lookup::Hit(result)) => {
                     ensure!(result.value()[..] == value(name), "wrong value");
-                    all.push(result.provenance().request_id);
+                    acknowledged.push(result.provenance().request_id);
                     self.gets.fetch_add(1, Ordering::Relaxed);
                 }
                 Ok(Lookup::Miss(missed)) => bail!("a sealed set is missing: {missed:?}"),
@@ -194,7 +197,11 @@ impl SustainedWorkload {
         Ok(())
     }
 
-    async fn get_new(&self, client: &Client, all: &mut Vec<RequestId>) -> anyhow::Result<()> {
+    async fn get_new(
+        &self,
+        client: &Client,
+        acknowledged: &mut Vec<RequestId>,
+    ) -> anyhow::Result<()> {
         let count = u64::try_from(self.batch.load(Ordering::Relaxed))?;
         let from = self.next_new.fetch_add(count, Ordering::Relaxed);
         let requests: Vec<_> = (from..from + count)
@@ -208,7 +215,7 @@ impl SustainedWorkload {
                 ),
                 Ok(Lookup::Miss(missed)) => {
                     let id = missed.entry.request_id;
-                    all.push(id.context("a read has no request ID")?);
+                    acknowledged.push(id.context("a read has no request ID")?);
                     self.misses.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => self.count_transient(error)?,
@@ -221,7 +228,7 @@ impl SustainedWorkload {
         &self,
         client: &Client,
         items: Vec<SetItem>,
-        all: &mut Vec<RequestId>,
+        acknowledged: &mut Vec<RequestId>,
     ) -> anyhow::Result<()> {
         let responses = client
             .set_batch(items, Some(WaitFor::Sealed), Some(SET_TIMEOUT))
@@ -234,7 +241,7 @@ impl SustainedWorkload {
                 }
                 Ok(attested) => {
                     let id = attested.recorded.entry.request_id;
-                    all.push(id.context("a write has no request ID")?);
+                    acknowledged.push(id.context("a write has no request ID")?);
                     self.sets.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => self.count_transient(error)?,

@@ -5,7 +5,9 @@ mod reconcile;
 mod run;
 mod samples;
 
-pub use load::{Counts, GetMix, Pace, new_name};
+#[doc(hidden)]
+pub use load::Intensity as Pace;
+pub use load::{Counts, GetMix, Intensity, new_name};
 pub use reconcile::Reconciliation;
 pub(crate) use reconcile::count;
 pub use run::LoadPlan;
@@ -20,11 +22,18 @@ pub fn mib(bytes: u64) -> u64 {
 
 /// Prints a table row per node with the size of its Raft log and its memory use.
 pub fn print_usage(nodes: &[(u64, Summary, Summary)]) {
+    let format = |summary: &Summary| {
+        format!(
+            "{} / {} / {} MiB",
+            mib(summary.min),
+            mib(summary.median),
+            mib(summary.max)
+        )
+    };
+
     for (node, log, memory) in nodes {
-        let [log, memory] = [log, memory].map(|of| {
-            let [min, median, max] = [of.min, of.median, of.max].map(mib);
-            format!("{min} / {median} / {max} MiB")
-        });
+        let log = format(log);
+        let memory = format(memory);
         println!("| node {node}: Raft log on disk, memory; min / median / max | {log}, {memory} |");
     }
 }

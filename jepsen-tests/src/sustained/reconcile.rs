@@ -41,6 +41,7 @@ pub(crate) fn count(
         acknowledged.len() == total,
         "a request ID was acknowledged twice"
     );
+
     let mut has_entry = vec![false; total];
     let mut reconciliation = Reconciliation::default();
     let mut prev = ChainHash::EMPTY;

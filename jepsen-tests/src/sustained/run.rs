@@ -8,7 +8,7 @@ use candor_ledger::ids::RequestId;
 use candor_local::load::Load;
 use tokio::time::Instant;
 
-use super::load::{self, Counts, Pace, SustainedWorkload};
+use super::load::{self, Counts, Intensity, SustainedWorkload};
 use super::samples::{Samples, Summary};
 use crate::harness::{Cluster, WAIT_TIMEOUT};
 
@@ -31,7 +31,7 @@ pub struct LoadPlan {
     /// The number of concurrent workers.
     pub workers: usize,
     /// Their intensity.
-    pub pace: Pace,
+    pub pace: Intensity,
     /// `raft.purge_bytes` of every node.
     pub purge_bytes: u64,
     /// The timeout for every wait.
@@ -88,6 +88,7 @@ impl<'a> Run<'a> {
             if size >= entries && self.samples.elapsed() >= duration {
                 return Ok(());
             }
+
             if printed_at.elapsed() >= PROGRESS_INTERVAL {
                 printed_at = Instant::now();
                 self.print_progress(size);
@@ -115,10 +116,12 @@ impl<'a> Run<'a> {
             .nodes()
             .filter_map(|node| {
                 let last = self.samples.last(node)?;
-                let [log, rss] = [last.log_bytes, last.rss_bytes].map(|bytes| bytes >> 20);
+                let log = super::mib(last.log_bytes);
+                let rss = super::mib(last.rss_bytes);
                 Some(format!("; node {node}: log {log}, memory {rss}"))
             })
             .collect();
+
         println!(
             "{:>5} s: {size} entries; {gets} hits, {misses} misses, {sets} sets, \
                  {failed} failed{nodes} MiB",
@@ -130,17 +133,17 @@ impl<'a> Run<'a> {
     pub(crate) fn usage(
         &self,
         from: usize,
-        of: impl Fn(u64) -> bool,
+        is_selected: impl Fn(u64) -> bool,
     ) -> Vec<(u64, Summary, Summary)> {
-        let nodes = self.cluster.nodes().filter(|node| of(*node));
-        let spread = |node| {
+        let nodes = self.cluster.nodes().filter(|node| is_selected(*node));
+        let summarize = |node| {
             (
                 node,
                 self.samples.log(node, from),
                 self.samples.rss(node, from),
             )
         };
-        nodes.map(spread).collect()
+        nodes.map(summarize).collect()
     }
 
     /// Checks that each Raft log stayed within its bound and was purged beyond the index `away`.
@@ -164,6 +167,7 @@ impl<'a> Run<'a> {
                      use a longer run or a smaller purge size"
             );
         }
+
         let log = self.cluster.log_text(self.first);
         Ok(log.matches("the raft log may be purged").count())
     }

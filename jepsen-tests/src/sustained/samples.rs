@@ -73,12 +73,12 @@ impl Samples {
 
     /// Summarizes a node's Raft log size, starting at sample `from`.
     pub(crate) fn log(&self, node: u64, from: usize) -> Summary {
-        self.spread(node, from, |sample| sample.log_bytes)
+        self.summarize(node, from, |sample| sample.log_bytes)
     }
 
     /// Summarizes a node's resident memory, starting at sample `from`.
     pub(crate) fn rss(&self, node: u64, from: usize) -> Summary {
-        self.spread(node, from, |sample| sample.rss_bytes)
+        self.summarize(node, from, |sample| sample.rss_bytes)
     }
 
     /// Returns a node's latest sample.
@@ -87,15 +87,19 @@ impl Samples {
         newest.find(|sample| sample.node == node).copied()
     }
 
-    fn spread(&self, node: u64, from: usize, of: impl Fn(&Sample) -> u64) -> Summary {
+    fn summarize(&self, node: u64, from: usize, measure: impl Fn(&Sample) -> u64) -> Summary {
         let history = self.history.get(from..).unwrap_or_default().iter();
-        let mut all: Vec<u64> = history.filter(|item| item.node == node).map(of).collect();
-        all.sort_unstable();
-        let at = |index: usize| all.get(index).copied().unwrap_or_default();
+        let mut values: Vec<u64> = history
+            .filter(|sample| sample.node == node)
+            .map(measure)
+            .collect();
+        values.sort_unstable();
+
+        let at = |index: usize| values.get(index).copied().unwrap_or_default();
         Summary {
             min: at(0),
-            median: at(all.len() / 2),
-            max: at(all.len().saturating_sub(1)),
+            median: at(values.len() / 2),
+            max: at(values.len().saturating_sub(1)),
         }
     }
 }

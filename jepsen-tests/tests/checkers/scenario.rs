@@ -137,7 +137,11 @@ impl Scenario {
         let failure = OpError {
             f: invocation.f(),
             error: error.to_owned(),
-            request: id.filter(|_| is_change).map(|id| id.to_string()),
+            request: if is_change {
+                id.map(|id| id.to_string())
+            } else {
+                None
+            },
         };
         self.record(thread, EventKind::Info(failure));
         *self.process.get_mut(&thread).unwrap() += 3;

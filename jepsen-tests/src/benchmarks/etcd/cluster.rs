@@ -68,6 +68,8 @@ impl Etcd {
     /// Starts the cluster. Returns `None` if `program` does not exist.
     pub(super) async fn start(program: &Path) -> anyhow::Result<Option<Self>> {
         let folder = tempfile::tempdir()?;
+
+        // Holding all sockets at once makes the ports distinct.
         let sockets: Vec<_> = (0..2 * MEMBERS)
             .map(|_| TcpListener::bind("127.0.0.1:0"))
             .collect::<Result<_, _>>()?;
@@ -78,13 +80,22 @@ impl Etcd {
         drop(sockets);
 
         let (clients, peers) = urls.split_at(MEMBERS);
-        let named = peers.iter().enumerate();
-        let all: Vec<String> = named.map(|(at, url)| format!("e{at}={url}")).collect();
+        let initial_cluster: Vec<String> = peers
+            .iter()
+            .enumerate()
+            .map(|(index, url)| format!("e{index}={url}"))
+            .collect();
+
         let mut members = Vec::new();
-        for (at, (client, peer)) in clients.iter().zip(peers).enumerate() {
-            let name = format!("e{at}");
+        for (index, (client, peer)) in clients.iter().zip(peers).enumerate() {
+            let name = format!("e{index}");
             let started = Command::new(program)
-                .args(["--name", &name, "--initial-cluster", &all.join(",")])
+                .args([
+                    "--name",
+                    &name,
+                    "--initial-cluster",
+                    &initial_cluster.join(","),
+                ])
                 .args([
                     "--listen-client-urls",
                     client,
@@ -118,6 +129,7 @@ impl Etcd {
             channels: clients.iter().map(connect).collect::<anyhow::Result<_>>()?,
             _folder: folder,
         };
+
         let leader = etcd.leader().await?;
         etcd.channels.swap(0, leader);
         Ok(Some(etcd))
@@ -147,13 +159,13 @@ impl Etcd {
     async fn leader(&self) -> anyhow::Result<usize> {
         let started_at = Instant::now();
         loop {
-            for (at, channel) in self.channels.iter().enumerate() {
+            for (index, channel) in self.channels.iter().enumerate() {
                 let status =
                     tokio::time::timeout(WAIT_TIMEOUT, unary_call(channel, STATUS, ())).await;
                 if let Ok(Ok(StatusResponse { header, leader })) = status
                     && header.is_some_and(|header| header.member_id == leader)
                 {
-                    return Ok(at);
+                    return Ok(index);
                 }
             }
 

@@ -58,8 +58,9 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
     }
 
     let plain = plain.bootstrap().await?;
-    let max = arguments.measure.clients.iter().copied().max();
+    let clients_max = arguments.measure.clients.iter().copied().max().unwrap_or(1);
     let value = vec![b'x'; arguments.value_bytes];
+
     if arguments.watched {
         let programs = arguments.programs.as_deref().or(program.parent());
         let programs = programs.unwrap_or(Path::new("."));
@@ -67,7 +68,8 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         let setup = Setup::new(&program).default_timers();
         let mut watched = watched::Watched::start(setup, programs, interval).await?;
         watched.confirm_work().await?;
-        let mut pairs = systems::pairs(&plain, &watched, max.unwrap_or(1), &value).await?;
+
+        let mut pairs = systems::pairs(&plain, &watched, clients_max, &value).await?;
         pairs.retain(|[alone, _]| alone.name.contains(&arguments.only));
         arguments.measure.run(pairs.as_flattened()).await?;
 
@@ -78,14 +80,15 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
 
     let records = records::Records::new(&plain)?;
     records.fill(arguments.fill).await?;
+
     let secured = Setup::new(&program)
         .default_timers()
         .tls()
         .bootstrap()
         .await?;
     let etcd = cluster::Etcd::start(&arguments.etcd).await?;
-    let mut systems =
-        systems::all(&plain, &secured, etcd.as_ref(), max.unwrap_or(1), &value).await?;
+
+    let mut systems = systems::all(&plain, &secured, etcd.as_ref(), clients_max, &value).await?;
     systems.extend(records.systems(&plain)?);
     systems.retain(|system| system.is_baseline || system.name.contains(&arguments.only));
     arguments.measure.run(&systems).await

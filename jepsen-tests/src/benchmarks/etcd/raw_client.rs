@@ -50,7 +50,7 @@ impl RawClient {
             ..GetRequest::default()
         });
         let reply = self.cache.clone().get(request).await?.into_inner();
-        self.note_checkpoint(reply.checkpoint);
+        self.remember_checkpoint(reply.checkpoint);
 
         let outcome = reply.result.and_then(|result| result.outcome);
         let is_hit = matches!(outcome, Some(get_result::Outcome::Hit(_)));
@@ -71,7 +71,8 @@ impl RawClient {
             known_size: self.known_size.load(Ordering::Relaxed),
         });
         let reply = self.cache.clone().set(request).await?.into_inner();
-        self.note_checkpoint(reply.checkpoint);
+        self.remember_checkpoint(reply.checkpoint);
+
         let result = reply.result.context("the response has no result")?;
         let is_written = matches!(result.outcome, Some(set_result::Outcome::Written(_)));
         ensure!(is_written, "expected a write, got {:?}", result.outcome);
@@ -92,7 +93,7 @@ impl RawClient {
         request
     }
 
-    fn note_checkpoint(&self, checkpoint: Option<CheckpointProof>) {
+    fn remember_checkpoint(&self, checkpoint: Option<CheckpointProof>) {
         let size = checkpoint.map_or(0, |checkpoint| checkpoint.size);
         self.known_size.fetch_max(size, Ordering::Relaxed);
     }

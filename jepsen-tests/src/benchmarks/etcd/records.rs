@@ -45,6 +45,7 @@ impl Records {
     pub(super) async fn fill(&self, count: u64) -> anyhow::Result<()> {
         let started_at = Instant::now();
         self.add_batch().await?;
+
         let mut clients = JoinSet::new();
         for _ in 0..FILL_CLIENTS {
             let records = self.clone();
@@ -92,6 +93,7 @@ impl Records {
             wait_for: Some(self.wait_for),
             ..ChangeOptions::default()
         };
+
         let mut done = 0;
         for recorded in self.client.add_records(records?, options).await {
             let is_done = recorded?.sealed.is_some() || self.wait_for == WaitFor::Committed;
@@ -124,6 +126,7 @@ fn decision(number: u64) -> anyhow::Result<NewRecord> {
         "candor.decision/1",
         &fields.to_string(),
     )?;
+
     let reason = format!("income {number} is low beside the debts of this applicant. ");
     Ok(record.with("explanation", "text/plain; charset=utf-8", reason.repeat(2)))
 }

@@ -21,12 +21,13 @@ const RESULTS: usize = 64;
 /// Gets in one batch.
 const BATCH: usize = 64;
 const TTL: Duration = Duration::from_hours(24);
+
 /// Builds all rows, the baseline first, and stores the results that the gets will look up.
 pub(super) async fn all(
     plain: &Cluster,
     secured: &Cluster,
     etcd: Option<&Etcd>,
-    most: usize,
+    clients_max: usize,
     value: &[u8],
 ) -> anyhow::Result<Vec<System>> {
     let mut systems = Vec::new();
@@ -45,38 +46,39 @@ pub(super) async fn all(
         });
     }
 
-    for (cluster, get) in [(plain, "Candor get"), (secured, "Candor get, TLS")] {
-        let clients = clients(cluster, most)?;
+    for (cluster, get_row_name) in [(plain, "Candor get"), (secured, "Candor get, TLS")] {
+        let clients = clients(cluster, clients_max)?;
         let pids = pids(cluster)?;
         let first = clients.first().context("there is no client")?;
         store_results(first, value).await?;
-        let mut row = |name, call: Arc<dyn Call>| {
-            let is_baseline = false;
-            let pids = pids.clone();
+
+        let mut add_row = |name, call: Arc<dyn Call>| {
             systems.push(System {
                 name,
-                is_baseline,
+                is_baseline: false,
                 call,
-                pids,
+                pids: pids.clone(),
             });
         };
 
         // Like one program whose tasks share a client, as etcd's tasks share connections.
-        row(get, Arc::new(Gets(vec![first.clone()])));
+        add_row(get_row_name, Arc::new(Gets(vec![first.clone()])));
         if std::ptr::eq(cluster, plain) {
-            row("Candor get, 9 programs", Arc::new(Gets(clients.clone())));
+            add_row("Candor get, 9 programs", Arc::new(Gets(clients.clone())));
+
             let fields_list = (0..BATCH).map(|number| fields("shared", number)).collect();
             let batches = Batches {
                 clients: clients.clone(),
                 fields_list,
             };
-            row("Candor get, 64 at once", Arc::new(batches));
+            add_row("Candor get, 64 at once", Arc::new(batches));
+
             let gets = RawGets(RawClient::connect(cluster).await?);
             let sets = RawSets(RawClient::connect(cluster).await?, value.to_vec());
             let value = value.to_vec();
-            row("Candor set, sealed", Arc::new(Sets { clients, value }));
-            row("Candor get, bare gRPC", Arc::new(gets));
-            row("Candor set, bare gRPC", Arc::new(sets));
+            add_row("Candor set, sealed", Arc::new(Sets { clients, value }));
+            add_row("Candor get, bare gRPC", Arc::new(gets));
+            add_row("Candor set, bare gRPC", Arc::new(sets));
         }
     }
     Ok(systems)
@@ -87,7 +89,7 @@ pub(super) async fn all(
 pub(super) async fn pairs(
     plain: &Cluster,
     watched: &Watched,
-    most: usize,
+    clients_max: usize,
     value: &[u8],
 ) -> anyhow::Result<Vec<[System; 2]>> {
     const NAMES: [[&str; 2]; 3] = [
@@ -95,13 +97,14 @@ pub(super) async fn pairs(
         ["Candor get, 64 at once", "Candor get, 64 at once, watched"],
         ["Candor set, sealed", "Candor set, sealed, watched"],
     ];
-    let alone = calls(plain, most, value).await?;
-    let beside = calls(&watched.cluster, most, value).await?;
+    let alone = calls(plain, clients_max, value).await?;
+    let beside = calls(&watched.cluster, clients_max, value).await?;
     let plain_pids = pids(plain)?;
     let watched_pids: Vec<_> = pids(&watched.cluster)?
         .into_iter()
         .chain(watched.pids())
         .collect();
+
     let system = |name, is_baseline, call, pids: &[u32]| System {
         name,
         is_baseline,
@@ -119,10 +122,15 @@ pub(super) async fn pairs(
 }
 
 /// Stores the shared results, and returns the calls for gets, batches of gets, and sets.
-async fn calls(cluster: &Cluster, most: usize, value: &[u8]) -> anyhow::Result<[Arc<dyn Call>; 3]> {
-    let clients = clients(cluster, most)?;
+async fn calls(
+    cluster: &Cluster,
+    clients_max: usize,
+    value: &[u8],
+) -> anyhow::Result<[Arc<dyn Call>; 3]> {
+    let clients = clients(cluster, clients_max)?;
     let first = clients.first().context("there is no client")?.clone();
     store_results(&first, value).await?;
+
     let batches = Batches {
         clients: clients.clone(),
         fields_list: (0..BATCH).map(|number| fields("shared", number)).collect(),
@@ -167,11 +175,12 @@ impl Call for Batches {
     fn call(&self, worker: usize, _round: usize) -> CallFuture<'_> {
         Box::pin(async move {
             let fields_list: Vec<&(dyn Fields + Sync)> =
-                self.fields_list.iter().map(plain).collect();
+                self.fields_list.iter().map(as_dyn_fields).collect();
             let client = client_for(&self.clients, worker)?;
             let result = client
                 .get_batch(&fields_list, GetOptions::default())
                 .await?;
+
             let mut done = 0;
             for item in result {
                 let is_hit = matches!(item?, Lookup::Hit(_));
@@ -183,7 +192,7 @@ impl Call for Batches {
     }
 }
 
-fn plain(fields: &FingerprintFields) -> &(dyn Fields + Sync) {
+fn as_dyn_fields(fields: &FingerprintFields) -> &(dyn Fields + Sync) {
     fields
 }
 
@@ -219,7 +228,8 @@ struct RawSets(RawClient, Vec<u8>);
 impl Call for RawSets {
     fn call(&self, worker: usize, round: usize) -> CallFuture<'_> {
         Box::pin(async move {
-            let (Self(raw, value), ttl_ms) = (self, TTL.as_secs() * 1_000);
+            let Self(raw, value) = self;
+            let ttl_ms = TTL.as_secs() * 1_000;
             raw.set(&new_fields(worker, round), value, ttl_ms).await?;
             Ok(1)
         })
@@ -234,11 +244,11 @@ fn new_fields(worker: usize, round: usize) -> FingerprintFields {
 /// Creates one client per simulated program, each starting at a different node.
 fn clients(cluster: &Cluster, max: usize) -> anyhow::Result<Vec<Client>> {
     let nodes = cluster.nodes().count();
-    let one = |number: usize| {
+    let connect = |number: usize| {
         let first = u64::try_from(number % nodes + 1)?;
         Ok(cluster.client_builder("service-a", first)?.build()?)
     };
-    (0..max.min(PROGRAMS_MAX)).map(one).collect()
+    (0..max.min(PROGRAMS_MAX)).map(connect).collect()
 }
 
 fn client_for(clients: &[Client], worker: usize) -> anyhow::Result<&Client> {

@@ -76,6 +76,7 @@ impl Watched {
     ) -> anyhow::Result<Self> {
         let setup = setup.principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll]);
         let cluster = setup.bootstrap().await?;
+
         let directory = std::path::absolute(programs)?;
         let root = cluster.root();
         let programs = Programs { directory, root };
@@ -85,6 +86,7 @@ impl Watched {
         let keys = programs.output("candor-audit watch --state watcher --init bench.example/w")?;
         let key = keys.lines().find_map(|line| line.strip_prefix("checker "));
         let key = key.context("the watcher printed no checker key")?;
+
         let client = fs::read_to_string(root.join("client.toml"))?
             .replace("\"acme\"", "\"_anchor\"")
             .replace("service-a.token", "anchor.token")
@@ -134,6 +136,7 @@ impl Watched {
         let ttl = Duration::from_hours(1);
         client.set_attested(&fields, &b"x"[..], ttl).await?;
         let size = client.checkpoint(None).await?.size().0;
+
         let started = Instant::now();
         while ["index_size", "cosigned_size"]
             .iter()

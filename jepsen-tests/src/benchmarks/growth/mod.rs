@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::harness::{Cluster, Setup};
-use crate::sustained::{GetMix, LoadPlan, Pace, mib, new_name, print_usage};
+use crate::sustained::{GetMix, Intensity, LoadPlan, mib, new_name, print_usage};
 use crate::workload::fields;
 use candor_client::Fields as _;
 use candor_node::config::{StateEngine, StateSection};
@@ -56,6 +56,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
          \n[verifier]\npause_s = {VERIFIER_PAUSE_S}\n",
         state.memory_bytes
     );
+
     let mut setup = Setup::new(std::env::current_exe()?)
         .nodes(GROWING_NODES)
         .raft(&format!("purge_bytes = {purge_bytes}"))
@@ -69,7 +70,7 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         duration: Duration::from_mins(arguments.minutes),
         entries: arguments.entries,
         workers: arguments.workers,
-        pace: Pace {
+        pace: Intensity {
             mix: GetMix::New,
             batch: arguments.batch,
             rest: Duration::ZERO,
@@ -77,16 +78,18 @@ pub(crate) async fn run(arguments: &Arguments) -> anyhow::Result<()> {
         purge_bytes,
         timeout: Duration::from_hours(3),
     };
+
     let outcome = scenario::grow(&mut cluster, &load_plan).await;
     let grown = outcome.inspect_err(|error| {
         eprintln!("{error:#}");
         cluster.keep_for_debugging();
     })?;
+
     print(&cluster, &load_plan, &grown)?;
     println!("\n`decide` only, on node 1's state:");
 
-    let (_, _, fold) = state::open_all(&cluster.folder(1), &state)?;
-    state::latencies(&fold, grown.subjects, |number| {
+    let (_, _, shared_state) = state::open_all(&cluster.folder(1), &state)?;
+    state::latencies(&shared_state, grown.subjects, |number| {
         Ok(fields(&new_name(number))
             .to_fingerprint_fields()?
             .fingerprint())

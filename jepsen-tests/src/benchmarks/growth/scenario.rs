@@ -9,6 +9,7 @@ use candor_ledger::ids::RequestId;
 use candor_local::load::percentile;
 use tokio::time::Instant;
 
+use crate::benchmarks::scatter;
 use crate::harness::{Cluster, DirectorySize};
 use crate::sustained::{Counts, LoadPlan, Reconciliation, Run, Summary, count, lead, new_name};
 use crate::workload::fields;
@@ -80,21 +81,24 @@ pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow:
     let mut run = Run::begin(cluster, load_plan, &clients, FIRST).await?;
 
     // 1. Run the load until the ledger is large enough.
-    let mark = load_plan.entries * MARK_PERCENT / 100;
-    run.grow(Duration::ZERO, mark).await?;
+    let baseline_entries = load_plan.entries * MARK_PERCENT / 100;
+    run.grow(Duration::ZERO, baseline_entries).await?;
     let sample_count = run.samples.count();
     let before = run.usage(0, |_| true);
+
     run.grow(load_plan.duration, load_plan.entries).await?;
     let sustained = run.samples.elapsed();
     let counts = run.load.work().counts();
     let nodes = run.usage(0, |_| true);
     let later = run.usage(sample_count, |_| true);
     let purges = run.check_log(&nodes, 0).await?;
-    let both = before.iter().zip(&later);
-    let flat = both
+    let flat = before
+        .iter()
+        .zip(&later)
         .map(|((node, _, before), (_, _, after))| (*node, before.max, after.max))
         .collect();
     let subjects = run.load.work().new_names_used();
+
     let Run {
         cluster,
         load,
@@ -109,7 +113,7 @@ pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow:
     let started = measure_restart(cluster, load_plan.timeout).await?;
     lead(cluster, FIRST).await?;
     let client = clients.first().context("there is no client")?;
-    let spread = |at: u64| at.wrapping_mul(0x9e37_79b9_7f4a_7c15) % subjects.max(1);
+    let spread = |at: u64| scatter(at) % subjects.max(1);
     let latencies = [
         lookups(client, &mut acknowledged, |at| new_name(spread(at))).await?,
         lookups(client, &mut acknowledged, |at| new_name(spread(at % 10))).await?,
@@ -121,6 +125,7 @@ pub(super) async fn grow(cluster: &mut Cluster, load_plan: &LoadPlan) -> anyhow:
     cluster.stop_all().await?;
     let ledgers = cluster.compare_ledgers()?;
     let reconciliation = count(&cluster.folder(KILLED).join("ledger"), acknowledged)?;
+
     Ok(Report {
         sustained,
         entries,
@@ -174,19 +179,21 @@ async fn lookups(
     acknowledged: &mut Vec<RequestId>,
     name: impl Fn(u64) -> String,
 ) -> anyhow::Result<Latency> {
-    let mut took = Vec::new();
+    let mut latencies = Vec::new();
     for at in 0..LOOKUPS {
         let request = fields(&name(at));
         let started_at = Instant::now();
         let result = client.get(&request, GetOptions::default()).await?;
-        took.push(started_at.elapsed());
+        latencies.push(started_at.elapsed());
         let Lookup::Miss(missed) = result else {
             bail!("unexpected hit for a result that was never set");
         };
         acknowledged.extend(missed.entry.request_id);
     }
 
-    took.sort_unstable();
-    let [p50, p99] = [50, 99].map(|percent| percentile(&took, percent));
-    Ok(Latency { p50, p99 })
+    latencies.sort_unstable();
+    Ok(Latency {
+        p50: percentile(&latencies, 50),
+        p99: percentile(&latencies, 99),
+    })
 }

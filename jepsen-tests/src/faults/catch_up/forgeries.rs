@@ -9,13 +9,13 @@ use anyhow::{Context as _, ensure};
 use candor_ledger::tree::leaf_hash;
 
 /// Entries per entry file, and hashes per tree file.
-pub(super) const FILE: u64 = 65_536;
+pub(super) const ENTRIES_PER_FILE: u64 = 65_536;
 /// The tree levels that cover half a file. Replacing them makes the file agree with its hashes
 /// wherever a proof for its first half checks.
 const LEVELS: u32 = 15;
 /// The index of the forged entry within its file.
 const FORGED_INDEX: u64 = 65_000;
-const HASH: u64 = 32;
+const HASH_BYTES: u64 = 32;
 
 /// The nodes that serve forged data, in the order in which a peer tries them.
 pub const FORGERS: [u64; 3] = [1, 2, 3];
@@ -47,25 +47,36 @@ impl Forgeries {
         from: u64,
         size: u64,
     ) -> anyhow::Result<Self> {
-        let first = from / FILE + u64::from(from % FILE >= FORGED_INDEX);
-        let full_files = size / FILE;
-        let apart = full_files.saturating_sub(first + 1).div_euclid(10).max(1);
-        let [byte, short, stale] = [first, first + apart, first + 2 * apart].map(|at| at * FILE);
+        // The forged entry must lie beyond what the absent node already has.
+        let mut first_file = from / ENTRIES_PER_FILE;
+        if from % ENTRIES_PER_FILE >= FORGED_INDEX {
+            first_file += 1;
+        }
+
+        let full_files = size / ENTRIES_PER_FILE;
+        let files_apart = full_files
+            .saturating_sub(first_file + 1)
+            .div_euclid(10)
+            .max(1);
+        let changed = first_file * ENTRIES_PER_FILE;
+        let short = changed + files_apart * ENTRIES_PER_FILE;
+        let stale = short + files_apart * ENTRIES_PER_FILE;
         ensure!(
-            stale / FILE < full_files,
+            stale / ENTRIES_PER_FILE < full_files,
             "a ledger of {size} entries has too few files: raise `--entries`"
         );
 
         let folders = FORGERS.map(folder);
-        let [one, two, three] = &folders;
+        let [first_node, second_node, third_node] = &folders;
         let mut patches = Vec::new();
-        change_entry(one, byte, &mut patches)?;
-        shorten(two, short, &mut patches)?;
-        put_older(three, stale, &mut patches)?;
+        change_entry(first_node, changed, &mut patches)?;
+        shorten(second_node, short, &mut patches)?;
+        put_older(third_node, stale, &mut patches)?;
+
         let descriptions = [
-            format!("node 1: a changed byte in entry {}", byte + FORGED_INDEX),
+            format!("node 1: a changed byte in entry {}", changed + FORGED_INDEX),
             format!("node 2: the entry file from {short} truncated to half"),
-            format!("node 3: {FILE} older entries in place of those from {stale}"),
+            format!("node 3: {ENTRIES_PER_FILE} older entries in place of those from {stale}"),
         ];
         Ok(Self {
             descriptions,
@@ -106,6 +117,7 @@ impl Patch {
         };
         let mut before = vec![0; usize::try_from(until - at)?];
         file.read_exact_at(&mut before, at)?;
+
         file.write_all_at(bytes, at)?;
         if truncates {
             file.set_len(at + u64::try_from(bytes.len())?)?;
@@ -132,13 +144,14 @@ impl Patch {
 
 fn change_entry(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Result<()> {
     let offsets = fs::read(offsets(folder, first))?;
-    let end_of = |place: u64| -> anyhow::Result<u64> {
-        let at = usize::try_from(place * 8)?;
+    let end_offset = |index: u64| -> anyhow::Result<u64> {
+        let at = usize::try_from(index * 8)?;
         let bytes = offsets.get(at..).and_then(<[u8]>::first_chunk);
         Ok(u64::from_le_bytes(*bytes.context("missing offset")?))
     };
-    let start = end_of(FORGED_INDEX - 1)?;
-    let end = end_of(FORGED_INDEX)? - 1;
+    let start = end_offset(FORGED_INDEX - 1)?;
+    let end = end_offset(FORGED_INDEX)? - 1;
+
     let lines = lines(folder, first);
     let mut entry = vec![0; usize::try_from(end - start)?];
     open(&lines)?.read_exact_at(&mut entry, start)?;
@@ -148,10 +161,11 @@ fn change_entry(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::
         .context("the entry is shorter than 41 bytes")?;
     *byte ^= 1;
     let leaf = leaf_hash(&entry).0;
+
     patches.push(Patch::make(&lines, start, &entry, false)?);
     patches.push(Patch::make(
         &nodes(folder, 0, first),
-        FORGED_INDEX * HASH,
+        FORGED_INDEX * HASH_BYTES,
         &leaf,
         false,
     )?);
@@ -166,7 +180,9 @@ fn shorten(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Resul
 }
 
 fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Result<()> {
-    let older = first.checked_sub(FILE).context("there is no older file")?;
+    let older = first
+        .checked_sub(ENTRIES_PER_FILE)
+        .context("there is no older file")?;
     for (from, to) in [
         (lines(folder, older), lines(folder, first)),
         (offsets(folder, older), offsets(folder, first)),
@@ -175,7 +191,7 @@ fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Res
     }
 
     for level in 0..LEVELS {
-        let bytes = (FILE >> level) * HASH;
+        let bytes = (ENTRIES_PER_FILE >> level) * HASH_BYTES;
         let mut hashes = vec![0; usize::try_from(bytes)?];
         let (file, at) = node_at(folder, level, older);
         open(&file)?.read_exact_at(&mut hashes, at)?;
@@ -188,8 +204,8 @@ fn put_older(folder: &Path, first: u64, patches: &mut Vec<Patch>) -> anyhow::Res
 /// Returns the file and offset of the tree node at `level` that starts with entry `seq`.
 fn node_at(folder: &Path, level: u32, seq: u64) -> (PathBuf, u64) {
     let index = seq >> level;
-    let file = nodes(folder, level, index - index % FILE);
-    (file, index % FILE * HASH)
+    let file = nodes(folder, level, index - index % ENTRIES_PER_FILE);
+    (file, index % ENTRIES_PER_FILE * HASH_BYTES)
 }
 
 fn lines(folder: &Path, first: u64) -> PathBuf {

@@ -20,7 +20,9 @@ pub use self::watch::{CaughtUp, Kill};
 
 use self::forgeries::{Forgeries, NAMED};
 use crate::harness::{Cluster, DirectorySize};
-use crate::sustained::{Counts, GetMix, LoadPlan, Pace, Reconciliation, Run, Summary, count, lead};
+use crate::sustained::{
+    Counts, GetMix, Intensity, LoadPlan, Reconciliation, Run, Summary, count, lead,
+};
 
 /// The initial size of the cluster.
 pub const NODES: u64 = 5;
@@ -33,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const MAX_AGE: Duration = Duration::from_mins(10);
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(40);
 /// The light load while nodes catch up.
-const LIGHT_LOAD: Pace = Pace {
+const LIGHT_LOAD: Intensity = Intensity {
     mix: GetMix::Known,
     batch: 4,
     rest: Duration::from_millis(100),
@@ -91,28 +93,30 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
 
     // 1. Kill one node early. The others continue and purge their logs.
     run.grow(Duration::ZERO, plan.absent_after).await?;
-    let (away_at, away_index) = run.kill_absent().await?;
+    let (absent_size, absent_index) = run.kill_absent().await?;
     run.grow(load_plan.duration, load_plan.entries).await?;
+
     let sustained = run.samples.elapsed();
     let counts = run.load.work().counts();
     let others = |node: u64| node != ABSENT;
     let entries = run.cluster.status(HONEST).await?.ledger_size;
     let nodes = run.usage(0, others);
-    let purges = run.check_log(&nodes, away_index).await?;
+    let purges = run.check_log(&nodes, absent_index).await?;
 
     // 2. Restart it and add a new node. Both try the three forgers first.
-    let phase = run.samples.count();
+    let first_sample = run.samples.count();
     let folder = |node| run.cluster.folder(node);
-    let forgeries = Forgeries::plant(folder, away_at, entries)?;
+    let forgeries = Forgeries::plant(folder, absent_size, entries)?;
     run.load.work().set_pace(LIGHT_LOAD);
     run.elect_honest_node().await?;
-    println!("restarting node {ABSENT}, down since entry {away_at}");
+    println!("restarting node {ABSENT}, down since entry {absent_size}");
     run.cluster.spawn(ABSENT)?;
 
-    let returned = run.catches_up(ABSENT, away_at, plan.kills).await?;
+    let returned = run.catches_up(ABSENT, absent_size, plan.kills).await?;
     run.check_forgeries_logged(ABSENT)?;
     run.wait_for_all_nodes().await?;
     run.elect_honest_node().await?;
+
     let joining = run.cluster.create_node()?;
     println!("node {joining} joins");
     run.cluster.start(joining).await?;
@@ -122,7 +126,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     run.check_forgeries_logged(joining)?;
     run.wait_for_all_nodes().await?;
     run.cluster.promote(joining).await?;
-    let later = run.usage(phase, others);
+    let later = run.usage(first_sample, others);
     let log_max_later = later.iter().map(|(_, log, _)| log.max).max();
 
     // 3. Undo the forgeries and check every acknowledged request.
@@ -146,6 +150,7 @@ pub async fn run(cluster: &mut Cluster, plan: &Plan) -> anyhow::Result<Report> {
     let ledgers = cluster.compare_ledgers()?;
     let ledger = cluster.folder(joining).join("ledger");
     let reconciliation = count(&ledger, acknowledged)?;
+
     Ok(Report {
         sustained,
         entries,

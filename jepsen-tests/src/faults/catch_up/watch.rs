@@ -72,7 +72,7 @@ impl Run<'_> {
         kills: usize,
     ) -> anyhow::Result<CaughtUp> {
         let started_at = Instant::now();
-        let already = self.cluster.log_text(node).len();
+        let log_offset = self.cluster.log_text(node).len();
         let bytes_before = self.ledger_bytes(node);
         let mut caught = CaughtUp {
             node,
@@ -81,23 +81,25 @@ impl Run<'_> {
         };
         let mut tip = None;
         let mut printed_at = Instant::now();
+
         loop {
             ensure!(
                 started_at.elapsed() < self.load_plan.timeout,
                 "node {node} did not catch up: {caught:?}"
             );
             self.poll()?;
+
             let status = self.cluster.status(node).await.ok();
-            if let Some(at) = status.as_ref().and_then(|status| status.catch_up.as_ref()) {
-                caught.note(at, started_at);
-                self.kill_leaders(&mut caught, at, kills).await?;
+            if let Some(progress) = status.as_ref().and_then(|status| status.catch_up.as_ref()) {
+                caught.record_progress(progress, started_at);
+                self.kill_leaders(&mut caught, progress, kills).await?;
                 if printed_at.elapsed() > Duration::from_secs(5) {
                     printed_at = Instant::now();
                     println!(
                         "  node {node}: {} of {} entries, {} refused, {:.0?}",
-                        at.entries_done,
-                        at.entries_total,
-                        at.refused,
+                        progress.entries_done,
+                        progress.entries_total,
+                        progress.refused,
                         started_at.elapsed()
                     );
                 }
@@ -116,6 +118,7 @@ impl Run<'_> {
                     break;
                 }
             }
+
             tip = self.tip(status.as_ref()).await.or(tip);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -123,7 +126,7 @@ impl Run<'_> {
         caught.ready = started_at.elapsed();
         caught.needed_bytes = self.ledger_bytes(node).saturating_sub(bytes_before);
         let text = self.cluster.log_text(node);
-        caught.verify(text.get(already..).unwrap_or_default(), kills)?;
+        caught.verify(text.get(log_offset..).unwrap_or_default(), kills)?;
         Ok(caught)
     }
 
@@ -131,21 +134,21 @@ impl Run<'_> {
     async fn kill_leaders(
         &mut self,
         caught: &mut CaughtUp,
-        at: &CatchUp,
+        progress: &CatchUp,
         kills: usize,
     ) -> anyhow::Result<()> {
-        let percent = percent(at, caught.base);
+        let percent = percent(progress, caught.base);
         let due = match caught.kills.last() {
             _ if caught.kills.len() >= kills => false,
             None => {
-                let all_rejected = at.refused >= u64::try_from(FORGERS.len())?;
+                let all_rejected = progress.refused >= u64::try_from(FORGERS.len())?;
                 all_rejected && percent >= FIRST_KILL_PERCENT
             }
             Some(last) => {
-                let since = (at.entries_done - last.done) * 100 / last.total.max(1);
-                let back = self.cluster.status(last.leader).await;
-                let back = back.is_ok_and(|status| status.leader_id.is_some());
-                since >= APART_PERCENT && (back || percent >= LAST_KILL_PERCENT)
+                let since = (progress.entries_done - last.done) * 100 / last.total.max(1);
+                let is_back = self.cluster.status(last.leader).await;
+                let is_back = is_back.is_ok_and(|status| status.leader_id.is_some());
+                since >= APART_PERCENT && (is_back || percent >= LAST_KILL_PERCENT)
             }
         };
         if !due || percent >= TOO_LATE_PERCENT {
@@ -156,14 +159,15 @@ impl Run<'_> {
         let Ok(status) = self.cluster.status(caught.node).await else {
             return Ok(());
         };
-        let Some(at) = status.catch_up.filter(|at| !at.installing) else {
+        let Some(progress) = status.catch_up.filter(|progress| !progress.installing) else {
             return Ok(());
         };
 
         self.cluster.kill(leader)?;
         self.cluster.spawn(leader)?;
-        let done = at.entries_done;
-        let total = at.entries_total;
+
+        let done = progress.entries_done;
+        let total = progress.entries_total;
         println!(
             "  killed and restarted the leader, node {leader}: node {} has {done} of {total}",
             caught.node
@@ -205,12 +209,12 @@ impl Run<'_> {
 }
 
 impl CaughtUp {
-    fn note(&mut self, at: &CatchUp, started_at: Instant) {
-        self.total = at.entries_total;
-        self.fetched_bytes = at.bytes;
-        self.refused = at.refused;
+    fn record_progress(&mut self, progress: &CatchUp, started_at: Instant) {
+        self.total = progress.entries_total;
+        self.fetched_bytes = progress.bytes;
+        self.refused = progress.refused;
         // Updated on every poll, while notes are fetched and until the node restarts to install.
-        if at.installing || at.entries_done == at.entries_total {
+        if progress.installing || progress.entries_done == progress.entries_total {
             self.fetched = started_at.elapsed();
         }
     }
@@ -224,6 +228,7 @@ impl CaughtUp {
             at.split_whitespace().next()?.parse().ok()
         };
         self.begun_at = offers.filter_map(from).collect();
+
         ensure!(
             log.contains(INSTALLED),
             "node {node} did not install a snapshot: {self:?}"
@@ -234,8 +239,8 @@ impl CaughtUp {
             self.kills.len()
         );
 
-        let again = self.begun_at.iter().skip(1);
-        if let Some(from) = again.min()
+        let resumed_at = self.begun_at.iter().skip(1);
+        if let Some(from) = resumed_at.min()
             && self.kills.first().is_some_and(|kill| *from < kill.done)
         {
             bail!("node {node} restarted its fetch at {from}: {self:?}");
@@ -252,7 +257,7 @@ impl CaughtUp {
     }
 }
 
-fn percent(at: &CatchUp, base: u64) -> u64 {
-    let needed = at.entries_total.saturating_sub(base).max(1);
-    at.entries_done.saturating_sub(base) * 100 / needed
+fn percent(progress: &CatchUp, base: u64) -> u64 {
+    let needed = progress.entries_total.saturating_sub(base).max(1);
+    progress.entries_done.saturating_sub(base) * 100 / needed
 }

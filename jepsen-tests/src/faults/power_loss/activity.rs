@@ -202,7 +202,7 @@ impl Activity {
 
     /// Describes the activity's progress, based on the nodes' files while they were frozen.
     pub(super) fn stage(&self, disk: &Path, live: &DiskScan) -> &'static str {
-        let has = |name: &str| {
+        let nodes_with = |name: &str| {
             let folders = self.folders.iter();
             folders
                 .filter_map(|folder| folder.strip_prefix(disk).ok())
@@ -213,19 +213,20 @@ impl Activity {
                 })
                 .count()
         };
+
         match self.trigger {
             Trigger::Manifest => "a manifest was just written",
             Trigger::Segment => "a segment was just removed",
             Trigger::Written => "the store was just written to",
             Trigger::Table => "a file of the store was just created",
-            Trigger::Rolled => match has("ledger/entries/000000065536.jsonl") {
+            Trigger::Rolled => match nodes_with("ledger/entries/000000065536.jsonl") {
                 1 => "one node had rolled",
                 2 => "two nodes had rolled",
                 _ => "all nodes had rolled",
             },
-            _ if has("incoming/install") > 0 => "fetched, not completely installed",
-            _ if has("incoming") > 0 => "fetching",
-            _ if has("values-wanted") > 0 => "installed, values still missing",
+            _ if nodes_with("incoming/install") > 0 => "fetched, not completely installed",
+            _ if nodes_with("incoming") > 0 => "fetching",
+            _ if nodes_with("values-wanted") > 0 => "installed, values still missing",
             _ => "installed",
         }
     }
@@ -239,29 +240,30 @@ impl Activity {
 impl Trigger {
     /// Whether the trigger occurred between two scans.
     fn occurred(self, before: &FileScan, now: &FileScan) -> bool {
-        let gone = || {
+        let has_removed_file = || {
             before
                 .names()
-                .any(|name| !now.names().any(|left| left == name))
+                .any(|name| !now.names().any(|current| current == name))
         };
-        let made = || {
+        let has_new_file = || {
             now.names()
-                .any(|name| !before.names().any(|was| was == name))
+                .any(|name| !before.names().any(|earlier| earlier == name))
         };
+
         match self {
             Self::Manifest | Self::Written => before != now && !before.0.is_empty(),
-            Self::Segment | Self::Installed => gone(),
-            Self::Fetching | Self::Fetched | Self::Rolled | Self::Table => made(),
+            Self::Segment | Self::Installed => has_removed_file(),
+            Self::Fetching | Self::Fetched | Self::Rolled | Self::Table => has_new_file(),
         }
     }
 
     fn scan(self, folder: &Path) -> FileScan {
-        let one = |name: &str| FileScan::of(vec![folder.join(name)]);
+        let single_file = |name: &str| FileScan::from_files(vec![folder.join(name)]);
         match self {
-            Self::Manifest => one("snapshot"),
-            Self::Fetching => one("incoming"),
-            Self::Fetched | Self::Installed => one("incoming/install"),
-            Self::Rolled => one("ledger/entries/000000065536.jsonl"),
+            Self::Manifest => single_file("snapshot"),
+            Self::Fetching => single_file("incoming"),
+            Self::Fetched | Self::Installed => single_file("incoming/install"),
+            Self::Rolled => single_file("ledger/entries/000000065536.jsonl"),
             Self::Segment => FileScan::below(&folder.join("raft")),
             Self::Written | Self::Table => FileScan::below(&folder.join("state")),
         }
@@ -269,13 +271,13 @@ impl Trigger {
 }
 
 impl FileScan {
-    fn of(files: Vec<PathBuf>) -> Self {
-        let wait_for_trigger = files.into_iter().filter_map(|file| {
+    fn from_files(files: Vec<PathBuf>) -> Self {
+        let states = files.into_iter().filter_map(|file| {
             // The file may be renamed or removed at any moment.
             let meta = fs::metadata(&file).ok()?;
             Some((file, meta.len(), nanoseconds(&meta)))
         });
-        Self(wait_for_trigger.collect())
+        Self(states.collect())
     }
 
     fn below(folder: &Path) -> Self {
@@ -285,7 +287,7 @@ impl FileScan {
         };
         let mut files: Vec<PathBuf> = names.into_iter().map(|name| folder.join(name)).collect();
         files.sort();
-        Self::of(files)
+        Self::from_files(files)
     }
 
     fn names(&self) -> impl Iterator<Item = &Path> {
@@ -301,6 +303,7 @@ async fn leave_behind(
 ) -> anyhow::Result<()> {
     let last = cluster.status(absent).await?.last_log_index;
     cluster.kill(absent)?;
+
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.nodes().filter(|node| *node != absent) {
         loop {

@@ -144,6 +144,7 @@ impl<'p> Checker<'p> {
                 "the audit fails at entry {}",
                 replay.size()
             );
+
             let size = replay.size().0;
             if let Some(note) = self.notes.get(&size) {
                 replay.push_checkpoint(&format!("size {size}"), note);
@@ -188,11 +189,12 @@ impl SettledLedger {
             lines.len(),
             self.lines.len()
         );
+
         let fork = self
             .lines
             .iter()
             .zip(&lines)
-            .position(|(was, is)| was != is);
+            .position(|(before, now)| before != now);
         if let Some(seq) = fork {
             bail!("fork: entry {seq} was settled before the cut and has changed");
         }
@@ -219,12 +221,13 @@ impl SettledLedger {
             .split_once("size `")
             .and_then(|(_, rest)| rest.split_once('`'));
         let size: usize = size.context("the log line has no size")?.0.parse()?;
-        let want = self
+
+        let expected = self
             .digests
             .get(size)
             .context("the logged size exceeds the ledger")?;
-        let want = TaggedDigest::sha3(want.0).to_string();
-        let digits = want.trim_start_matches("sha3-256:");
+        let expected = TaggedDigest::sha3(expected.0).to_string();
+        let digits = expected.trim_start_matches("sha3-256:");
         ensure!(
             line.contains(digits),
             "the state of node {node} differs from the replay of its ledger, expected \

@@ -103,6 +103,7 @@ pub async fn run(plan: &Plan, report_progress: impl FnMut(&Cut)) -> anyhow::Resu
         rng: Rng::seed_from_u64(plan.seed),
         kind: plan.kind,
     };
+
     let done = test.cuts(plan, &policy, clients, report_progress).await;
     if done.is_err() {
         // Copy the nodes' data, which would disappear with the file system.
@@ -140,6 +141,7 @@ impl Test {
             Kind::Roll => Some(self.grow(&clients).await?),
             _ => None,
         };
+
         let mut checker = Checker::new(policy, SettledLedger::new(), true);
         for number in 0..plan.cuts {
             let started_at = Instant::now();
@@ -195,7 +197,7 @@ impl Test {
         let before = self.scan()?;
         self.disk.switch(image)?;
 
-        let left = self.scan()?;
+        let after_cut = self.scan()?;
         let controls = controls.inspect(self.disk.path());
         ensure!(
             controls.synced,
@@ -213,20 +215,22 @@ impl Test {
         for load in loads {
             acknowledged.extend(load.finish().await?);
         }
+
         self.cluster.settle().await?;
         ensure!(self.disk.faults()? == 0, "the copied file system is broken");
         checker.acknowledged(acknowledged);
-        let good = checker.check(&self.cluster)?;
+        let checked = checker.check(&self.cluster)?;
         self.look_up(clients, checker).await?;
+
         Ok(Cut {
             stage: activity.stage(self.disk.path(), &before),
             after,
-            lost: before.lost(&left, is_of_a_node),
-            lost_in_activity: before.lost(&left, |name| self.kind.is_about(name)),
+            lost: before.lost(&after_cut, is_of_a_node),
+            lost_in_activity: before.lost(&after_cut, |name| self.kind.is_about(name)),
             controls,
             copies,
             states: self.states_since(&started),
-            checked: good,
+            checked: checked,
             took: Duration::ZERO,
         })
     }
@@ -269,11 +273,11 @@ impl Test {
     /// Counts the state stores that were loaded and that were rebuilt since `before`.
     fn states_since(&self, before: &[usize]) -> [u64; 2] {
         let mut states = [0; 2];
-        let [older, anew] = &mut states;
+        let [loaded, rebuilt] = &mut states;
         for (node, before) in self.cluster.nodes().zip(before) {
             for line in self.opened(node).iter().skip(*before) {
-                *older += u64::from(line.contains("Loaded"));
-                *anew += u64::from(line.contains("Rebuilt"));
+                *loaded += u64::from(line.contains("Loaded"));
+                *rebuilt += u64::from(line.contains("Rebuilt"));
             }
         }
         states
@@ -293,12 +297,12 @@ impl Test {
         let mut acknowledged = Vec::new();
         for call in 0.. {
             let size = self.cluster.status(leader).await?.ledger_size;
-            let left = until.saturating_sub(size);
-            if left == 0 {
+            let remaining = until.saturating_sub(size);
+            if remaining == 0 {
                 break;
             }
 
-            let count = left.min(GROW_BY);
+            let count = remaining.min(GROW_BY);
             let names: Vec<String> = (0..count).map(|at| format!("grow {call}/{at}")).collect();
             for (name, response) in names.iter().zip(get_all(client, &names).await?) {
                 let Lookup::Miss(missed) = response else {
@@ -324,13 +328,13 @@ impl Test {
 
 /// Creates clients whose calls outlast a cut by retrying with the same request ID.
 pub(crate) fn clients(cluster: &Cluster) -> anyhow::Result<Vec<Client>> {
-    let each = [("service-a", 1), ("service-b", 2), ("service-a", 3)];
-    let each = each.map(|(actor, first)| {
+    let clients = [("service-a", 1), ("service-b", 2), ("service-a", 3)];
+    let clients = clients.map(|(actor, first)| {
         let settings = cluster.client_builder(actor, first)?;
         let settings = settings.retries_max(1_000_000).timeout(WAIT_TIMEOUT);
         Ok(settings.build()?)
     });
-    each.into_iter().collect()
+    clients.into_iter().collect()
 }
 
 fn is_of_a_node(name: &Path) -> bool {

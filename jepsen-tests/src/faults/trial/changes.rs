@@ -2,11 +2,12 @@
 //! change is done.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_client::Operator;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use crate::harness::Cluster;
@@ -34,7 +35,7 @@ pub(super) enum Change {
 pub(super) struct Changes {
     membership: Arc<Membership>,
     endpoints: Endpoints,
-    at: Vec<(Change, u64)>,
+    pending: Vec<(Change, u64)>,
     /// The node that joined and may leave again.
     guest: Option<u64>,
     _task: JoinSet<()>,
@@ -43,14 +44,15 @@ pub(super) struct Changes {
 impl Changes {
     /// Starts the task with no pending changes.
     pub(super) fn start() -> Self {
-        let (membership, endpoints): (Arc<Membership>, Endpoints) =
-            (Arc::default(), Arc::default());
+        let membership = Arc::<Membership>::default();
+        let endpoints = Endpoints::default();
+
         let mut task = JoinSet::new();
         task.spawn(work(Arc::clone(&membership), Arc::clone(&endpoints)));
         Self {
             membership,
             endpoints,
-            at: Vec::new(),
+            pending: Vec::new(),
             guest: None,
             _task: task,
         }
@@ -71,21 +73,21 @@ impl Changes {
         self.register(node, endpoint);
         self.membership
             .request(MembershipChange::Join(node, JoinRole::Voter));
-        self.at.push((Change::Join, node));
+        self.pending.push((Change::Join, node));
     }
 
     /// Schedules the node that joined to leave. Returns `None` if none has joined yet.
     pub(super) fn leave(&mut self) -> Option<u64> {
         let node = self.guest.take()?;
         self.membership.request(MembershipChange::Leave(node));
-        self.at.push((Change::Leave, node));
+        self.pending.push((Change::Leave, node));
         Some(node)
     }
 
     /// Schedules the removal of a member that lost its data.
     pub(super) fn lose(&mut self, node: u64) {
         self.membership.lose(node);
-        self.at.push((Change::Wipe, node));
+        self.pending.push((Change::Wipe, node));
     }
 
     /// Returns the changes completed since the last call.
@@ -94,7 +96,8 @@ impl Changes {
         let is_done = |(change, node): &mut (Change, u64)| {
             members.contains(node) == (*change == Change::Join)
         };
-        let done: Vec<_> = self.at.extract_if(.., is_done).collect();
+        let done: Vec<_> = self.pending.extract_if(.., is_done).collect();
+
         let joined = done.iter().find(|(change, _)| *change == Change::Join);
         self.guest = joined.map(|(_, node)| *node).or(self.guest);
         done
@@ -102,31 +105,28 @@ impl Changes {
 
     /// Whether any change is pending.
     pub(super) fn is_busy(&self) -> bool {
-        !self.at.is_empty()
+        !self.pending.is_empty()
     }
 
     /// Whether a node is joining, leaving or only a temporary member.
     pub(super) fn is_about(&self, node: u64) -> bool {
-        self.guest == Some(node) || self.at.iter().any(|(_, at)| *at == node)
+        self.guest == Some(node) || self.pending.iter().any(|(_, changing)| *changing == node)
     }
 
     /// Whether a node has yet to become a voter.
     pub(super) fn is_joining(&self, node: u64) -> bool {
-        self.at.contains(&(Change::Join, node))
+        self.pending.contains(&(Change::Join, node))
     }
 
     /// Whether a node is refused or being removed, so that its process may exit.
     pub(super) fn may_end(&self, node: u64) -> bool {
-        let mut at = self.at.iter();
-        at.any(|(change, at)| *at == node && *change != Change::Join)
+        self.pending
+            .iter()
+            .any(|(change, changing)| *changing == node && *change != Change::Join)
     }
 
     fn register(&self, node: u64, endpoint: (String, String)) {
-        let mut endpoints = self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        endpoints.insert(node, endpoint);
+        self.endpoints.lock().insert(node, endpoint);
     }
 }
 
@@ -143,14 +143,15 @@ impl Change {
 
 async fn work(membership: Arc<Membership>, endpoints: Endpoints) {
     let operator = |node: u64| {
-        let endpoints = endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let endpoints = endpoints.lock();
         let (uri, token) = endpoints.get(&node).context("unknown node")?;
         Ok(Operator::new(uri, Some(token), STEP_TIMEOUT)?)
     };
+
     loop {
-        if let Some(order) = membership.next() {
+        if let Some(change) = membership.next() {
             // The next attempt picks up wherever a failed one stopped.
-            let _ = execute_change(&membership, order, operator).await;
+            let _ = execute_change(&membership, change, operator).await;
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

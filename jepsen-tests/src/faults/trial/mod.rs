@@ -129,41 +129,42 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
     let began = Instant::now();
     let folder = tempfile::Builder::new().prefix("candor-trial-").tempdir()?;
     // Dropped in reverse order, so the nodes exit before their file system is unmounted.
-    let disk = plan
-        .has(FaultClass::Power)
-        .then(|| LoopDisk::make(folder.path(), DISK_BYTES));
-    let mut disk = disk.transpose()?;
-    let setup = Setup::new(&plan.program).nodes(plan.nodes).raft(PURGE);
-    let clocks = plan
-        .has(FaultClass::Machines)
-        .then(|| Clocks::make(folder.path()));
-    let clocks = clocks.transpose()?;
-    let setup = if plan.bounds == Bounds::PROMISED {
-        setup.default_timers()
+    let mut disk = if plan.has(FaultClass::Power) {
+        Some(LoopDisk::make(folder.path(), DISK_BYTES)?)
     } else {
-        setup
+        None
     };
-    let setup = match &clocks {
-        Some(_) => setup.sections(VERIFIER),
-        None => setup,
-    };
-    let setup = match &disk {
-        Some(disk) => setup.folders_in(disk.path()),
-        None => setup,
+    let clocks = if plan.has(FaultClass::Machines) {
+        Some(Clocks::make(folder.path())?)
+    } else {
+        None
     };
 
+    let mut setup = Setup::new(&plan.program).nodes(plan.nodes).raft(PURGE);
+    if plan.bounds == Bounds::PROMISED {
+        setup = setup.default_timers();
+    }
+    if clocks.is_some() {
+        setup = setup.sections(VERIFIER);
+    }
+    if let Some(disk) = &disk {
+        setup = setup.folders_in(disk.path());
+    }
+
     // Reserve a host for the node that joins.
-    let network = plan
-        .has(FaultClass::Network)
-        .then(|| Network::make(plan.nodes + 1, plan.seed));
-    let network = network.transpose()?.map(Arc::new);
+    let network = if plan.has(FaultClass::Network) {
+        Some(Arc::new(Network::make(plan.nodes + 1, plan.seed)?))
+    } else {
+        None
+    };
     let testbed = Testbed {
         network: network.clone(),
         clocks: clocks.clone(),
     };
+
     let mut cluster = setup.hosts(testbed).bootstrap().await?;
-    let ran = drive(plan, &mut cluster, disk.as_mut(), network.clone(), clocks).await;
-    let leader_changes = match ran {
+    let outcome = drive(plan, &mut cluster, disk.as_mut(), network.clone(), clocks).await;
+    let leader_changes = match outcome {
         Ok(leader_changes) => leader_changes,
         Err(error) => {
             // Print the error first, in case the cleanup fails too.
@@ -178,6 +179,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Report> {
             return Err(error.context(format!("seed {}", plan.seed)));
         }
     };
+
     let logs = cluster.nodes().map(|node| cluster.log_text(node));
     let installed = logs.map(|log| log.matches(INSTALLED).count()).sum();
     let run = Run::read(&plan.folder)?;
@@ -223,6 +225,7 @@ async fn drive(
 
     let left = std::mem::take(&mut nemesis.left);
     drop(nemesis);
+
     let healed_ns = u64::try_from(origin.elapsed().as_nanos())?;
     tokio::time::sleep(plan.quiet).await;
     if plan.bounds == Bounds::RELAXED {
@@ -243,7 +246,7 @@ async fn drive(
 
     let recording = recorder.finish();
     // Truncate, because a ledger that is idle for long enough seals itself.
-    let of_node = |node| {
+    let final_ledger = |node| {
         let mut lines = cluster.lines(node)?;
         lines.truncate(size);
         anyhow::Ok((node, lines))
@@ -252,7 +255,10 @@ async fn drive(
         plan: &plan.checker_plan(cluster.nodes().collect(), left.keys().copied().collect()),
         recording: &recording,
         policy: cluster.policy(),
-        chains: cluster.nodes().map(of_node).collect::<Result<_, _>>()?,
+        chains: cluster
+            .nodes()
+            .map(final_ledger)
+            .collect::<Result<_, _>>()?,
         left,
     };
     stored.write(&plan.folder)?;
@@ -275,7 +281,8 @@ async fn wait_for_responses(
             break;
         }
         if missing < fewest {
-            (fewest, progress_at) = (missing, Instant::now());
+            fewest = missing;
+            progress_at = Instant::now();
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -330,8 +337,8 @@ impl Plan {
 
     /// Builds the plan for the checkers from the final members and the nodes that left.
     fn checker_plan(&self, members: Vec<u64>, left: Vec<u64>) -> check::Plan {
-        let of = |names: &[&str], least: u64| {
-            let each = names.iter().map(|name| ((*name).to_owned(), least));
+        let at_least = |names: &[&str], minimum: u64| {
+            let each = names.iter().map(|name| ((*name).to_owned(), minimum));
             each.collect::<BTreeMap<String, u64>>()
         };
         let kinds = F::ALL.map(F::as_str);
@@ -339,23 +346,23 @@ impl Plan {
         // With fewer than five nodes, two that are down can block all clients. In a short run, a
         // fault may be very brief or find no target.
         let is_long = self.faults >= LONG;
-        let serves = u64::from(self.nodes >= 5 && is_long);
-        let mut faults = of(&["away", "kill", "pause"], serves);
+        let responses_min = u64::from(self.nodes >= 5 && is_long);
+        let mut faults = at_least(&["away", "kill", "pause"], responses_min);
         if self.has(FaultClass::Network) && is_long {
-            faults.extend(of(&["one-way", "partition", "rough"], serves));
+            faults.extend(at_least(&["one-way", "partition", "rough"], responses_min));
         }
         if self.has(FaultClass::Machines) {
             // One-off faults are deferred until possible, and may be very brief.
-            faults.extend(of(&["corrupt", "join", "leave", "wipe"], 0));
+            faults.extend(at_least(&["corrupt", "join", "leave", "wipe"], 0));
         }
 
         if self.has(FaultClass::Machines) && is_long {
-            faults.extend(of(&["clock", "disk-slow", "restart"], serves));
-            faults.extend(of(&["disk-error"], 0));
+            faults.extend(at_least(&["clock", "disk-slow", "restart"], responses_min));
+            faults.extend(at_least(&["disk-error"], 0));
         }
         if self.has(FaultClass::Power) {
             // Hardly any request succeeds during a power cut, so only require that it happened.
-            faults.extend(of(&["power", "power-one"], 0));
+            faults.extend(at_least(&["power", "power-one"], 0));
         }
 
         check::Plan {
@@ -374,7 +381,7 @@ impl Plan {
             actors: vec![ACTOR.to_owned()],
             demands: Requirements {
                 ok: self.min_ok,
-                ok_of: of(&kinds, 1),
+                ok_of: at_least(&kinds, 1),
                 ok_during: faults,
             },
         }

@@ -117,22 +117,22 @@ impl Nemesis<'_> {
     /// Checks the nodes, records faults that have ended, and retries deferred actions.
     async fn poll(&mut self) -> anyhow::Result<()> {
         self.check_running()?;
-        for (name, node) in self.changes.done() {
-            if name == Change::Leave {
+        for (change, node) in self.changes.done() {
+            if change == Change::Leave {
                 self.left.insert(node, self.cluster.lines(node)?);
             }
-            if name != Change::Join {
+            if change != Change::Join {
                 self.cluster.forget(node);
             }
-            self.recorder.fault(name.name(), Step::Stop, &[node]);
+            self.recorder.fault(change.name(), Step::Stop, &[node]);
         }
 
-        let damaged = self.active.iter().find_map(|(at, effect)| match effect {
-            Effect::Damaged(node, passes) => Some((*at, *node, *passes)),
+        let damaged = self.active.iter().find_map(|(key, effect)| match effect {
+            Effect::Damaged(node, passes) => Some((*key, *node, *passes)),
             _ => None,
         });
-        if let Some((at, node, passes)) = damaged
-            && passes_of(self.cluster, node)
+        if let Some((key, node, passes)) = damaged
+            && verifier_passes(self.cluster, node)
                 .await
                 // One pass may already have been in progress.
                 .is_some_and(|now| now >= passes + 2)
@@ -140,21 +140,21 @@ impl Nemesis<'_> {
                 .cluster
                 .status(node)
                 .await
-                .is_ok_and(|it| it.damages.is_empty())
+                .is_ok_and(|status| status.damages.is_empty())
         {
-            self.active.remove(&at);
-            self.recorder.fault(at.0.name(), Step::Stop, &[node]);
+            self.active.remove(&key);
+            self.recorder.fault(key.0.name(), Step::Stop, &[node]);
         }
 
-        let starting = self.active.iter().find_map(|(at, effect)| match effect {
-            Effect::Starting(nodes) => Some((*at, nodes.clone())),
+        let starting = self.active.iter().find_map(|(key, effect)| match effect {
+            Effect::Starting(nodes) => Some((*key, nodes.clone())),
             _ => None,
         });
-        if let Some((at, nodes)) = starting
+        if let Some((key, nodes)) = starting
             && self.all_reachable(&nodes).await
         {
-            self.active.remove(&at);
-            self.recorder.fault(at.0.name(), Step::Stop, &nodes);
+            self.active.remove(&key);
+            self.recorder.fault(key.0.name(), Step::Stop, &nodes);
         }
 
         for action in std::mem::take(&mut self.deferred) {
@@ -192,7 +192,7 @@ impl Nemesis<'_> {
                 let down = self
                     .active
                     .values()
-                    .any(|one| matches!(one, Effect::Node(_)));
+                    .any(|effect| matches!(effect, Effect::Node(_)));
                 if down || self.has_damage() || self.changes.is_busy() {
                     return Ok(false);
                 }
@@ -237,7 +237,7 @@ impl Nemesis<'_> {
 
         let chosen = if kind == Kind::Restart {
             let at = usize::try_from(number)?;
-            self.free().get(at).copied()
+            self.unaffected_nodes().get(at).copied()
         } else {
             self.choose()
         };
@@ -261,7 +261,7 @@ impl Nemesis<'_> {
 
         let mut passes = 0;
         if kind == Kind::Corrupt {
-            match passes_of(self.cluster, node).await {
+            match verifier_passes(self.cluster, node).await {
                 Some(so_far) if self.corrupt_byte(node)? => passes = so_far,
                 _ => return Ok(false),
             }
@@ -283,18 +283,18 @@ impl Nemesis<'_> {
 
         Ok(match kind {
             Kind::Clock => {
-                let far = self.rng.random();
-                let max = if far { CLOCK_FAR_MS } else { CLOCK_NEAR_MS };
-                let off = self.rng.random_range(-max..=max);
+                let is_far = self.rng.random();
+                let max = if is_far { CLOCK_FAR_MS } else { CLOCK_NEAR_MS };
+                let offset_ms = self.rng.random_range(-max..=max);
                 if let Some(clocks) = &self.clocks {
-                    clocks.set(node, off)?;
+                    clocks.set(node, offset_ms)?;
                 }
                 Effect::Degraded(node, None)
             }
             Kind::DiskSlow => {
-                let by = Duration::from_millis(self.rng.random_range(20..300));
+                let delay = Duration::from_millis(self.rng.random_range(20..300));
                 let pid = self.cluster.pid(node).context("the node is not running")?;
-                Effect::Degraded(node, Some(Syncs::slow(pid, by)?))
+                Effect::Degraded(node, Some(Syncs::slow(pid, delay)?))
             }
             Kind::DiskError => Effect::Node(node),
             Kind::Pause => {
@@ -388,7 +388,7 @@ impl Nemesis<'_> {
             files.extend(
                 directories::list_files(&folder)?
                     .into_iter()
-                    .map(|it| folder.join(it)),
+                    .map(|name| folder.join(name)),
             );
         }
 
@@ -405,8 +405,8 @@ impl Nemesis<'_> {
     }
 
     fn has_damage(&self) -> bool {
-        let mut strikes = self.active.values();
-        strikes.any(|one| matches!(one, Effect::Damaged(..)))
+        let mut effects = self.active.values();
+        effects.any(|effect| matches!(effect, Effect::Damaged(..)))
     }
 
     /// Applies the combined effect of all active network faults.
@@ -419,8 +419,8 @@ impl Nemesis<'_> {
         for effect in self.active.values() {
             if let Effect::Links(_, links) = effect {
                 for (direction, link) in links {
-                    let both = all.entry(*direction).or_default();
-                    *both = both.and(*link);
+                    let combined = all.entry(*direction).or_default();
+                    *combined = combined.and(*link);
                 }
             }
         }
@@ -430,13 +430,14 @@ impl Nemesis<'_> {
     /// Chooses the links for a network fault. Returns the affected nodes and the links.
     fn choose_links(&mut self, kind: Kind) -> (Vec<u64>, BTreeMap<(u64, u64), Link>) {
         let nodes: Vec<u64> = self.cluster.nodes().collect();
-        let one = self.one_of(&nodes);
+        let target = self.one_of(&nodes);
         let between = |hosts: &[u64]| {
             let pairs = hosts
                 .iter()
                 .flat_map(|from| hosts.iter().map(|to| (*from, *to)));
             pairs.filter(|(from, to)| from != to).collect::<Vec<_>>()
         };
+
         let (targets, affected, link): (Vec<u64>, Vec<(u64, u64)>, Link) = match kind {
             Kind::Rough => {
                 let hosts: Vec<u64> = nodes.iter().copied().chain([CLIENTS]).collect();
@@ -450,19 +451,24 @@ impl Nemesis<'_> {
                 (nodes, between(&hosts), link)
             }
             Kind::OneWay => {
-                let away: bool = self.rng.random();
-                let is_affected = |(from, to): &(u64, u64)| *if away { from } else { to } == one;
+                let is_outgoing: bool = self.rng.random();
+                let is_affected =
+                    |(from, to): &(u64, u64)| *if is_outgoing { from } else { to } == target;
                 let affected = between(&nodes).into_iter().filter(is_affected).collect();
-                (vec![one], affected, Link::CUT)
+                (vec![target], affected, Link::CUT)
             }
             _ => {
                 let mut side: Vec<u64> = nodes.clone();
                 side.retain(|_| self.rng.random());
                 if side.is_empty() || side.len() == nodes.len() {
-                    side = vec![one];
+                    side = vec![target];
                 }
-                let parts = |(from, to): &(u64, u64)| side.contains(from) != side.contains(to);
-                let affected = between(&nodes).into_iter().filter(parts).collect();
+                let crosses_partition =
+                    |(from, to): &(u64, u64)| side.contains(from) != side.contains(to);
+                let affected = between(&nodes)
+                    .into_iter()
+                    .filter(crosses_partition)
+                    .collect();
                 (side, affected, Link::CUT)
             }
         };
@@ -476,6 +482,7 @@ impl Nemesis<'_> {
         let nodes: Vec<u64> = self.cluster.nodes().collect();
         Freezer::of(self.cluster)?.freeze()?;
         self.recorder.fault(Kind::Power.name(), Step::Start, &nodes);
+
         let image = disk.copy()?;
         self.cluster.kill_all()?;
         disk.switch(image)?;
@@ -507,6 +514,7 @@ impl Nemesis<'_> {
         Freezer::of(self.cluster)?.freeze()?;
         let image = disk.copy()?;
         self.cluster.kill(node)?;
+
         let paused = |node: &u64| {
             let mut active = self.active.iter();
             active.any(|((kind, _), effect)| *kind == Kind::Pause && effect.nodes() == [*node])
@@ -530,7 +538,7 @@ impl Nemesis<'_> {
 
     /// Asks the leader to transfer leadership, which may fail during other faults.
     async fn transfer(&mut self) {
-        let free = self.free();
+        let free = self.unaffected_nodes();
         let leader = self.observer.leader().filter(|node| free.contains(node));
         if let Some(operator) = leader.and_then(|node| self.cluster.operator(node).ok()) {
             let to = free.iter().copied().filter(|node| Some(*node) != leader);
@@ -544,16 +552,16 @@ impl Nemesis<'_> {
     /// Ends all active faults. Returns whether none had to be deferred.
     fn heal_all(&mut self) -> anyhow::Result<bool> {
         let active: Vec<_> = self.active.keys().copied().collect();
-        let mut over = true;
+        let mut all_ended = true;
         for (kind, number) in active {
-            over &= self.end(kind, number)?;
+            all_ended &= self.end(kind, number)?;
         }
-        Ok(over)
+        Ok(all_ended)
     }
 
     /// Chooses a node that no fault affects yet.
     fn choose(&mut self) -> Option<u64> {
-        let free = self.free();
+        let free = self.unaffected_nodes();
         (!free.is_empty()).then(|| self.one_of(&free))
     }
 
@@ -570,14 +578,15 @@ impl Nemesis<'_> {
     }
 
     /// Returns the permanent members that are not down, paused or corrupted.
-    fn free(&self) -> Vec<u64> {
+    fn unaffected_nodes(&self) -> Vec<u64> {
         let affected = |node: &u64| {
-            let mut strikes = self.active.values();
-            strikes.any(|effect| match effect {
+            let mut effects = self.active.values();
+            effects.any(|effect| match effect {
                 Effect::Node(affected) | Effect::Damaged(affected, _) => affected == node,
                 Effect::Degraded(..) | Effect::Links(..) | Effect::Starting(_) => false,
             })
         };
+
         let nodes = self.cluster.nodes();
         let stay = nodes.filter(|node| !self.changes.is_about(*node));
         stay.filter(|node| !affected(node)).collect()
@@ -585,11 +594,11 @@ impl Nemesis<'_> {
 
     /// Whether a majority would remain with one more node down.
     fn can_spare_one(&self) -> bool {
-        self.up().count() > self.voters().count() / 2 + 1
+        self.available_voters().count() > self.voters().count() / 2 + 1
     }
 
     fn has_majority(&self) -> bool {
-        self.up().count() > self.voters().count() / 2
+        self.available_voters().count() > self.voters().count() / 2
     }
 
     /// Whether to skip a fault that would leave no majority. An unavailable cluster tests little,
@@ -599,20 +608,21 @@ impl Nemesis<'_> {
     }
 
     /// Returns the running voters that are not partitioned from the majority.
-    fn up(&self) -> impl Iterator<Item = u64> {
-        let mut apart = BTreeSet::new();
+    fn available_voters(&self) -> impl Iterator<Item = u64> {
+        let mut unavailable = BTreeSet::new();
         for ((kind, _), effect) in &self.active {
             match effect {
-                Effect::Node(node) => _ = apart.insert(*node),
+                Effect::Node(node) => _ = unavailable.insert(*node),
                 Effect::Links(side, _) if *kind != Kind::Rough => {
                     let is_small = side.len() <= self.cluster.nodes().count() / 2;
-                    apart.extend(self.voters().filter(|node| side.contains(node) == is_small));
+                    unavailable
+                        .extend(self.voters().filter(|node| side.contains(node) == is_small));
                 }
                 _ => {}
             }
         }
-        let lives = move |node: &u64| !apart.contains(node) && !self.changes.may_end(*node);
-        self.voters().filter(lives)
+        let is_up = move |node: &u64| !unavailable.contains(node) && !self.changes.may_end(*node);
+        self.voters().filter(is_up)
     }
 
     fn voters(&self) -> impl Iterator<Item = u64> {
@@ -627,8 +637,13 @@ impl Nemesis<'_> {
             .filter(|((kind, _), effect)| matches!(effect, Effect::Node(_)) && *kind != Kind::Pause)
             .flat_map(|(_, effect)| effect.nodes())
             .collect();
-        let apart = |node: &u64| ended.contains(node) || self.changes.may_end(*node);
-        let healthy: Vec<u64> = self.cluster.nodes().filter(|node| !apart(node)).collect();
+
+        let may_have_exited = |node: &u64| ended.contains(node) || self.changes.may_end(*node);
+        let healthy: Vec<u64> = self
+            .cluster
+            .nodes()
+            .filter(|node| !may_have_exited(node))
+            .collect();
         for node in healthy {
             let error = self.cluster.exit_status(node)?;
             ensure!(
@@ -650,7 +665,7 @@ impl Effect {
 }
 
 /// Returns the number of verifier passes since the node started, or `None` if it is unreachable.
-async fn passes_of(cluster: &Cluster, node: u64) -> Option<u64> {
+async fn verifier_passes(cluster: &Cluster, node: u64) -> Option<u64> {
     let address = cluster.http_address(node).to_owned();
     let fetch = move || http::get(&address, "/metrics", PROBE_TIMEOUT);
     let metrics = tokio::task::spawn_blocking(fetch).await.ok()?.ok()?;

@@ -73,7 +73,7 @@ struct Recurrence {
     lasts: std::ops::Range<u64>,
 }
 
-const OF_NODES: [Recurrence; 2] = [
+const NODE_FAULTS: [Recurrence; 2] = [
     Recurrence {
         kind: Kind::Kill,
         every: 4_000..9_000,
@@ -85,7 +85,7 @@ const OF_NODES: [Recurrence; 2] = [
         lasts: 300..5_000,
     },
 ];
-const OF_THE_NETWORK: [Recurrence; 3] = [
+const NETWORK_FAULTS: [Recurrence; 3] = [
     Recurrence {
         kind: Kind::OneWay,
         every: 9_000..15_000,
@@ -102,7 +102,7 @@ const OF_THE_NETWORK: [Recurrence; 3] = [
         lasts: 3_000..8_000,
     },
 ];
-const OF_MACHINES: [Recurrence; 3] = [
+const MACHINE_FAULTS: [Recurrence; 3] = [
     Recurrence {
         kind: Kind::Clock,
         every: 3_000..9_000,
@@ -137,17 +137,16 @@ pub(super) fn schedule(
 ) -> Vec<(Duration, Action)> {
     let has = |class| fault_classes.contains(&class);
     let end_ms = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+
+    let mut recurrences = Vec::from(NODE_FAULTS);
+    if has(FaultClass::Network) {
+        recurrences.extend(NETWORK_FAULTS);
+    }
+    if has(FaultClass::Machines) {
+        recurrences.extend(MACHINE_FAULTS);
+    }
+
     let mut actions = Vec::new();
-    let of_the_network = OF_THE_NETWORK
-        .into_iter()
-        .filter(|_| has(FaultClass::Network));
-    let of_machines = OF_MACHINES
-        .into_iter()
-        .filter(|_| has(FaultClass::Machines));
-    let recurrences = OF_NODES
-        .into_iter()
-        .chain(of_the_network)
-        .chain(of_machines);
     for Recurrence { kind, every, lasts } in recurrences {
         let mut at = WARM_UP_MS;
         let mut number = 0;
@@ -176,6 +175,7 @@ pub(super) fn schedule(
 
     actions.push((WARM_UP_MS, Action::Begin(Kind::Away, 0)));
     actions.push((end_ms * 45 / 100, Action::End(Kind::Away, 0)));
+
     let mut at_percent =
         |from: u64, to: u64| rng.random_range(end_ms * from / 100..end_ms * to / 100);
     if has(FaultClass::Machines) {
@@ -184,13 +184,15 @@ pub(super) fn schedule(
         actions.push((at_percent(72, 78), Action::Wipe));
         actions.push((at_percent(10, 20), Action::Begin(Kind::Corrupt, 0)));
         actions.push((at_percent(82, 84), Action::Begin(Kind::Corrupt, 1)));
+
+        // A rolling restart fills the rest of the schedule.
         let first = end_ms * 85 / 100;
-        let each = (end_ms.saturating_sub(first) / nodes.max(1)).max(RESTART_EVERY_MS);
+        let interval_ms = (end_ms.saturating_sub(first) / nodes.max(1)).max(RESTART_EVERY_MS);
         for (number, at) in
-            (0_u32..).zip((first..end_ms).step_by(usize::try_from(each).unwrap_or(1)))
+            (0_u32..).zip((first..end_ms).step_by(usize::try_from(interval_ms).unwrap_or(1)))
         {
             actions.push((at, Action::Begin(Kind::Restart, number)));
-            actions.push((at + each / 2, Action::End(Kind::Restart, number)));
+            actions.push((at + interval_ms / 2, Action::End(Kind::Restart, number)));
         }
     }
 
@@ -204,8 +206,8 @@ pub(super) fn schedule(
     }
 
     actions.sort_unstable();
-    let actions = actions.into_iter();
     actions
+        .into_iter()
         .map(|(at, action)| (Duration::from_millis(at), action))
         .collect()
 }

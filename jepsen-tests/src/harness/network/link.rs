@@ -48,11 +48,11 @@ impl Link {
             return [None, None];
         }
         let twice = happens(self.twice, rng);
-        let second = twice.then(|| self.late(rng));
-        [Some(self.late(rng)), second]
+        let second = twice.then(|| self.draw_delay(rng));
+        [Some(self.draw_delay(rng)), second]
     }
 
-    fn late(self, rng: &mut Rng) -> Duration {
+    fn draw_delay(self, rng: &mut Rng) -> Duration {
         let jitter = u64::try_from(self.jitter.as_micros()).unwrap_or(u64::MAX);
         self.delay + Duration::from_micros(rng.random_range(0..=jitter))
     }

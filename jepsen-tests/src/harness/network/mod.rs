@@ -20,14 +20,12 @@ mod link;
 mod switch;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::os::fd::AsFd as _;
+use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context as _, ensure};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tun_rs::{AsyncDevice, DeviceBuilder, SyncDevice};
 
 use self::switch::Switch;
@@ -69,6 +67,7 @@ impl Network {
             namespaces::has_network(),
             "this process is not in a private network namespace"
         );
+
         fs::create_dir_all(NAMES)?;
         run("mount", &["-t", "tmpfs", "none", NAMES], &[])?;
         run("ip", &["link", "set", "lo", "up"], &[])?;
@@ -159,11 +158,9 @@ fn path(node: u64) -> PathBuf {
 /// Creates a TUN device in a node's namespace, or in this process's. Namespaces are per thread, so
 /// a temporary thread enters it and returns the device.
 fn device(node: Option<u64>) -> anyhow::Result<SyncDevice> {
-    let made = std::thread::spawn(move || -> anyhow::Result<SyncDevice> {
+    let created = std::thread::spawn(move || -> anyhow::Result<SyncDevice> {
         if let Some(node) = node {
-            let path = path(node);
-            let namespace = File::open(&path).with_context(|| path.display().to_string())?;
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            enter_namespace(node)?;
         }
         let device = DeviceBuilder::new().name(DEVICE).build_sync()?;
         // Allow loopback addresses on this device. The path refers to the calling thread's
@@ -171,6 +168,25 @@ fn device(node: Option<u64>) -> anyhow::Result<SyncDevice> {
         fs::write(ROUTE_LOCALNET, "1").context(ROUTE_LOCALNET)?;
         Ok(device)
     });
-    let made = made.join().ok().context("a thread panicked")?;
-    made.context("cannot create a TUN device")
+
+    let created = created.join().ok().context("a thread panicked")?;
+    created.context("cannot create a TUN device")
+}
+
+/// Moves the calling thread into a node's network namespace.
+#[cfg(target_os = "linux")]
+fn enter_namespace(node: u64) -> anyhow::Result<()> {
+    use std::os::fd::AsFd as _;
+
+    use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+    let path = path(node);
+    let namespace = fs::File::open(&path).with_context(|| path.display().to_string())?;
+    move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+    Ok(())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn enter_namespace(_node: u64) -> anyhow::Result<()> {
+    anyhow::bail!("network namespaces need Linux")
 }

@@ -1,10 +1,11 @@
 //! Forwards packets from each device to the device of their destination.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::SeedableRng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use tokio::task::AbortHandle;
@@ -15,7 +16,7 @@ use super::link::Link;
 /// Larger than any packet of a device.
 const PACKET_MAX: usize = 1 << 16;
 /// The offset of the destination address's last byte in an IPv4 header.
-const TO: usize = 19;
+const DESTINATION_OFFSET: usize = 19;
 
 /// Packet counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,30 +59,30 @@ impl Switch {
             lost: AtomicU64::new(0),
             twice: AtomicU64::new(0),
         });
+
         let forwarders = hosts.into_iter().map(|from| {
             let switch = Arc::clone(&switch);
             tokio::spawn(switch.forward(from)).abort_handle()
         });
-        *lock(&switch.forwarders) = forwarders.collect();
+        *switch.forwarders.lock() = forwarders.collect();
         switch
     }
 
     pub(super) fn disturb(&self, links: BTreeMap<(u64, u64), Link>) {
-        lock(&self.links).disturbed = links;
+        self.links.lock().disturbed = links;
     }
 
     pub(super) fn stop(&self) {
-        for forwarder in lock(&self.forwarders).drain(..) {
+        for forwarder in self.forwarders.lock().drain(..) {
             forwarder.abort();
         }
     }
 
     pub(super) fn packet_counts(&self) -> PacketCounts {
-        let [arrived, lost, twice] = [&self.arrived, &self.lost, &self.twice];
         PacketCounts {
-            arrived: arrived.load(Ordering::Relaxed),
-            lost: lost.load(Ordering::Relaxed),
-            twice: twice.load(Ordering::Relaxed),
+            arrived: self.arrived.load(Ordering::Relaxed),
+            lost: self.lost.load(Ordering::Relaxed),
+            twice: self.twice.load(Ordering::Relaxed),
         }
     }
 
@@ -94,25 +95,32 @@ impl Switch {
         let mut bytes = vec![0; PACKET_MAX];
         while let Ok(len) = device.recv(&mut bytes).await {
             let packet = bytes.get(..len).unwrap_or_default();
-            let to = packet.get(TO).map(|host| u64::from(*host));
-            let is_ours = packet.first().is_some_and(|first| first >> 4 == 4);
-            let Some(to) = to.filter(|to| is_ours && self.devices.contains_key(to)) else {
+            let to = packet.get(DESTINATION_OFFSET).map(|host| u64::from(*host));
+            let is_ipv4 = packet.first().is_some_and(|first| first >> 4 == 4);
+            let Some(to) = to.filter(|to| is_ipv4 && self.devices.contains_key(to)) else {
                 continue;
             };
 
-            let arrivals = lock(&self.links).arrivals(from, to);
-            let [first, second] = arrivals.map(|late| u64::from(late.is_some()));
-            self.arrived.fetch_add(first, Ordering::Relaxed);
-            self.lost.fetch_add(1 - first, Ordering::Relaxed);
-            self.twice.fetch_add(second, Ordering::Relaxed);
-            for late in arrivals.into_iter().flatten() {
-                if late.is_zero() {
+            let arrivals = self.links.lock().arrivals(from, to);
+            let [original, duplicate] = arrivals;
+            let counter = if original.is_some() {
+                &self.arrived
+            } else {
+                &self.lost
+            };
+            counter.fetch_add(1, Ordering::Relaxed);
+            if duplicate.is_some() {
+                self.twice.fetch_add(1, Ordering::Relaxed);
+            }
+
+            for delay in arrivals.into_iter().flatten() {
+                if delay.is_zero() {
                     self.deliver(to, packet).await;
                 } else {
                     let switch = Arc::clone(&self);
                     let packet = packet.to_vec();
                     tokio::spawn(async move {
-                        tokio::time::sleep(late).await;
+                        tokio::time::sleep(delay).await;
                         switch.deliver(to, &packet).await;
                     });
                 }
@@ -139,8 +147,4 @@ impl std::fmt::Debug for Switch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Switch").finish_non_exhaustive()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
