@@ -25,6 +25,10 @@ const CUT: u8 = 1;
 /// INV-1, INV-3, INV-7: every request acknowledged before a crash of all nodes is present
 /// afterwards, once.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once_twenty_times() {
     let mut rng = Rng::seed_from_u64(seed());
     let started = Instant::now();

@@ -204,6 +204,10 @@ const NEEDS_OPERATOR: [(&str, [&str; 2]); 2] = [
 /// Corrupts two places per kind of file: near the start of the first, and in the middle of the
 /// last.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_corrupted_byte_in_any_file_of_a_stopped_node_is_repaired_or_reported() {
     let mut cluster = new_cluster_with("\n[verifier]\npause_s = 1\n").await;
     let client = patient_client(&cluster, 1);

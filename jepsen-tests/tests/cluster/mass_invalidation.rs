@@ -22,6 +22,10 @@ async fn every_result_of_a_superseded_model_misses_at_once_and_follows_exactly_o
 /// INV-5, INV-6: results that expire together are no longer served from that moment. Each is
 /// invalidated once, by a tick or an earlier lookup, even if the leader is killed.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn results_that_expire_together_miss_at_once_and_end_exactly_once() {
     invalidate(By::Expiry).await;
 }

@@ -11,6 +11,10 @@ use candor_jepsen::faults::trial::{self, Bounds, Plan};
 use candor_jepsen::workload::seed;
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(
+    not(feature = "slow-tests"),
+    ignore = "slow: enable the feature slow-tests"
+)]
 async fn a_run_with_overlapping_faults_is_valid_until_an_acknowledged_entry_is_removed() {
     let folder = tempfile::tempdir().unwrap();
     let plan = Plan {
