@@ -16,8 +16,9 @@ fn every_relative_link_leads_to_a_file_and_a_heading() {
                 "" => root().join(&page),
                 _ => root().join(Path::new(&page).with_file_name(file)),
             };
-            let has_anchor =
-                || anchors(&std::fs::read_to_string(&path).unwrap()).any(|it| it == anchor);
+            let has_anchor = || {
+                anchors(&std::fs::read_to_string(&path).unwrap()).any(|heading| heading == anchor)
+            };
             if !path.exists() || !(anchor.is_empty() || has_anchor()) {
                 broken.push(format!("{page}: {target}"));
             }

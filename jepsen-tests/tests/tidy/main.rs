@@ -1,13 +1,16 @@
 //! Project rules that the compiler does not enforce: dependency direction, I/O boundaries, file
 //! sizes, and the lists of invariants and error codes.
 //!
-//! The checks are plain text searches over `git ls-files`, so each failure points to one line.
+//! The checks are plain text searches over the source tree, so each failure points to one line.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use walkdir::{DirEntry, WalkDir};
+
+mod idioms;
 mod links;
 mod modules;
 
@@ -181,6 +184,18 @@ const DIRECTION: &[(&str, &[&str])] = &[
         ],
     ),
 ];
+const TOP_LEVEL: &[&str] = &[
+    ".ci",
+    ".github",
+    "README.md",
+    "client",
+    "deploy",
+    "docs",
+    "jepsen-tests",
+    "ledger",
+    "node",
+    "proto",
+];
 /// The maximum number of crates in the trusted core, including itself and macros.
 const CORE_CRATES_MAX: usize = 50;
 const FILE_LINES_MAX: usize = 1_000;
@@ -238,15 +253,22 @@ fn the_node_imports_nothing_from_the_client_directory() {
     let root = Path::new(tree["workspace_root"].as_str().unwrap());
     let is_in = |path: &serde_json::Value, directories: &[&str]| {
         let path = Path::new(path.as_str().unwrap_or_default());
-        directories.iter().any(|it| path.starts_with(root.join(it)))
+        directories
+            .iter()
+            .any(|directory| path.starts_with(root.join(directory)))
     };
-    let packages = tree["packages"].as_array().unwrap().iter();
-    let lower = packages.filter(|it| is_in(&it["manifest_path"], &["ledger", "node", "proto"]));
-    let lower: Vec<_> = lower.collect();
-    assert!(lower.iter().any(|it| it["name"] == "candor-node"));
+    let lower: Vec<_> = tree["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|package| is_in(&package["manifest_path"], &["ledger", "node", "proto"]))
+        .collect();
+    assert!(lower.iter().any(|package| package["name"] == "candor-node"));
+
     for package in lower {
         for dependency in package["dependencies"].as_array().unwrap() {
-            let (name, on) = (&package["name"], &dependency["name"]);
+            let name = &package["name"];
+            let on = &dependency["name"];
             let is_upward = is_in(&dependency["path"], &["client"]);
             assert!(!is_upward, "{name} must not depend on {on}");
         }
@@ -294,6 +316,8 @@ fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
     );
 }
 
+/// Needs `git`, which applies the patches.
+#[cfg(feature = "outside-tools")]
 #[test]
 fn bugs_can_still_be_planted() {
     let mut list = Command::new(env!("CARGO_BIN_EXE_candor-jepsen"));
@@ -520,22 +544,35 @@ fn sources(extension: &str) -> Vec<(String, String)> {
         .collect()
 }
 
+/// Lists the project's files, relative to its root. A source archive has no Git to ask.
 fn files() -> Vec<String> {
-    let output = Command::new("git")
-        .arg("ls-files")
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "git ls-files failed");
-
-    let listed: Vec<String> = String::from_utf8(output.stdout)
-        .unwrap()
+    let root = root();
+    let gitignore = read(".gitignore");
+    let ignored: Vec<PathBuf> = gitignore
         .lines()
-        .map(str::to_owned)
+        .filter_map(|line| line.strip_prefix('/'))
+        .map(|path| root.join(path))
         .collect();
-    listed
-        .into_iter()
-        .filter(|path| root().join(path).is_file())
+    let is_source = |entry: &DirEntry| {
+        let path = entry.path();
+        // Cargo, Ruff and mypy mark their directories with the first file, and `venv` with the second.
+        let is_generated = path.join("CACHEDIR.TAG").exists()
+            || path.join("pyvenv.cfg").exists()
+            || path.ends_with("node_modules");
+        !is_generated && !ignored.iter().any(|ignored| ignored == path)
+    };
+
+    // The manual's commands leave clusters and exports at the top, so only known names are read.
+    TOP_LEVEL
+        .iter()
+        .flat_map(|name| {
+            WalkDir::new(root.join(name))
+                .into_iter()
+                .filter_entry(is_source)
+        })
+        .map(|entry| entry.unwrap().into_path())
+        .filter(|path| path.is_file())
+        .map(|path| path.strip_prefix(&root).unwrap().display().to_string())
         .collect()
 }
 

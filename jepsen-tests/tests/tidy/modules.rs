@@ -180,7 +180,8 @@ fn paths_in(text: &str, module: &Path) -> Vec<Path> {
 /// Expands a use tree such as `a::{b, c::{d as e}}` into paths, each with the name that it binds.
 fn leaves(tree: &str) -> Vec<(Path, String)> {
     let mut results = Vec::new();
-    let (mut prefix, mut outer): (Path, Vec<usize>) = (Path::new(), Vec::new());
+    let mut prefix = Path::new();
+    let mut outer: Vec<usize> = Vec::new();
     let mut rest = tree;
     loop {
         rest = rest.trim_start();
