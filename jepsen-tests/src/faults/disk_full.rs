@@ -15,7 +15,7 @@ use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, SetOptions};
 use candor_ledger::policy::Policy;
 use candor_node::wal::EXIT_DISK;
-use candor_proto::ErrorCode;
+use candor_proto::{AlarmCode, ErrorCode};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -112,7 +112,7 @@ async fn round(
 
     // 1. Nearly full: requests fail with `STORAGE_FULL`, and no node exits.
     ballast.leave(NEARLY_FULL_BYTES)?;
-    wait_for_alarms(cluster, "nearly full").await?;
+    wait_for_alarms(cluster, AlarmCode::DiskFull).await?;
     expect_storage_full(cluster, number).await?;
     ballast.remove()?;
     load.wait_for(SERVED).await?;
@@ -144,17 +144,18 @@ async fn round(
     })
 }
 
-async fn wait_for_alarms(cluster: &Cluster, alarm: &str) -> anyhow::Result<()> {
+async fn wait_for_alarms(cluster: &Cluster, code: AlarmCode) -> anyhow::Result<()> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     for node in cluster.nodes() {
         loop {
-            let status = cluster.status(node).await;
-            if status.is_ok_and(|status| status.trouble.concat().contains(alarm)) {
+            let status = cluster.operator(node)?.status_with_alarms().await;
+            if status.is_ok_and(|status| status.alarms.iter().any(|alarm| alarm.code == Some(code)))
+            {
                 break;
             }
             ensure!(
                 Instant::now() < deadline,
-                "node {node} does not report `{alarm}`"
+                "node {node} does not report {code:?}"
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -174,7 +175,8 @@ async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<(
         let Err(error) = client.set(&request, b"output", TTL, options).await else {
             bail!("a set was accepted on a nearly full disk");
         };
-        if error.error_code() == Some(ErrorCode::StorageFull) {
+        // A retriable refusal ends as `Unavailable`, which quotes the code of the last attempt.
+        if error.to_string().contains(ErrorCode::StorageFull.as_str()) {
             return Ok(());
         }
 

@@ -55,11 +55,11 @@ impl Clocks {
     /// Fails on an I/O error.
     pub fn set(&self, node: u64, offset_ms: i64) -> anyhow::Result<()> {
         let sign = if offset_ms < 0 { '-' } else { '+' };
-        let offset_s = Duration::from_millis(offset_ms.unsigned_abs()).as_secs_f64();
+        let seconds = Duration::from_millis(offset_ms.unsigned_abs()).as_secs_f64();
         // Replace the file atomically, since it may be read at any moment.
         let file = self.file(node);
         let new = self.folder.join("clock.new");
-        fs::write(&new, format!("{sign}{offset_s:.3}\n"))?;
+        fs::write(&new, format!("{sign}{seconds:.3}\n"))?;
         Ok(fs::rename(new, file)?)
     }
 

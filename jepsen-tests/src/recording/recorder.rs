@@ -137,6 +137,8 @@ impl Recorder {
 impl fmt::Debug for Recorder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let events = self.recording.lock().history.events.len();
-        f.debug_struct("Recorder").field("events", &events).finish()
+        f.debug_struct("Recorder")
+            .field("events", &events)
+            .finish_non_exhaustive()
     }
 }

@@ -290,18 +290,7 @@ async fn a_wiped_cloned_or_rolled_back_node_is_refused_under_its_old_id() {
     cluster.settle().await.unwrap();
 
     // A member that has not met the original since that start would accept the copy.
-    let meets_all = async {
-        let met = |status: &GetStatusResponse| {
-            let members = status.members.iter();
-            members
-                .filter(|member| member.clock_offset_ms.is_some())
-                .count()
-        };
-        while met(&cluster.status(victim).await.unwrap()) < 2 {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(WAIT_TIMEOUT, meets_all).await.unwrap();
+    wait_until_it_has_met_both_peers(&cluster, victim).await;
 
     // Run a copy from before the last start beside the original. The original stays a member.
     let clone = cluster.create_node().unwrap();
@@ -413,4 +402,22 @@ fn with_policy(cluster: &Cluster, policy: &str) -> Client {
 async fn vouched(client: &Client) -> Vec<u64> {
     let newest = client.checkpoint(None).await.unwrap();
     newest.vouched().iter().map(|node| node.0).collect()
+}
+
+async fn wait_until_it_has_met_both_peers(cluster: &Cluster, node: u64) {
+    let peers_met = |status: &GetStatusResponse| {
+        status
+            .members
+            .iter()
+            .filter(|member| member.clock_offset_ms.is_some())
+            .count()
+    };
+    let has_met_both = async {
+        while peers_met(&cluster.status(node).await.unwrap()) < 2 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, has_met_both)
+        .await
+        .unwrap();
 }

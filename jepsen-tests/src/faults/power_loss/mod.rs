@@ -219,7 +219,7 @@ impl Test {
         self.cluster.settle().await?;
         ensure!(self.disk.faults()? == 0, "the copied file system is broken");
         checker.acknowledged(acknowledged);
-        let checked = checker.check(&self.cluster)?;
+        let totals = checker.check(&self.cluster)?;
         self.look_up(clients, checker).await?;
 
         Ok(Cut {
@@ -230,7 +230,7 @@ impl Test {
             controls,
             copies,
             states: self.states_since(&started),
-            checked: checked,
+            checked: totals,
             took: Duration::ZERO,
         })
     }

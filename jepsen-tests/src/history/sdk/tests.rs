@@ -298,7 +298,7 @@ fn a_lookup_refers_to_its_own_entry() {
         size: Some(6),
         ..Response::new(9, result)
     };
-    assert_eq!(hit_answer(b"value", &about), hit);
+    assert_eq!(hit_response(b"value", &about), hit);
 
     let (entry, _) = entry(
         |body| matches!(body, Body::ReadMiss(miss) if matches!(miss.reason, MissReason::Superseded(_))),
