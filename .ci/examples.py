@@ -20,7 +20,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = [ROOT / "README.md", *ROOT.glob("docs/start/*.md"), *ROOT.glob("docs/guides/*.md")]
 TIMEOUT_SECONDS = 300
 BLOCK = re.compile(
     r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
@@ -55,9 +54,13 @@ class Example:
 
     line: int
     block: re.Match[str]
+    excused_status: int | None = None
+    """Replaces the exit status that a released page states."""
 
     @property
     def status(self) -> int:
+        if self.excused_status is not None:
+            return self.excused_status
         return int(self.block["value"]) if self.block["key"] == "exit" else 0
 
     @property
@@ -82,6 +85,12 @@ class Example:
             f"{{ {command}; }} >{stem}.out 2>&1\n"
             f"echo $? >{stem}.status; set -e; trap - EXIT\n"
         )
+
+
+def pages_below(root: Path) -> list[Path]:
+    return sorted(
+        [root / "README.md", *root.glob("docs/start/*.md"), *root.glob("docs/guides/*.md")]
+    )
 
 
 def examples_of(page: Path, text: str) -> Iterator[Example]:
@@ -203,7 +212,7 @@ def main() -> int:
     parser.add_argument("pages", type=Path, nargs="*", help="default: all pages with examples")
     arguments = parser.parse_intermixed_args()
     failed = False
-    for page in arguments.pages or sorted(PAGES):
+    for page in arguments.pages or pages_below(ROOT):
         started = time.monotonic()
         try:
             check(page, arguments.programs.resolve(), arguments.update)

@@ -1,0 +1,1 @@
+"""Runs the programs of the last release against today's: see `run`."""

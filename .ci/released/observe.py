@@ -1,0 +1,77 @@
+"""Runs the examples of the released manual, and saves what they print and what they store."""
+
+import argparse
+import json
+import re
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import Any
+
+import examples
+
+from .excuses import load_excuses
+
+# The page may have changed the shell's directory and variables.
+LAST_EXAMPLE = f"""
+```sh
+cd "$START_DIRECTORY"
+env --ignore-environment PATH="$PATH" python -W ignore '{Path(__file__).with_name("stored.py")}'
+```
+"""
+FIRST_EXAMPLE = "```sh\nSTART_DIRECTORY=$PWD\n```\n"
+
+
+def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict[str, Any]:
+    """Runs one page. An example must exit as the page says, unless `statuses` names it."""
+    (first,) = examples.examples_of(page, FIRST_EXAMPLE)
+    *released, last = examples.examples_of(page, page.read_text() + LAST_EXAMPLE)
+    names = [f"{page.name}:{example.line}" for example in released]
+    for name, example in zip(names, released, strict=True):
+        example.excused_status = statuses.pop(name, None)
+
+    try:
+        _, *outputs, stored = examples.run([first, *released, last], programs)
+    except (examples.ExampleError, subprocess.TimeoutExpired) as error:
+        return {"error": str(error)}
+
+    code = "".join(example.block["code"] for example in released)
+    today = time.strftime("%Y-%m-%d", time.gmtime())
+    fixed_dates = sorted(set(re.findall(r"\d{4}-\d\d-\d\d", code)) - {today})
+    return {
+        "fixed_dates": fixed_dates,
+        "outputs": dict(zip(names, outputs, strict=True)),
+        "entries": json.loads(stored),
+    }
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--baseline", action="store_true", help="these are the release's programs")
+    parser.add_argument("sources", type=Path, help="the unpacked release")
+    parser.add_argument("programs", type=Path, help="the directory with `candor` and the others")
+    parser.add_argument("out", type=Path, help="the file to write")
+    arguments = parser.parse_args()
+
+    statuses = {}
+    if not arguments.baseline:
+        for excuse in load_excuses("example"):
+            print(f"EXCUSED {excuse.name}: {excuse.reason}")
+            statuses[excuse.name] = excuse.status
+
+    observations = {}
+    for page in examples.pages_below(arguments.sources):
+        print(f"running {page.name}", flush=True)
+        observation = observe(page, arguments.programs, statuses)
+        if arguments.baseline and "error" in observation:
+            sys.exit(f"the release fails its own {page.name}: {observation['error']}")
+        observations[page.name] = observation
+
+    if statuses:
+        sys.exit(f"these excused examples do not exist: {', '.join(statuses)}")
+    arguments.out.write_text(json.dumps(observations))
+
+
+if __name__ == "__main__":
+    main()
