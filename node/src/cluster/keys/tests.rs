@@ -9,7 +9,7 @@ use candor_ledger::rules::RULES_V1;
 use super::*;
 use crate::cluster::genesis::StoredGenesis;
 use crate::cluster::identity::{Identity, KnownPeers, LogMark};
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
 
 const NODE: NodeId = NodeId(3);
@@ -120,15 +120,15 @@ async fn a_crash_at_any_step_of_the_first_starts_preserves_the_advertised_identi
     }
 
     let history = disk.history().unwrap();
-    let pace = Pace {
+    let sampling = CrashSampling {
         // A start takes 50 ms in this build, because it derives the log keys.
-        again: 100,
-        again_killed: 8,
-        closely: 0..0,
+        crash_interval: 100,
+        kill_interval: 8,
+        exhaustive_steps: 0..0,
         torn: 0,
     };
     let mut lives = 100;
-    let states = every_crash(&history, pace, async |disk, at: &At| {
+    let states = every_crash(&history, sampling, async |disk, at: &CrashPoint| {
         lives += 1;
         let (identity, advertised) = advertised(disk, lives);
         let last = seen.iter().rev().find(|(step, _)| *step <= at.step);

@@ -95,7 +95,7 @@ fn measure_speed<E: Env>(cluster: &Cluster<E>, limits: &LimitsSection) -> DiskSp
 
     let slow = Duration::from_millis(limits.slow_write_ms);
     let stalled = Duration::from_millis(limits.stalled_write_ms);
-    DiskSpeed::of(&writes, now, slow, stalled)
+    DiskSpeed::classify(&writes, now, slow, stalled)
 }
 
 fn log_changes(before: StorageHealth, current: StorageHealth, limits: &LimitsSection) {

@@ -651,7 +651,7 @@ pub fn members_of(membership: Bytes) -> Result<BTreeMap<u64, String>, CodecError
 
 /// Encodes a membership with these voters.
 #[cfg(test)]
-pub(crate) fn membership_of(members: BTreeMap<u64, String>) -> Bytes {
+pub(crate) fn encode_membership(members: BTreeMap<u64, String>) -> Bytes {
     let voters: BTreeSet<u64> = members.keys().copied().collect();
     let peer = |(id, address)| (id, Peer { address });
     let nodes: BTreeMap<u64, Peer> = members.into_iter().map(peer).collect();

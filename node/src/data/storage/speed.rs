@@ -25,7 +25,12 @@ pub enum DiskSpeed {
 
 impl DiskSpeed {
     /// Classifies recent write latencies.
-    pub(crate) fn of(writes: &WriteTimes, now: Instant, slow: Duration, stalled: Duration) -> Self {
+    pub(crate) fn classify(
+        writes: &WriteTimes,
+        now: Instant,
+        slow: Duration,
+        stalled: Duration,
+    ) -> Self {
         if writes.in_progress(now) >= stalled {
             Self::Stalled
         } else if writes.count_slower(slow, now, WINDOW) >= SLOW_WRITES {
@@ -45,7 +50,7 @@ mod tests {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
         let speed = |writes: &WriteTimes, ms: u64| {
-            DiskSpeed::of(
+            DiskSpeed::classify(
                 writes,
                 at(ms),
                 Duration::from_millis(100),

@@ -10,13 +10,13 @@ use super::{Crash, History, Pending, SECTOR_BYTES, SimDisk, Tear};
 
 /// The point at which a history was interrupted.
 #[derive(Clone, Debug)]
-pub(crate) struct At {
+pub(crate) struct CrashPoint {
     /// The number of completed steps.
     pub(crate) step: usize,
     /// The kind of crash.
     pub(crate) end: End,
     /// A second crash, after this many steps of the recovery.
-    pub(crate) again: Option<(usize, Crash)>,
+    pub(crate) second_crash: Option<(usize, Crash)>,
 }
 
 /// How a process ended.
@@ -30,14 +30,14 @@ pub(crate) enum End {
 
 /// The sampling rates of a crash test. The cost of `check` differs between protocols.
 #[derive(Clone, Debug)]
-pub(crate) struct Pace {
+pub(crate) struct CrashSampling {
     /// For one in this many machine crashes, the recovery is crashed at its steps too.
-    pub(crate) again: usize,
+    pub(crate) crash_interval: usize,
     /// The same for process crashes. Each of those is always followed by a machine crash at the end
     /// of the recovery.
-    pub(crate) again_killed: usize,
+    pub(crate) kill_interval: usize,
     /// At these steps of the history, the recovery is always crashed.
-    pub(crate) closely: Range<usize>,
+    pub(crate) exhaustive_steps: Range<usize>,
     /// Maximum number of writes to tear at each step: the last one, and others at random.
     pub(crate) torn: usize,
 }
@@ -53,8 +53,8 @@ const RECOVERY_STEPS_MAX: usize = 40;
 /// durable when its predecessor died.
 pub(crate) async fn every_crash<T: Debug + PartialEq>(
     history: &History,
-    sampling: Pace,
-    mut check: impl AsyncFnMut(&SimDisk, &At) -> T,
+    sampling: CrashSampling,
+    mut check: impl AsyncFnMut(&SimDisk, &CrashPoint) -> T,
 ) -> usize {
     let mut states = 0_usize;
     for step in 0..=history.len() {
@@ -68,21 +68,21 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
             }
 
             disk.record();
-            let mut point = At {
+            let mut point = CrashPoint {
                 step,
                 end,
-                again: None,
+                second_crash: None,
             };
             let result = check(&disk, &point).await;
             states += 1;
 
             let is_sampled = match point.end {
-                End::Killed => step.is_multiple_of(sampling.again_killed),
-                End::Crash(_) => states.is_multiple_of(sampling.again),
+                End::Killed => step.is_multiple_of(sampling.kill_interval),
+                End::Crash(_) => states.is_multiple_of(sampling.crash_interval),
             };
             let recovery = disk.history().expect("invariant: it is being recorded");
             let mut recovery_steps = Vec::new();
-            if is_sampled || sampling.closely.contains(&step) {
+            if is_sampled || sampling.exhaustive_steps.contains(&step) {
                 let stride = recovery.len() / RECOVERY_STEPS_MAX + 1;
                 recovery_steps.extend((0..recovery.len()).step_by(stride));
             }
@@ -96,7 +96,7 @@ pub(crate) async fn every_crash<T: Debug + PartialEq>(
                 for crash in recovery_crashes(&interrupted.pending(), states + recovery_step) {
                     let disk = interrupted.fork();
                     disk.crash(&crash);
-                    point.again = Some((recovery_step, crash));
+                    point.second_crash = Some((recovery_step, crash));
                     let second_result = check(&disk, &point).await;
                     assert!(
                         second_result == result || recovery_step < recovery.len(),

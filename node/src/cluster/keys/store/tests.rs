@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::env::sim::SimDisk;
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 
 fn keys(seed: u8) -> Arc<SigningKeys> {
     let mut fill = |bytes: &mut [u8]| bytes.fill(seed);
@@ -36,21 +36,25 @@ async fn no_crash_during_a_rotation_loses_keys_that_are_still_needed() {
     let installed = disk.history_len();
     store.retire(&disk, &new_id, &[old_id]).unwrap();
 
-    let pace = Pace {
-        again: 1_000,
-        again_killed: 1_000,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 1_000,
+        kill_interval: 1_000,
+        exhaustive_steps: 0..0,
         torn: 0,
     };
-    every_crash(&disk.history().unwrap(), pace, async |disk, at: &At| {
-        let store = open(disk, [&old, &new]);
-        let holds = |id| store.ring.get(id).is_some();
-        assert!(at.step < installed || holds(&new_id), "{at:?}");
-        assert!(holds(&old_id) || holds(&new_id), "{at:?}");
-        store.install(disk, &new).unwrap();
-        store.retire(disk, &new_id, &[old_id]).unwrap();
-        assert_eq!(list_key_files(disk).unwrap(), [""; 0], "{at:?}");
-        assert_eq!(open(disk, [&old, &new]).ring.ids(), [new_id], "{at:?}");
-    })
+    every_crash(
+        &disk.history().unwrap(),
+        sampling,
+        async |disk, at: &CrashPoint| {
+            let store = open(disk, [&old, &new]);
+            let holds = |id| store.ring.get(id).is_some();
+            assert!(at.step < installed || holds(&new_id), "{at:?}");
+            assert!(holds(&old_id) || holds(&new_id), "{at:?}");
+            store.install(disk, &new).unwrap();
+            store.retire(disk, &new_id, &[old_id]).unwrap();
+            assert_eq!(list_key_files(disk).unwrap(), [""; 0], "{at:?}");
+            assert_eq!(open(disk, [&old, &new]).ring.ids(), [new_id], "{at:?}");
+        },
+    )
     .await;
 }

@@ -10,7 +10,7 @@ use crate::cluster::snapshot::incoming;
 use crate::data::store::{Layout, Ledger, Mover, OpenedLedger};
 use crate::env::Disk as _;
 use crate::env::sim::MemoryObjects;
-use crate::env::sim::every_crash::{Pace, every_crash};
+use crate::env::sim::every_crash::{CrashSampling, every_crash};
 use crate::env::testing::dump;
 
 const PER_FILE: u64 = 16;
@@ -152,15 +152,15 @@ async fn a_crash_at_any_step_of_an_adoption_leaves_the_old_ledger_or_the_new_one
 
     let history = disk.history().unwrap();
     let new = dump(&disk, "ledger");
-    let pace = Pace {
-        again: 900,
-        again_killed: 70,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 900,
+        kill_interval: 70,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
     let mut seen = BTreeSet::new();
     let mut unstaged = 0_usize;
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let plain = disk.fork();
         plain.kill();
         let before = open(&plain).marker.size.0;

@@ -10,7 +10,7 @@ use crate::commit::consensus::testing::LogOnDisk;
 use crate::data::store::{HashedValue, Ledger, OpenedLedger};
 use crate::data::wal::{Limits, Wal};
 use crate::env::Disk as _;
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
 use crate::env::testing::dump;
 
@@ -171,7 +171,7 @@ impl Value {
 /// Checks that the disk holds one of the expected ledgers, complete, with a log that continues it
 /// and a correct marker for missing values. Returns the sizes before and after the start's
 /// installation.
-async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, u64) {
+async fn check(disk: &SimDisk, timeline: &Timeline, at: &CrashPoint) -> (u64, u64) {
     let by = |done: &[(usize, u64)]| {
         let done = done.iter().rev().find(|(step, _)| *step <= at.step);
         done.map(|(_, index)| *index)
@@ -253,14 +253,14 @@ async fn a_crash_at_any_step_of_an_install_leaves_the_old_ledger_or_the_new_one(
     let mut seen = BTreeMap::new();
     let mut tried = 0_usize;
     let complete = timeline.complete.unwrap();
-    let pace = Pace {
-        again: 200,
-        again_killed: 40,
+    let sampling = CrashSampling {
+        crash_interval: 200,
+        kill_interval: 40,
         // After a process crash, the manifest may be visible but not durable.
-        closely: complete - 3..complete + 1,
+        exhaustive_steps: complete - 3..complete + 1,
         torn: 1,
     };
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let result = check(disk, &timeline, at).await;
         *seen.entry(result).or_insert(0) += 1;
         tried += 1;

@@ -4,7 +4,7 @@ use super::*;
 use crate::commit::consensus::testing::LogOnDisk;
 use crate::data::store::{Ledger, OpenedLedger, StoreError};
 use crate::data::wal::{Limits, Wal};
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 use crate::env::sim::{SimDisk, SimEnv};
 
 /// The number of commands in the test. Each appends one entry.
@@ -75,7 +75,7 @@ async fn run_node(disk: &SimDisk, until: u64, timeline: &mut Timeline) {
 
 /// Checks that the log continues the ledger with either marker, holds everything acknowledged, and
 /// has a snapshot that covers its purged part.
-async fn check(disk: &SimDisk, timeline: &Timeline, at: &At) -> (u64, Option<u64>) {
+async fn check(disk: &SimDisk, timeline: &Timeline, at: &CrashPoint) -> (u64, Option<u64>) {
     let by = |done: &[(usize, u64)]| {
         let done = done.iter().rev().find(|(step, _)| *step <= at.step);
         done.map_or(0, |(_, index)| *index)
@@ -141,13 +141,13 @@ async fn a_crash_at_any_step_of_a_purge_leaves_a_log_that_continues_from_either_
     let history = disk.history().unwrap();
     let mut seen = std::collections::BTreeSet::new();
     let mut tried = 0_usize;
-    let pace = Pace {
-        again: 200,
-        again_killed: 40,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 200,
+        kill_interval: 40,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let result = check(disk, &timeline, at).await;
         seen.insert(result.1);
         tried += 1;

@@ -19,7 +19,7 @@ use crate::cluster::peers::Page;
 use crate::cluster::snapshot::fetch::{Fetcher, Sources};
 use crate::cluster::snapshot::roster::Roster;
 use crate::cluster::snapshot::{incoming, install};
-use crate::commit::consensus::membership_of;
+use crate::commit::consensus::encode_membership;
 use crate::commit::snapshots::Progress;
 use crate::data::store::{Ledger, OpenedLedger};
 use crate::env::Disk as _;
@@ -95,7 +95,7 @@ impl Log {
         });
         let members = (1..=8).map(|node| (node, format!("node-{node}:1 node-{node}:2")));
         Manifest {
-            membership: membership_of(members.collect()),
+            membership: encode_membership(members.collect()),
             note: self.note(size, cosigner_count),
             kept: BTreeMap::from(kept),
             ..manifest(size)

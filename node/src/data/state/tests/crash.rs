@@ -7,7 +7,7 @@
 use super::*;
 use crate::data::state::directory::StoreDir;
 use crate::data::state::store::{RawPairs, StateStoreError};
-use crate::env::sim::every_crash::{Pace, every_crash};
+use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 struct FileEngine(StoreDir<SimDisk>, SimDisk);
 
@@ -126,13 +126,13 @@ async fn a_crash_at_any_step_of_a_flush_costs_at_most_a_rebuild_and_loses_no_rec
     let history = disk.history().unwrap();
     let mut loaded = BTreeMap::new();
     let mut rebuilt = 0_usize;
-    let pace = Pace {
-        again: 300,
-        again_killed: 60,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 300,
+        kill_interval: 60,
+        exhaustive_steps: 0..0,
         torn: 0,
     };
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let node = Node::open(disk, FileEngine::boxed(disk), 0);
         let size = node.ledger.size();
         let floor = durable.iter().rev().find(|(step, _)| *step <= at.step);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use super::*;
 use crate::env::MODE_PUBLIC;
 pub(super) use crate::env::sim::MemoryObjects as Bucket;
-use crate::env::sim::every_crash::{Pace, every_crash};
+use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 const SIZE: u64 = 27;
 /// The entries in complete files.
@@ -70,14 +70,14 @@ async fn a_crash_at_any_step_of_archiving_loses_nothing_and_ends_with_the_same_b
     let reference = dump(&disk, "ledger");
     assert!(!reference.contains_key(&names::lines(8)));
     let objects = bucket.objects.lock().unwrap().clone();
-    let pace = Pace {
-        again: 7,
-        again_killed: 1,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 7,
+        kill_interval: 1,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
     let mut seen = BTreeSet::new();
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let uploaded = turns.iter().filter(|step| **step < at.step).count();
         let objects = objects.clone().into_iter().take(uploaded).collect();
         let bucket = Arc::new(Bucket {
@@ -99,7 +99,7 @@ async fn a_crash_at_any_step_of_archiving_loses_nothing_and_ends_with_the_same_b
             }
         }
 
-        if at.again.is_none() {
+        if at.second_crash.is_none() {
             let disk = disk.fork();
             archive_all(&attached(&disk, &bucket)).await;
             assert_eq!(dump(&disk, "ledger"), reference, "{at:?}");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 use crate::env::sim::{Crash, Pending, SECTOR_BYTES, Tear};
 
 /// The markers that a history wrote, and when each became durable.
@@ -83,7 +83,7 @@ fn size_after(round: u64) -> u64 {
 
 /// Asserts that the ledger is at a written marker, no older than the last durable one, and contains
 /// exactly what that marker covers.
-fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> OpenedLedger<SimDisk> {
+fn check(disk: &SimDisk, scenario: &Scenario, at: &CrashPoint) -> OpenedLedger<SimDisk> {
     let opened = Ledger::open_with(disk.clone(), SMALL).unwrap_or_else(|e| panic!("{at:?}: {e}"));
     let floor = scenario
         .durable
@@ -146,13 +146,13 @@ async fn a_crash_at_any_step_recovers_exactly_a_durable_marker_and_grows_to_the_
 
     let mut tried = 0_usize;
     let mut seen = BTreeSet::new();
-    let pace = Pace {
-        again: 150,
-        again_killed: 30,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 150,
+        kill_interval: 30,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
-    let states = every_crash(&history, pace, async |disk, at| {
+    let states = every_crash(&history, sampling, async |disk, at| {
         let generation = check(disk, &scenario, at).marker.generation;
         seen.insert(generation);
         tried += 1;

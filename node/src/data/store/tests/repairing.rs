@@ -1,7 +1,7 @@
 //! Tests every crash point during a repair, while the ledger keeps growing.
 
 use super::*;
-use crate::env::sim::every_crash::{At, Pace, every_crash};
+use crate::env::sim::every_crash::{CrashPoint, CrashSampling, every_crash};
 use crate::env::{DiskFile, OpenMode};
 
 /// The number of entries that the marker covers when the damage is found.
@@ -180,7 +180,7 @@ fn repair_all(
 
 /// Returns whether startup succeeds. Asserts that every byte is either intact or as the damage left
 /// it, and that nothing repaired is damaged again.
-fn check(disk: &SimDisk, scenario: &Scenario, at: &At) -> bool {
+fn check(disk: &SimDisk, scenario: &Scenario, at: &CrashPoint) -> bool {
     let opened = Ledger::open_with(disk.clone(), SMALL);
     let actual = dump(disk, "ledger");
     for (file, intact) in &scenario.intact {
@@ -264,15 +264,15 @@ async fn a_crash_at_any_step_of_a_repair_never_damages_intact_bytes() {
             assert!(actual.starts_with(bytes), "`{file}` is not repaired");
         }
 
-        let pace = Pace {
-            again: 200,
-            again_killed: 40,
-            closely: 0..0,
+        let sampling = CrashSampling {
+            crash_interval: 200,
+            kill_interval: 40,
+            exhaustive_steps: 0..0,
             torn: 1,
         };
         let mut starts = 0_usize;
         let mut tried = 0_usize;
-        let states = every_crash(&history, pace, async |disk, at| {
+        let states = every_crash(&history, sampling, async |disk, at| {
             let started = check(disk, &scenario, at);
             starts += usize::from(started);
             tried += 1;

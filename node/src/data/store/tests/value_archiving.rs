@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 
 use super::archiving::Bucket;
 use super::*;
-use crate::env::sim::every_crash::{Pace, every_crash};
+use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 const TENANT: &str = "acme";
 const VALUES: u64 = 12;
@@ -117,14 +117,14 @@ async fn after_a_crash_at_any_step_of_archiving_each_value_is_readable_and_erasa
 
     let objects = bucket.objects.lock().unwrap().clone();
     assert_eq!(occurrences(objects.into_values(), b"content"), 0);
-    let pace = Pace {
-        again: 7,
-        again_killed: 3,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 7,
+        kill_interval: 3,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
     let mut seen = BTreeSet::new();
-    every_crash(&disk.history().unwrap(), pace, async |disk, at| {
+    every_crash(&disk.history().unwrap(), sampling, async |disk, at| {
         let opened = attached(disk, &bucket);
         assert!(opened.values_damaged.is_empty(), "{at:?}");
         assert!(unreadable(&opened).await.is_empty(), "{at:?}");

@@ -1,7 +1,7 @@
 //! Tests the index of values. With the small layout, 8 pending values make a run.
 
 use super::*;
-use crate::env::sim::every_crash::{Pace, every_crash};
+use crate::env::sim::every_crash::{CrashSampling, every_crash};
 
 const TENANT: &str = "acme";
 
@@ -119,13 +119,13 @@ async fn a_crash_at_any_step_of_writing_or_merging_runs_loses_no_durable_value()
     store(&mut opened, 40..50);
     assert!(before.iter().all(|run| !runs(&disk).contains(run)));
 
-    let pace = Pace {
-        again: 40,
-        again_killed: 10,
-        closely: 0..0,
+    let sampling = CrashSampling {
+        crash_interval: 40,
+        kill_interval: 10,
+        exhaustive_steps: 0..0,
         torn: 1,
     };
-    let states = every_crash(&disk.history().unwrap(), pace, async |disk, at| {
+    let states = every_crash(&disk.history().unwrap(), sampling, async |disk, at| {
         let opened = open(disk);
         let count = opened.marker.last_applied.unwrap().index;
         assert!(
