@@ -86,6 +86,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "candor-python",
         &[
+            "candor-runtime",
             "candor-client",
             "candor-journal",
             "candor-ledger",
@@ -119,8 +120,32 @@ const DIRECTION: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "candor-admin",
+        &[
+            "candor-audit",
+            "candor-client",
+            "candor-ledger",
+            "candor-node",
+            "candor-runtime",
+            "candor-services",
+            "candor-storage",
+        ],
+    ),
+    (
+        "candor-import",
+        &[
+            "candor-client",
+            "candor-ledger",
+            "candor-records",
+            "candor-runtime",
+            "candor-services",
+        ],
+    ),
+    (
         "candor",
         &[
+            "candor-admin",
+            "candor-import",
             "candor-audit",
             "candor-client",
             "candor-gateway",
