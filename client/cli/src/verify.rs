@@ -7,7 +7,7 @@ use candor_audit::file::FileArgs;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
-use candor_ledger::verify::{Fault, Finding};
+use candor_ledger::verify::Finding;
 use candor_services::backup;
 use clap::Args;
 
@@ -53,7 +53,7 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>)
     .map_err(|error| {
         let problem = escaped(&format!("{error:#}")).to_string();
         Finding::new(
-            classify_failure(&problem),
+            backup::classify_failure(&error),
             "backup-not-proved",
             "backup",
             problem,
@@ -66,23 +66,4 @@ fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>)
     let contents =
         format!("entries: {entries}; outputs: {outputs}; outputs that no node had: {missing}");
     Ok((contents, verified.backup.sealed))
-}
-
-/// Classifies the failure of a backup's audit, which has only a message.
-fn classify_failure(problem: &str) -> Fault {
-    const CONTRADICTIONS: [&str; 4] = [
-        " is corrupt",
-        "but its manifest lists",
-        "that no entry refers to",
-        "outputs are missing",
-    ];
-    if problem.starts_with("policy not met: ") {
-        Fault::PolicyNotMet
-    } else if problem.starts_with("tampered: ")
-        || CONTRADICTIONS.iter().any(|phrase| problem.contains(phrase))
-    {
-        Fault::Tampered
-    } else {
-        Fault::NotUnderstood
-    }
 }

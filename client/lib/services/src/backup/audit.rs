@@ -12,6 +12,7 @@ use candor_ledger::verify::Outcome;
 
 use super::Progress;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
+use super::damage::Contradiction;
 use super::encoding::{Reference, ValueName};
 use super::location::Location;
 use super::manifest::Manifest;
@@ -22,8 +23,11 @@ const FINDINGS_SHOWN: usize = 3;
 
 /// The audit failed; the message lists the findings.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct NotProved(String);
+#[error("{}: {findings}", outcome.as_str())]
+pub(super) struct NotProved {
+    pub(super) outcome: Outcome,
+    findings: String,
+}
 
 /// An audit in progress.
 pub(super) struct Audit<'a> {
@@ -162,7 +166,9 @@ impl<'a> Audit<'a> {
         let unsealed = report.unsealed;
         ensure!(
             unsealed == 0,
-            "no checkpoint covers the last {unsealed} entries, but its manifest lists {size}"
+            Contradiction(format!(
+                "no checkpoint covers the last {unsealed} entries, but its manifest lists {size}"
+            ))
         );
 
         let log = log.context("the ledger has no entries")?;
@@ -215,6 +221,6 @@ fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
     }
 
     let findings = findings.join("; ");
-    let outcome = report.outcome.as_str();
-    Err(NotProved(format!("{outcome}: {findings}")).into())
+    let outcome = report.outcome;
+    Err(NotProved { outcome, findings }.into())
 }

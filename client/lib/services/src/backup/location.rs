@@ -9,7 +9,7 @@ use candor_ledger::digest::sha3_256;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
-use super::damage::DamagedFile;
+use super::damage::{Contradiction, DamagedFile};
 use super::encoding::lines;
 use super::manifest::{EntryFile, File};
 
@@ -129,8 +129,10 @@ impl<'a> EntryReader<'a> {
         }
 
         let next = self.files.find(|next| next.entries.contains(&start));
-        let EntryFile { entries, file } = next.with_context(|| {
-            format!("the backup has {start} entries, but its manifest lists {end}")
+        let EntryFile { entries, file } = next.ok_or_else(|| {
+            Contradiction(format!(
+                "the backup has {start} entries, but its manifest lists {end}"
+            ))
         })?;
 
         let contents = self.location.load(&file).await?;
@@ -139,8 +141,10 @@ impl<'a> EntryReader<'a> {
         let listed = entries.end - entries.start;
         ensure!(
             u64::try_from(found)? == listed,
-            "{} has {found} entries, but its manifest lists {listed}",
-            self.location.storage_for(&file)?.describe(&file.name)
+            Contradiction(format!(
+                "{} has {found} entries, but its manifest lists {listed}",
+                self.location.storage_for(&file)?.describe(&file.name)
+            ))
         );
 
         self.remaining.start = entries.end;

@@ -31,7 +31,7 @@ pub use generations::{Generation, Retention};
 pub use location::Location;
 #[cfg(feature = "server")]
 pub use restore::{RestoreRequest, Restored, restore};
-pub use verify::{Verified, verify};
+pub use verify::{Verified, classify_failure, verify};
 
 /// A callback for the number of entries audited so far, and their total.
 pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, bail, ensure};
 use candor_storage::Storage;
 
-use super::damage::{DamagedFile, catch_damage};
+use super::damage::{DamagedFile, DamagedManifests, catch_damage};
 use super::manifest::Manifest;
 
 const COPY: &str = "manifest";
@@ -67,8 +67,10 @@ impl ManifestState {
 
     /// Fails if either copy is damaged.
     pub(super) fn require_intact(&self) -> anyhow::Result<()> {
-        let damaged: Vec<_> = self.damaged.iter().map(ToString::to_string).collect();
-        ensure!(damaged.is_empty(), "{}", damaged.join(", and "));
+        ensure!(
+            self.damaged.is_empty(),
+            DamagedManifests(self.damaged.clone())
+        );
         Ok(())
     }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::policy::Policy;
+use candor_ledger::verify::{Fault, Outcome};
 
-use super::audit::Audit;
-use super::damage::DamagedFile;
+use super::audit::{Audit, NotProved};
+use super::damage::{Contradiction, DamagedFile, DamagedManifests};
 use super::encoding::{Reference, Value, ValueName, references, values};
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
@@ -42,6 +43,31 @@ pub async fn verify(
         bail!("a run updated the backup while it was being verified: verify it again");
     }
     verified
+}
+
+/// Classifies an error of [`verify`]. A missing file is no evidence of tampering.
+#[doc(hidden)]
+pub fn classify_failure(error: &anyhow::Error) -> Fault {
+    if let Some(NotProved { outcome, .. }) = error.downcast_ref() {
+        return match outcome {
+            Outcome::Tampered => Fault::Tampered,
+            Outcome::PolicyNotMet => Fault::PolicyNotMet,
+            Outcome::CouldNotCheck | Outcome::Proved => Fault::NotUnderstood,
+        };
+    }
+
+    let is_tampered = if let Some(file) = error.downcast_ref::<DamagedFile>() {
+        file.is_corrupt
+    } else if let Some(DamagedManifests(files)) = error.downcast_ref() {
+        files.iter().any(|file| file.is_corrupt)
+    } else {
+        error.is::<Contradiction>()
+    };
+    if is_tampered {
+        Fault::Tampered
+    } else {
+        Fault::NotUnderstood
+    }
 }
 
 pub(super) async fn verify_files(
@@ -130,10 +156,10 @@ impl ExpectedValues {
                     Some(State::Settled) => (),
                     // A repaired file may span several generations.
                     None if stored.entries.end > size => (),
-                    None => bail!(
+                    None => bail!(Contradiction(format!(
                         "{} contains an output that no entry refers to",
                         location.storage.describe(&stored.file.name)
-                    ),
+                    ))),
                 }
             }
             each(&awaited)?;
@@ -169,11 +195,11 @@ impl ExpectedValues {
 
         match self.awaited().next() {
             None => Ok(count.try_into()?),
-            Some((tenant, digest)) => bail!(
+            Some((tenant, digest)) => bail!(Contradiction(format!(
                 "{} outputs are missing, such as {} of tenant `{tenant}`",
                 self.awaited().count(),
                 hex::encode(digest)
-            ),
+            ))),
         }
     }
 
