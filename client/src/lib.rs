@@ -141,6 +141,8 @@ pub use response::report::{ComplianceReport, Counts};
 pub use response::story::{Chapter, Step, Story};
 pub use response::trail::{AuditTrail, TrailEntry};
 pub use source::Source;
+#[doc(hidden)]
+pub use transport::call::LastFailure;
 pub use transport::penalty::EndpointPenalty;
 
 /// The policy that decides which fields of a record are permanent.

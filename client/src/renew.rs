@@ -297,9 +297,23 @@ impl Client {
     }
 }
 
+/// Stands for the endpoint in an error for which the evidence is at fault, and no node.
+const EVIDENCE_ENDPOINT: &str = "the evidence";
+
+impl Error {
+    /// Returns the failed check, if a renewal found that the ledger contradicts the evidence.
+    #[doc(hidden)]
+    pub fn evidence_problem(&self) -> Option<&Unproven> {
+        match self {
+            Self::Unproven { endpoint, problem } if endpoint == EVIDENCE_ENDPOINT => Some(problem),
+            _ => None,
+        }
+    }
+}
+
 fn contradiction(problem: Unproven) -> Error {
     Error::Unproven {
-        endpoint: "the evidence".to_owned(),
+        endpoint: EVIDENCE_ENDPOINT.to_owned(),
         problem,
     }
 }

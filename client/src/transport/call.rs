@@ -509,6 +509,40 @@ impl<'a> Attempts<'a> {
     }
 }
 
+/// The failure after which a call gave up. The released variants of [`Error`] hold it only as the
+/// text that `AttemptError` displays.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct LastFailure<'a>(&'a str);
+
+impl LastFailure<'_> {
+    /// Returns the code with which the attempt itself failed.
+    pub fn code(self) -> Option<ErrorCode> {
+        let (name, _) = self.0.split_once(": ")?;
+        ErrorCode::parse(name)
+    }
+
+    /// Returns whether the attempt failed with this code, or a request that it depended on did, such
+    /// as that for a consistency proof.
+    pub fn involves(self, code: ErrorCode) -> bool {
+        self.0.contains(code.as_str())
+    }
+}
+
+impl Error {
+    /// Returns the last failure of a call that gave up retrying.
+    #[doc(hidden)]
+    pub fn last_failure(&self) -> Option<LastFailure<'_>> {
+        match self {
+            Self::Unavailable { last } | Self::OutcomeUnknown { last, .. } => {
+                Some(LastFailure(last))
+            }
+            _ => None,
+        }
+    }
+}
+
+// `LastFailure` reads the code back from this format.
 impl fmt::Display for AttemptError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -176,7 +176,11 @@ async fn expect_storage_full(cluster: &Cluster, number: u32) -> anyhow::Result<(
             bail!("a set was accepted on a nearly full disk");
         };
         // A retriable refusal ends as `Unavailable`, which quotes the code of the last attempt.
-        if error.to_string().contains(ErrorCode::StorageFull.as_str()) {
+        let is_full = match error.last_failure() {
+            Some(failure) => failure.involves(ErrorCode::StorageFull),
+            None => error.error_code() == Some(ErrorCode::StorageFull),
+        };
+        if is_full {
             return Ok(());
         }
 

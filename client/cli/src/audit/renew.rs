@@ -227,13 +227,11 @@ impl<'a> Scope<'a> {
 }
 
 fn explain(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref() {
-        Some(Error::Unproven { endpoint, problem }) if endpoint == "the evidence" => {
-            anyhow::Error::new(problem.clone()).context(
-                "this ledger does not contain the evidence: the file is of another ledger or was \
-                 forged, or the ledger was rewritten; check the file with `candor verify`",
-            )
-        }
-        _ => error,
+    match error.downcast_ref().and_then(Error::evidence_problem) {
+        Some(problem) => anyhow::Error::new(problem.clone()).context(
+            "this ledger does not contain the evidence: the file is of another ledger or was \
+             forged, or the ledger was rewritten; check the file with `candor verify`",
+        ),
+        None => error,
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use candor_client::{ConfigError, Error, KeyError};
+use candor_client::{ConfigError, Error, ErrorCode, KeyError};
 use candor_ledger::escape::escaped;
 use candor_ledger::fingerprint::FieldError;
 pub(crate) use candor_services::Usage;
@@ -84,12 +84,14 @@ fn classify(error: &anyhow::Error) -> (&str, u8) {
 
 /// Returns the node's error code if the last attempt failed because of the archive.
 fn archive_code(error: &Error) -> Option<&'static str> {
-    let (Error::Rejected { code: last, .. } | Error::Unavailable { last }) = error else {
-        return None;
+    let code = match error {
+        Error::Unavailable { .. } => error.last_failure()?.code()?,
+        _ => error.error_code()?,
     };
-    ["ARCHIVE_DAMAGED", "ARCHIVE_UNAVAILABLE"]
-        .into_iter()
-        .find(|code| last.starts_with(code))
+    match code {
+        ErrorCode::ArchiveDamaged | ErrorCode::ArchiveUnavailable => Some(code.as_str()),
+        _ => None,
+    }
 }
 
 /// Returns the lines to print below the error message.

@@ -288,14 +288,14 @@ impl Synchronizer {
 fn is_outage(error: &Error) -> bool {
     const DAMAGE_CODES: [ErrorCode; 2] = [ErrorCode::ArchiveDamaged, ErrorCode::StorageDamaged];
 
-    let is_damage = match error {
-        Error::Unproven { .. } => true,
-        // The client retries on damage too. When it gives up, these variants have no field for the
-        // node's code, but `last` quotes it.
-        Error::Unavailable { last } | Error::OutcomeUnknown { last, .. } => {
-            DAMAGE_CODES.iter().any(|code| last.contains(code.as_str()))
-        }
-        _ => error
+    if matches!(error, Error::Unproven { .. }) {
+        return false;
+    }
+
+    let is_damage = match error.last_failure() {
+        // The client retries on damage too.
+        Some(failure) => DAMAGE_CODES.iter().any(|code| failure.involves(*code)),
+        None => error
             .error_code()
             .is_some_and(|code| DAMAGE_CODES.contains(&code)),
     };
