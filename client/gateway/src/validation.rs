@@ -2,9 +2,8 @@
 
 use candor_client::{Client, NewRecord};
 use candor_ledger::entry::record_problem;
-use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::fingerprint::{FieldError, name_problem};
-use candor_records::{Verdict, Violation, check_text, parse_subject, persons, schema_of};
+use candor_records::{Verdict, Violation, check_text, parse_subject, schema_of, typed};
 
 /// The most that the SDK sends for one record, less room for encryption.
 const MAX_CONTENT_BYTES: usize = (8 << 20) - (128 << 10);
@@ -69,12 +68,8 @@ pub(crate) fn single_violation(
     vec![Violation { field, problem }]
 }
 
-/// The SDK names these fields only in its message.
 fn field_violation(error: &FieldError) -> Vec<Violation> {
-    let name = [KEY_FIELD, PERSONS_FIELD, persons::FIELD]
-        .into_iter()
-        .find(|name| error.problem.contains(&format!("`{name}`")));
-    let field = match name {
+    let field = match typed::rejected_field(&error.problem) {
         Some(name) => format!("fields.{name}"),
         None => "fields".to_owned(),
     };

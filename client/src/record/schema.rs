@@ -72,7 +72,7 @@ impl NewRecord {
 
         for violation in violations
             .iter_mut()
-            .filter(|violation| violation.problem == "is missing")
+            .filter(|violation| violation.is_missing())
         {
             if self.record.get(&violation.field).is_some()
                 || erasable.get(&violation.field).is_some()

@@ -41,6 +41,16 @@ pub fn schema_of(kind: &str) -> String {
     format!("candor.{kind}/1")
 }
 
+impl Violation {
+    const MISSING: &str = "is missing";
+
+    /// Returns whether the field is required and absent.
+    #[doc(hidden)]
+    pub fn is_missing(&self) -> bool {
+        self.problem == Self::MISSING
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}`: {}", self.field, self.problem)

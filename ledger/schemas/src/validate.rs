@@ -227,7 +227,7 @@ impl Compiled {
             let name = property.as_str().unwrap_or_default();
             let dot = if field.is_empty() { "" } else { "." };
             field = format!("{field}{dot}{name}");
-            return (field, "is missing".to_owned(), false);
+            return (field, Violation::MISSING.to_owned(), false);
         }
 
         // The subschema around the failed keyword has a `description` of what it expects.

@@ -90,6 +90,16 @@ pub fn check(fields: &Map<String, Value>) -> Result<(), String> {
     }
 }
 
+/// Returns the reserved or person field that an error of [`parse`] or [`check`] is about. Their
+/// messages quote its name in backticks, whatever their wording.
+#[doc(hidden)]
+pub fn rejected_field(problem: &str) -> Option<&'static str> {
+    // `person` comes last, because the message for a reserved field mentions it too.
+    [KEY_FIELD, PERSONS_FIELD, persons::FIELD]
+        .into_iter()
+        .find(|name| problem.contains(&format!("`{name}`")))
+}
+
 /// Whether a field or path is a version, in which `3.0` differs from `3`.
 pub(crate) fn is_version(path: &str) -> bool {
     path.ends_with("version")
