@@ -31,6 +31,7 @@ pub(crate) use api::{Api, CREDENTIAL_HEADERS, CREDENTIAL_PARAMETERS};
 pub(crate) use billing::Billing;
 pub(crate) use fields::record_name;
 pub(crate) use jobs::{JobResult, JobResults};
+pub(crate) use repeatable::CACHE_OFF;
 pub(crate) use request::ParsedRequest;
 pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse, is_refusal};
 pub(crate) use stream::{Frame, StreamParser};

@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use super::fields::Fields as _;
 
+/// The reason for a route without a cache. It is reported as a cache status of its own.
+pub(crate) const CACHE_OFF: &str = "off";
+
 // Callers see these reasons in the `x-candor-cache-reason` header.
 pub(super) const EXTERNAL_CONTENT: &str = "refers to files or sounds";
 pub(super) const HOSTED_TOOLS: &str = "uses tools that run elsewhere";

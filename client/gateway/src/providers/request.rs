@@ -15,7 +15,7 @@ use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, record_name, to_text};
 use super::multipart;
 use super::provider::{RequestFacts, ResponseFormat};
-use super::repeatable::NOT_UNDERSTOOD;
+use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;
 use super::tools::Reference;
 use super::verbatim;
@@ -89,7 +89,7 @@ impl ParsedRequest {
         let is_repeatable = operation == Operation::Embeddings || facts.is_deterministic;
         // The first reason that applies is the one that the caller sees.
         let bypass_reason = match facts.bypass_reason {
-            _ if mode == CacheMode::Off => Some("off"),
+            _ if mode == CacheMode::Off => Some(CACHE_OFF),
             Some(NOT_UNDERSTOOD) => Some(NOT_UNDERSTOOD),
             _ if control.no_store => Some("no-store"),
             Some(reason) => Some(reason),

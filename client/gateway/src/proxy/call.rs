@@ -20,7 +20,9 @@ use crate::credentials::{credentials, is_candor_token};
 use crate::gateway::Gateway;
 use crate::headers::parse_persons;
 use crate::price::TokenUsage;
-use crate::providers::{Api, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse};
+use crate::providers::{
+    Api, CACHE_OFF, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse,
+};
 use crate::proxy::capture::CapturedBody;
 use crate::route::ActiveRoute;
 use crate::semantic::MatchAttempt;
@@ -206,7 +208,7 @@ impl Call {
                 .traces
                 .context_for(&caller, headers, &parsed.references),
             cache: match parsed.bypass_reason {
-                Some("off") => CacheStatus::Off,
+                Some(CACHE_OFF) => CacheStatus::Off,
                 _ => CacheStatus::Bypass,
             },
             started: Instant::now(),
@@ -278,7 +280,7 @@ impl Call {
         set("x-candor-call", &self.number.to_string());
         set("x-candor-cache", self.cache.as_str());
         if let Some(reason) = self.parsed.bypass_reason
-            && reason != "off"
+            && reason != CACHE_OFF
         {
             set("x-candor-cache-reason", reason);
         }
