@@ -18,6 +18,7 @@ use super::error::WatchError;
 use super::metrics::Metrics;
 use super::replayed::StallReason;
 use super::witness::{Refusal, Witness};
+use crate::{WITNESS_REFUSED_PREFIX, WITNESS_STUCK_PREFIX};
 
 /// The time that a request waits for the replay to reach its head.
 const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,10 +90,12 @@ fn refuse(refusal: Refusal) -> Response {
         // The protocol has no status for these, so `candor anchor` goes by the first word.
         Refusal::NotReplayed(Some(stall_reason)) => {
             let reason = match stall_reason {
-                StallReason::Policy => "refused: the trust policy does not accept the ledger",
-                StallReason::Source => "stuck: the ledger cannot be read",
+                StallReason::Policy => {
+                    format!("{WITNESS_REFUSED_PREFIX}the trust policy does not accept the ledger")
+                }
+                StallReason::Source => format!("{WITNESS_STUCK_PREFIX}the ledger cannot be read"),
             };
-            (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned())
+            (StatusCode::SERVICE_UNAVAILABLE, reason)
         }
         Refusal::NotReplayed(None) => {
             let reason = "the ledger has not been replayed up to this head\n";

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use candor_audit::{WITNESS_REFUSED_PREFIX, WITNESS_STUCK_PREFIX};
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::{Note, NoteSignature};
 use candor_ledger::tree::NodeHash;
@@ -222,8 +223,12 @@ impl WitnessClient {
             404 => Err(Refusal::UnknownLog(detail)),
             422 => Err(Refusal::Inconsistent(detail)),
             // `candor-audit watch` says so if waiting will not help.
-            503 if response.body.starts_with(b"refused: ") => Err(Refusal::Refused(detail)),
-            503 if response.body.starts_with(b"stuck: ") => Err(Refusal::Stuck(detail)),
+            503 if response.body.starts_with(WITNESS_REFUSED_PREFIX.as_bytes()) => {
+                Err(Refusal::Refused(detail))
+            }
+            503 if response.body.starts_with(WITNESS_STUCK_PREFIX.as_bytes()) => {
+                Err(Refusal::Stuck(detail))
+            }
             status @ (429 | 503) => {
                 let pause = match response.retry_after {
                     Some(pause) => pause,
