@@ -13,6 +13,7 @@ use candor_ledger::text;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_ledger::verify::known_trees::not_witnessed;
 use candor_ledger::verify::{Fault, Finding};
+use candor_report::summary::caveats;
 use serde::Deserialize;
 
 use super::kind::{CHECKPOINT, GAP, HIDDEN};
@@ -290,8 +291,7 @@ impl FeedCheck<'_> {
              {hidden} others appear as hashes, and {skipped} are skipped"
         );
 
-        let caveat = "the ledger's rules were not replayed, and the ledger may have later entries";
-        verdict.caveats.push(caveat.to_owned());
+        verdict.caveats.push(caveats::FEED_ONLY.to_owned());
         if !verdict.findings.is_empty() {
             return verdict;
         }

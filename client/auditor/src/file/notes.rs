@@ -14,7 +14,7 @@ use candor_ledger::verify::algorithms::head_retired;
 use candor_ledger::verify::clock::{ClockCheck, check_dates};
 use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
-use candor_report::summary::Age;
+use candor_report::summary::{Age, caveats};
 
 use super::kind::{DER_SEQUENCE, daily_anchors};
 use super::verdict::Verdict;
@@ -23,12 +23,6 @@ use crate::args::Trust;
 use crate::read::ReadError;
 use crate::report::count;
 use crate::saved_heads;
-
-const NO_GENESIS: &str = "this kind of file does not contain the ledger's first entry, so the \
-     policy's genesis pin was not compared: another ledger under the same keys would pass too";
-
-const NO_ENTRIES: &str = "a checkpoint shows no entry, and not that the ledger still extends it: \
-     pass it to `--since` when you verify a ledger, an export or evidence";
 
 /// A policy for files that cannot show the genesis entry, which a pin of it would demand.
 pub(super) struct UnpinnedPolicy {
@@ -48,7 +42,7 @@ impl UnpinnedPolicy {
         {
             let line = format!("\npin {} {} {}\n", pin.origin, pin.size, pin.root);
             text = text.replace(&line, "\n");
-            caveat = Some(NO_GENESIS.to_owned());
+            caveat = Some(caveats::NO_GENESIS.to_owned());
         }
 
         let mut policy =
@@ -89,7 +83,7 @@ pub(super) fn checkpoint(note: &str, unpinned: UnpinnedPolicy, options: &AuditOp
     let mut verdict = Verdict::new(format!("the log signed {}", describe(note)));
     let checked = check(note, &OutsideProofs::default(), &unpinned.policy, options);
     verdict.add_checkpoint("checkpoint", checked);
-    verdict.caveats.push(NO_ENTRIES.to_owned());
+    verdict.caveats.push(caveats::CHECKPOINT_ONLY.to_owned());
     verdict.caveats.extend(unpinned.caveat);
     verdict
 }
@@ -144,8 +138,7 @@ pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
     verdict.age = Some(Age::of_head(&outside));
     verdict.outside = Some(outside);
 
-    let caveat = "a head shows no entry: pass it to `candor audit ledger --heads`";
-    verdict.caveats.push(caveat.to_owned());
+    verdict.caveats.push(caveats::HEAD_ONLY.to_owned());
     verdict
 }
 
@@ -252,9 +245,7 @@ pub(super) fn anchors(dir: &Path, unpinned: UnpinnedPolicy) -> Result<Verdict, R
     verdict.findings.extend(anchors.findings);
     verdict.caveats.extend(anchors.remarks);
 
-    let caveat = "the anchors were not compared with the ledger or with each other, and later ones \
-                  may be missing: `candor audit ledger --anchors` checks that";
-    verdict.caveats.push(caveat.to_owned());
+    verdict.caveats.push(caveats::ANCHORS_ONLY.to_owned());
     verdict.caveats.extend(unpinned.caveat);
     Ok(verdict)
 }

@@ -24,6 +24,7 @@ use crate::cases::{Case, Selection};
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 use crate::scope::Expected;
+use crate::summary::caveats::{self, OLDER_RULES};
 use crate::{Failure, completeness, coverage, page, unreadable};
 
 /// As in index evidence.
@@ -391,7 +392,7 @@ fn check_recomputed(
         .as_ref()
         .map(|checkpoint| (checkpoint.size, checkpoint.root));
     if tree.is_some() && expected.index.replayed == tree {
-        names.push("your own replay of the ledger".to_owned());
+        names.push(caveats::OWN_REPLAY.to_owned());
     }
 
     if names.is_empty() {
@@ -465,7 +466,7 @@ fn outdated(original: &Selection<'_>, current: &Selection<'_>) -> Option<String>
     }
 
     Some(format!(
-        "the page was judged by older rules, which believed stated times; the current rules answer \
+        "{OLDER_RULES}, which believed stated times; the current rules answer \
          differently for {}{OUTDATED_COUNTS_SEPARATOR} Governed? {}",
         page::count(changed, "case"),
         tally(current)
@@ -536,13 +537,10 @@ fn not_proved(
         items.extend_from_slice(&coverage.caveats);
     }
     if coverage::has_unchecked_pseudonym(bundle, expected) {
-        items.push(
-            "that the pseudonym belongs to the person who is named: only the tenant key shows that"
-                .to_owned(),
-        );
+        items.push(caveats::PSEUDONYM_UNCHECKED.to_owned());
     }
     if bundle.approvers.is_some() && expected.approvers.is_empty() {
-        items.push("that the approvers whom the report accepts were entitled to approve".into());
+        items.push(caveats::APPROVERS_UNCHECKED.into());
     }
     items
 }
@@ -564,16 +562,10 @@ fn summaries(original: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSumma
 fn caveats(expected: &Expected, outside: &OutsideReport) -> Vec<String> {
     let mut caveats = Vec::new();
     if !expected.has_scope() {
-        caveats.push(
-            "the report chose its scope, and nothing compared it with the one that you meant"
-                .to_owned(),
-        );
+        caveats.push(caveats::SCOPE_UNSTATED.to_owned());
     }
     if expected.index.tenant.is_none() {
-        caveats.push(
-            "the report chose the tenant, and nothing compared it with the one that you meant"
-                .to_owned(),
-        );
+        caveats.push(caveats::TENANT_UNSTATED.to_owned());
     }
 
     caveats.push(NOT_AUDITED.to_owned());

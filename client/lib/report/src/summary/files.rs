@@ -12,6 +12,7 @@ use candor_ledger::verify::{Report, Verdict, quoted};
 use candor_records::timeline::seconds;
 
 use super::age::Age;
+use super::caveats::OWN_REPLAY;
 use super::layout::{cut, join_first};
 use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
@@ -145,10 +146,7 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
 /// A list that no checker has recomputed rests on the reader's own replay.
 fn add_own_replay(summary: &mut Summary, report: &Report) {
     let reasons = &report.tests.complete.reasons;
-    if reasons
-        .iter()
-        .any(|reason| reason.ends_with("your own replay of the ledger"))
-    {
+    if reasons.iter().any(|reason| reason.ends_with(OWN_REPLAY)) {
         summary
             .vouched
             .push_str("; your own replay confirms the list");

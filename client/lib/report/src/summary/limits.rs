@@ -5,6 +5,8 @@
 
 use candor_ledger::verify::{NOT_AUDITED, ROTATED};
 
+use super::caveats;
+
 /// How much a limit can change the meaning of an answer. The weightiest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Weight {
@@ -34,10 +36,10 @@ const SHORT_FORMS: &[(&str, Weight, &str)] = &[
     ("entries made with a tenant key are not", Weight::Particular, "entries made with a tenant key"),
     ("that a case has no further records", Weight::Particular, "records of these cases that do not name the person"),
     ("that a model has no later events", Weight::Particular, "later approvals or withdrawals of the models"),
-    ("that the pseudonym belongs to the person", Weight::Particular, "whether the pseudonym is this person's"),
-    ("that the approvers whom the report accepts", Weight::Particular, "whether the approvers were entitled"),
+    (caveats::PSEUDONYM_UNCHECKED, Weight::Particular, "whether the pseudonym is this person's"),
+    (caveats::APPROVERS_UNCHECKED, Weight::Particular, "whether the approvers were entitled"),
     ("the newest entry is not sealed yet", Weight::Particular, "the newest entry, which is not sealed"),
-    ("this kind of file does not contain the ledger's first", Weight::Particular, "whether this is the ledger that your policy pins"),
+    (caveats::NO_GENESIS, Weight::Particular, "whether this is the ledger that your policy pins"),
     ("records that state the fingerprint in upper case", Weight::Usual, "fingerprints that were recorded in upper case"),
     ("`all` means all that was recorded", Weight::Usual, ELSEWHERE),
     ("anything that was recorded after", Weight::Usual, ELSEWHERE),
@@ -46,10 +48,10 @@ const SHORT_FORMS: &[(&str, Weight, &str)] = &[
     ("the contents, such as prompts", Weight::Usual, "the decrypted contents"),
     ("the sections marked \"Not verified\"", Weight::Usual, "sections marked \"Not verified\""),
     ("the evidence files that single cases link to", Weight::Usual, "linked evidence files"),
-    ("a checkpoint shows no entry", Weight::Usual, "any entry, and whether the ledger still extends it"),
-    ("a head shows no entry", Weight::Usual, "any entry"),
-    ("the anchors were not compared with the ledger", Weight::Usual, "whether the ledger matches them, and later anchors"),
-    ("the ledger's rules were not replayed, and", Weight::Usual, "later entries, and the ledger's rules"),
+    (caveats::CHECKPOINT_ONLY, Weight::Usual, "any entry, and whether the ledger still extends it"),
+    (caveats::HEAD_ONLY, Weight::Usual, "any entry"),
+    (caveats::ANCHORS_ONLY, Weight::Usual, "whether the ledger matches them, and later anchors"),
+    (caveats::FEED_ONLY, Weight::Usual, "later entries, and the ledger's rules"),
     ("the ledger's rules were not fully replayed", Weight::Usual, "the ledger's rules"),
     ("this check does not prove that an output", Weight::Usual, "whether the records are true"),
     ("this check does not disclose the outputs", Weight::Usual, TRUE_AND_ALL),
@@ -67,9 +69,10 @@ const STATED_OTHERWISE: &[&str] = &[
     "members that are not in your policy signed",
     "a root in this range was compared",
     "the head outside.heads[",
-    "the page was judged by older rules",
+    caveats::OLDER_RULES,
     "the file chose the ",
-    "the report chose ",
+    caveats::SCOPE_UNSTATED,
+    caveats::TENANT_UNSTATED,
     "the tenant is not strict, so",
 ];
 

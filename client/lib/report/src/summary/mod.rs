@@ -5,6 +5,8 @@
 //! and the browser verifier print every kind of file through this module.
 
 mod age;
+#[doc(hidden)]
+pub mod caveats;
 mod files;
 mod layout;
 mod limits;

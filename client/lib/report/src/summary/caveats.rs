@@ -1,0 +1,44 @@
+//! Sentences that a verdict states and its summary recognises.
+
+/// For a report on a person, verified without the tenant key.
+pub(crate) const PSEUDONYM_UNCHECKED: &str = "that the pseudonym belongs to the person who is \
+     named: only the tenant key shows that";
+
+/// For a report whose reader named no approvers.
+pub(crate) const APPROVERS_UNCHECKED: &str = "that the approvers whom the report accepts were \
+     entitled to approve";
+
+/// For a report whose reader named no scope.
+pub(crate) const SCOPE_UNSTATED: &str = "the report chose its scope, and nothing compared it \
+     with the one that you meant";
+
+/// For a report whose reader named no tenant.
+pub(crate) const TENANT_UNSTATED: &str = "the report chose the tenant, and nothing compared it \
+     with the one that you meant";
+
+/// For a file that cannot meet a genesis pin.
+pub const NO_GENESIS: &str = "this kind of file does not contain the ledger's first \
+     entry, so the policy's genesis pin was not compared: another ledger under the same keys would \
+     pass too";
+
+/// For a checkpoint.
+pub const CHECKPOINT_ONLY: &str = "a checkpoint shows no entry, and not that the ledger \
+     still extends it: pass it to `--since` when you verify a ledger, an export or evidence";
+
+/// For a witnessed head.
+pub const HEAD_ONLY: &str = "a head shows no entry: pass it to `candor audit ledger \
+     --heads`";
+
+/// For daily anchors.
+pub const ANCHORS_ONLY: &str = "the anchors were not compared with the ledger or with \
+     each other, and later ones may be missing: `candor audit ledger --anchors` checks that";
+
+/// For a feed.
+pub const FEED_ONLY: &str = "the ledger's rules were not replayed, and the ledger may \
+     have later entries";
+
+/// Ends the list of those who recomputed an index, here and in `candor-verify`.
+pub(crate) const OWN_REPLAY: &str = "your own replay of the ledger";
+
+/// Starts the warning for a page that the current rules judge differently.
+pub(crate) const OLDER_RULES: &str = "the page was judged by older rules";
