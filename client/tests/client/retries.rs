@@ -181,7 +181,11 @@ async fn the_leader_is_followed_and_other_nodes_are_tried() {
     lock(&follower).gate = Some(Box::new(move |cluster, _, _| {
         Some(cluster.refused_with(ErrorCode::NotLeader, &[("leader_address", &address)]))
     }));
-    let dead = "http://127.0.0.1:1".to_owned();
+
+    // Nothing can connect to a port that is bound but not listening, and no other process gets it.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let dead = format!("http://{}", socket.local_addr().unwrap());
     let endpoints = [dead, mock::serve(&follower).await];
     let client = mock::client(&[&cluster], &endpoints);
     client
