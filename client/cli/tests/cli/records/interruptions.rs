@@ -97,17 +97,29 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_another_added() {
+    // The import may finish before the signal arrives, or its lease end before the other starts.
+    // Such a run must repeat nothing either, but does not count.
+    for case_count in [640, 1_280, 2_560, 5_120] {
+        if suspend_import_and_run_another(case_count).await {
+            return;
+        }
+    }
+    panic!("the second import never waited for the first and then took over");
+}
+
+/// Checks that each row is added once. Returns whether the second import waited, then added rows.
+async fn suspend_import_and_run_another(case_count: usize) -> bool {
     let cluster = cluster_with_nodes(3).await;
     let root = cluster.root();
     let client = cluster.client("service-a").unwrap();
-    let cases = write_rows(root, 640);
+    let cases = write_rows(root, case_count);
     let import = start_import(root);
     wait_until(root, async || client.auditlog("decision:c0").await.is_ok()).await;
     import.signal(Signal::STOP);
 
     let other = run(root, "record import rows.csv --map outcome.truth=repaid");
-    assert_contains(&other, &["waiting for another import"]);
-    assert!(!other.starts_with("0 added"), "{other}");
+    let has_taken_over =
+        other.contains("waiting for another import") && !other.starts_with("0 added");
     import.signal(Signal::CONT);
     finish(root, import);
     for kind in ["decision", "outcome"] {
@@ -121,6 +133,8 @@ async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_anoth
     late.set_not_after(Micros(1));
     let outcomes = client.add_prepared(&late, ChangeOptions::default()).await;
     assert_eq!(outcomes[0].as_ref().unwrap_err().code(), "DEADLINE_PASSED");
+
+    has_taken_over
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -141,14 +141,26 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
     let key_of = |name: &str| rcgen::KeyPair::from_pem(&read(name)).unwrap();
     let ca = rcgen::Issuer::from_ca_cert_pem(&read("certs/ca.crt"), key_of("certs/ca.key"));
     let mut params = rcgen::CertificateParams::new([host.clone()]).unwrap();
-    params.not_after = (SystemTime::now() + Duration::from_secs(8)).into();
-    let signed = params.signed_by(&key_of(&format!("certs/{host}/node.key")), &ca.unwrap());
-    fs::write(at(&format!("certs/{host}/node.crt")), signed.unwrap().pem()).unwrap();
+    let ca = ca.unwrap();
+    let key = key_of(&format!("certs/{host}/node.key"));
 
     let mut replies = String::new();
-    let deadline = Instant::now() + TIMEOUT;
+    let mut lifetime = Duration::from_secs(8);
+    let mut issue_at = Instant::now();
+    let deadline = Instant::now() + 10 * TIMEOUT;
     while !replies.contains("certificate has expired") {
         assert!(Instant::now() < deadline, "{replies}");
+
+        // A node refuses a certificate that expires before it is loaded, so a slow one gets
+        // another that lasts longer.
+        if Instant::now() >= issue_at {
+            params.not_after = (SystemTime::now() + lifetime).into();
+            let signed = params.signed_by(&key, &ca).unwrap();
+            fs::write(at(&format!("certs/{host}/node.crt")), signed.pem()).unwrap();
+            lifetime *= 2;
+            issue_at = Instant::now() + lifetime;
+        }
+
         tokio::time::sleep(Duration::from_millis(500)).await;
         stream
             .write_all(b"GET /readyz HTTP/1.1\r\nhost: a\r\n\r\n")
