@@ -72,7 +72,7 @@ enum Command {
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match &args.command {
         None => serve(args)?,
-        Some(Command::Example) => write_data(EXAMPLE.as_bytes(), false)?,
+        Some(Command::Example) => write_data(EXAMPLE.as_bytes())?,
         Some(Command::Keygen {
             origin,
             out,

@@ -152,7 +152,8 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
 }
 
 async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
-    let location = Location::open(&args.location, args.archive.as_deref(), true)?;
+    let create_if_missing = true;
+    let location = Location::open(&args.location, args.archive.as_deref(), create_if_missing)?;
     let settings = args.connection.settings()?;
     let tls = args.connection.tls.files(Some(&args.connection.file()?))?;
     let options = Options {
@@ -167,7 +168,7 @@ async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
         accept_retained: args.accept_retained,
     };
 
-    let created = backup::create(&settings, tls, &location, &options, &progress()).await?;
+    let created = backup::create(&settings, tls, &location, &options, &progress_callback()).await?;
     for warning in &created.warnings {
         eprintln!("warning: {warning}");
     }
@@ -208,7 +209,7 @@ fn describe(created: &Created) -> String {
     } else if created.verified {
         lines.push("all of the backup was verified".to_owned());
     }
-    lines.join("\n") + &missing_note(backup.missing_outputs)
+    lines.join("\n") + &describe_missing_outputs(backup.missing_outputs)
 }
 
 async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
@@ -249,7 +250,7 @@ async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
 async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     let policy = args.trust.policy()?;
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
-    let verified = backup::verify(&location, &policy, &progress()).await?;
+    let verified = backup::verify(&location, &policy, &progress_callback()).await?;
 
     let backup = verified.backup;
     let fields = json!({
@@ -263,7 +264,7 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
         let entries = Count(backup.entries);
         let outputs = Count(verified.outputs);
         format!("proved; entries: {entries}; outputs: {outputs}")
-            + &missing_note(backup.missing_outputs)
+            + &describe_missing_outputs(backup.missing_outputs)
     })
 }
 
@@ -277,7 +278,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
         reapply_from: &args.reapply_from,
     };
 
-    let restored = backup::restore(&location, &policy, request, &progress()).await?;
+    let restored = backup::restore(&location, &policy, request, &progress_callback()).await?;
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
     }
@@ -295,7 +296,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
     output.print(fields, || {
         let entries = Count(backup.entries);
         let outputs = Count(restored.outputs);
-        let missing = missing_note(backup.missing_outputs);
+        let missing = describe_missing_outputs(backup.missing_outputs);
         let reapplied = match restored.entries_to_reapply {
             0 => String::new(),
             count => format!("\nlater erasures and revocations to reapply at startup: {count}"),
@@ -307,7 +308,7 @@ async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode>
 }
 
 /// Returns a callback that draws a progress bar, which is cleared when it is dropped.
-fn progress() -> impl Fn(u64, u64) + Sync {
+fn progress_callback() -> impl Fn(u64, u64) + Sync {
     let bar = progress_bar(0, "entries");
     move |done, total| {
         if bar.length() != Some(total) {
@@ -321,7 +322,7 @@ fn time_text(time: Option<Micros>) -> Option<String> {
     time.map(|time| time.to_string())
 }
 
-fn missing_note(missing: u64) -> String {
+fn describe_missing_outputs(missing: u64) -> String {
     match missing {
         0 => String::new(),
         1 => "\n1 output is missing: no node had it".to_owned(),

@@ -100,8 +100,8 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             create_ca(folder, CLIENT_CA_CERTIFICATE, CLIENT_CA_NAME)?;
         }
         Command::Client { folder, days, name } => {
-            let is_separate = folder.join(CLIENT_CA_CERTIFICATE).exists();
-            let file = if is_separate {
+            let has_client_ca = folder.join(CLIENT_CA_CERTIFICATE).exists();
+            let file = if has_client_ca {
                 CLIENT_CA_CERTIFICATE
             } else {
                 CA_CERTIFICATE
@@ -113,7 +113,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             // A client's name is not a host name.
             certificate_params.subject_alt_names.clear();
 
-            let destination = folder.join(file_name(name)?);
+            let destination = folder.join(check_directory_name(name)?);
             issue(
                 &authority,
                 folder,
@@ -155,7 +155,7 @@ fn parse_node(text: &str) -> Result<NodeHosts, String> {
 }
 
 /// Checks that a name is safe to use as a directory name, with no path traversal.
-fn file_name(name: &str) -> anyhow::Result<&str> {
+fn check_directory_name(name: &str) -> anyhow::Result<&str> {
     let is_plain = !name.is_empty() && !name.starts_with('.') && !name.contains(['/', '\\', '\0']);
     if !is_plain {
         bail!("`{}` is not a valid directory name", escaped(name));
@@ -195,7 +195,7 @@ fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::
         issue(
             authority,
             folder,
-            &folder.join(file_name(name)?),
+            &folder.join(check_directory_name(name)?),
             "node",
             &certificate_params,
         )?;

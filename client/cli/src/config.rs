@@ -10,7 +10,7 @@ use candor_node::config::EXAMPLE;
 use candor_node::process::Settings;
 use clap::Subcommand;
 
-use crate::common::output::write_data;
+use crate::common::output::{write_data, write_line};
 
 #[derive(Subcommand)]
 pub(crate) enum Command {
@@ -34,7 +34,7 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
             for file in files {
                 let settings = Settings::read(file)?;
                 settings.check_certificate()?;
-                check_archive(file, &settings)?;
+                require_archive_directory(file, &settings)?;
                 unique.add(file, &settings)?;
 
                 let config = &settings.config;
@@ -43,15 +43,15 @@ pub(crate) fn run(command: &Command) -> anyhow::Result<ExitCode> {
                     config.node.id, config.listen.client
                 ));
             }
-            write_data(lines.join("\n").as_bytes(), true)?;
+            write_line(lines.join("\n").as_bytes())?;
         }
-        Command::Example => write_data(EXAMPLE.as_bytes(), false)?,
+        Command::Example => write_data(EXAMPLE.as_bytes())?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// A node starts without its archive, which may be mounted later, so only this check refuses it.
-fn check_archive(file: &Path, settings: &Settings) -> anyhow::Result<()> {
+fn require_archive_directory(file: &Path, settings: &Settings) -> anyhow::Result<()> {
     match &settings.config.archive.location {
         Some(location) if !location.contains("://") && !Path::new(location).is_dir() => bail!(
             "`{}`: `archive.location` is `{location}`, which is not an existing directory",
@@ -71,6 +71,7 @@ struct UniqueSettings<'a> {
 }
 
 impl<'a> UniqueSettings<'a> {
+    /// Adds a node's settings, and fails if an earlier file has one of them.
     fn add(&mut self, file: &'a Path, settings: &Settings) -> anyhow::Result<()> {
         let config = &settings.config;
         let name = file.display();

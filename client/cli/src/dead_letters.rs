@@ -106,17 +106,18 @@ impl Selection {
         // A mistyped ID changes nothing.
         for id in &ids {
             let file = letters.file(id)?;
-            file.metadata().map_err(|error| explain(id, error))?;
+            file.metadata()
+                .map_err(|error| explain_io_error(id, error))?;
         }
 
         for id in &ids {
-            change(&letters, id).map_err(|error| explain(id, error))?;
+            change(&letters, id).map_err(|error| explain_io_error(id, error))?;
         }
         Ok(ids)
     }
 }
 
-fn explain(id: &str, error: io::Error) -> anyhow::Error {
+fn explain_io_error(id: &str, error: io::Error) -> anyhow::Error {
     let id = escaped(id);
     match error.kind() {
         io::ErrorKind::NotFound => {
@@ -196,7 +197,9 @@ fn list(letters: &DeadLetters, output: Output) -> anyhow::Result<ExitCode> {
 
 fn show(letters: &DeadLetters, id: &str, output: Output) -> anyhow::Result<ExitCode> {
     let file = letters.file(id)?;
-    let letter = letters.read(id).map_err(|error| explain(id, error))?;
+    let letter = letters
+        .read(id)
+        .map_err(|error| explain_io_error(id, error))?;
 
     let mut fields = serde_json::to_value(&letter)?;
     if let Some(fields) = fields.as_object_mut() {

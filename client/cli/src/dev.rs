@@ -9,7 +9,7 @@ use candor_local::dev::{Dev, Interrupted, Options, Reporter};
 use clap::Args;
 use tracing_subscriber::EnvFilter;
 
-use crate::common::output::{progress_bar, write_data};
+use crate::common::output::{progress_bar, write_line};
 use crate::common::{error, session};
 
 /// Exit status after Ctrl-C during the demo: 128 + SIGINT, as in shells.
@@ -128,7 +128,7 @@ struct Terminal;
 
 impl Reporter for Terminal {
     fn result(&self, text: &str) -> anyhow::Result<()> {
-        write_data(text.as_bytes(), true)
+        write_line(text.as_bytes())
     }
 
     fn notice(&self, text: &str) {

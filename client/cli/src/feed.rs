@@ -182,7 +182,8 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         // As in `candor feed | head`.
         Err(error) if error.is::<ClosedPipe>() && args.cursor.is_none() => Ok(ExitCode::SUCCESS),
         Err(error) if error.is::<Rejected>() => {
-            error::report(&error, output, false);
+            let reports_misses = false;
+            error::report(&error, output, reports_misses);
             Ok(ExitCode::from(REJECTED))
         }
         Err(error) => Err(error),
@@ -206,6 +207,8 @@ async fn feed(args: &Arguments) -> anyhow::Result<()> {
     .await
 }
 
+/// Ends the process if the feed has not stopped by itself within `SHUTDOWN_GRACE`.
+///
 /// A write to a full pipe cannot be cancelled. The cursor is safe at any moment.
 async fn exit_after_grace() {
     tokio::time::sleep(SHUTDOWN_GRACE).await;

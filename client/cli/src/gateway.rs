@@ -75,10 +75,10 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match args.command {
         Some(Command::DeadLetters(command)) => return crate::dead_letters::run(&command, output),
         Some(Command::Example) => {
-            write_data(EXAMPLE.as_bytes(), false)?;
+            write_data(EXAMPLE.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
-        Some(Command::Status { folder }) => return status(&folder, output),
+        Some(Command::Status { folder }) => return print_status(&folder, output),
         None => {}
     }
 
@@ -121,10 +121,10 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
+fn print_status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
     let backlog =
         Journal::read_backlog(folder).with_context(|| format!("`{}`", folder.display()))?;
-    let open: Vec<_> = backlog
+    let open_calls: Vec<_> = backlog
         .open
         .iter()
         .map(|(call, start)| {
@@ -133,7 +133,7 @@ fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
         })
         .collect();
 
-    let listed: Vec<_> = open
+    let listed: Vec<_> = open_calls
         .iter()
         .map(|(call, start)| json!({ "call": call, "began": start }))
         .collect();
@@ -141,7 +141,7 @@ fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
 
     output.print(fields, || {
         let mut text = Lines::default();
-        for (call, start) in &open {
+        for (call, start) in &open_calls {
             let field = |name: &str| {
                 start
                     .get(name)
@@ -158,7 +158,7 @@ fn status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {
 
         text.push(format_args!(
             "{} calls without an outcome, {} waiting to be written to the ledger",
-            open.len(),
+            open_calls.len(),
             backlog.waiting
         ));
         text.into_text()

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::error::Usage;
-use crate::common::output::{Output, write_data};
+use crate::common::output::{Output, write_line};
 use crate::common::session::{self, Connection};
 
 #[derive(Subcommand)]
@@ -108,7 +108,7 @@ impl JudgeArgs {
 pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode> {
     match command {
         Command::Approve(args) => approve(args, output),
-        Command::Reference(args) => reference(args),
+        Command::Reference(args) => print_reference(args),
     }
 }
 
@@ -151,6 +151,8 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
+/// Returns whether a bound on `confidence` is above 1.
+///
 /// A percentage is the likely cause. It is no error, because a mandate can ask for a review of every
 /// decision in this way.
 fn has_confidence_above_one(mandate: &Value) -> bool {
@@ -175,7 +177,7 @@ fn read_json(path: &Path) -> anyhow::Result<Value> {
         .map_err(|error| Usage(format!("`{}`: {error}", path.display())).into())
 }
 
-fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
+fn print_reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
     let unreadable = || format!("cannot read `{}`", args.file.display());
     let read_column = |spec: &str| {
         let (field, column) = spec.split_once('=').unwrap_or((spec, spec));
@@ -204,6 +206,6 @@ fn reference(args: &ReferenceArgs) -> anyhow::Result<ExitCode> {
     let digest = sha256_parts(&[&std::fs::read(&args.file).with_context(unreadable)?]);
     let data = format!("sha256:{}", hex::encode(digest));
     let reference = json!({ "data": data, "bins": bins, "limits": limits });
-    write_data(reference.to_string().as_bytes(), true)?;
+    write_line(reference.to_string().as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }

@@ -81,6 +81,8 @@ pub(crate) fn run(args: Arguments) -> anyhow::Result<ExitCode> {
     Ok(code.map_or(ExitCode::FAILURE, ExitCode::from))
 }
 
+/// Returns `candor/mcp` in the user's state directory.
+///
 /// Clients start servers in any directory, so a relative default would scatter the journals.
 fn default_folder() -> Option<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);

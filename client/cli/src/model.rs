@@ -140,13 +140,14 @@ fn list_files(root: &Path, ignore: &[PathBuf]) -> anyhow::Result<Vec<(PathBuf, u
         .collect();
 
     let mut files = Vec::new();
-    walk(root, &ignored, &mut Vec::new(), &mut files)?;
+    collect_files(root, &ignored, &mut Vec::new(), &mut files)?;
     ensure!(!files.is_empty(), "`{}` has no files", root.display());
     files.sort();
     Ok(files)
 }
 
-fn walk(
+/// Adds the files at or below `path`. `ancestors` has the directories above it, to detect a cycle.
+fn collect_files(
     path: &Path,
     ignored: &[PathBuf],
     ancestors: &mut Vec<PathBuf>,
@@ -179,7 +180,7 @@ fn walk(
 
     ancestors.push(canonical);
     for entry in fs::read_dir(path).with_context(context)? {
-        walk(
+        collect_files(
             &entry.with_context(context)?.path(),
             ignored,
             ancestors,
@@ -193,7 +194,7 @@ fn walk(
 fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
     let progress = progress_bar(files.iter().map(|(_, len)| len).sum(), "bytes");
     let next_index = AtomicUsize::new(0);
-    let work = || {
+    let hash_remaining_files = || {
         let mut digests = Vec::new();
         loop {
             let index = next_index.fetch_add(1, Ordering::Relaxed);
@@ -210,7 +211,7 @@ fn checksum(files: &[(PathBuf, u64)]) -> anyhow::Result<String> {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
     let digests = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads.min(THREADS_MAX))
-            .map(|_| scope.spawn(work))
+            .map(|_| scope.spawn(hash_remaining_files))
             .collect();
         workers
             .into_iter()

@@ -45,6 +45,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> ExitCode {
     candor_audit::file::run(args.file, verify_backup, output.into())
 }
 
+/// Verifies a backup. Returns a description of what it holds, and the time of its checkpoint.
 fn verify_backup(dir: &Path, policy: &Policy) -> Result<(String, Option<Micros>), Box<Finding>> {
     let verified = block_on(async {
         let location = backup::Location::open(&dir.to_string_lossy(), None, false)?;

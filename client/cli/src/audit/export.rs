@@ -86,9 +86,9 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             to: args.to,
         };
         if let Some(period) = client.caller().await?.and_then(|caller| caller.period) {
-            bounds = within_period(bounds, &period, checkpoint.sealed())?;
+            bounds = restrict_to_period(bounds, &period, checkpoint.sealed())?;
         }
-        write(&client, checkpoint, bounds, &args.anchors, &mut draft).await
+        fill_draft(&client, checkpoint, bounds, &args.anchors, &mut draft).await
     })?;
     draft.finish()?;
 
@@ -118,7 +118,7 @@ pub(crate) async fn write_complete(
 ) -> anyhow::Result<String> {
     let mut draft = Draft::create(out)?;
     let (report, digest) =
-        write(client, checkpoint, Bounds::default(), anchors, &mut draft).await?;
+        fill_draft(client, checkpoint, Bounds::default(), anchors, &mut draft).await?;
     draft.finish()?;
     if let Some(finding) = report.findings.first() {
         bail!("the export in `{}` has a finding: {finding}", out.display());
@@ -133,7 +133,8 @@ struct Bounds {
     to: Option<Bound>,
 }
 
-async fn write(
+/// Downloads a range with its proofs, and verifies it. Returns the report and the export's digest.
+async fn fill_draft(
     client: &Client,
     checkpoint: Arc<VerifiedCheckpoint>,
     bounds: Bounds,
@@ -143,14 +144,15 @@ async fn write(
     let signed = CheckpointProofs::fetch(client, checkpoint).await?;
     let (from, to) = resolve_range(client, &signed.checkpoint, bounds).await?;
     let is_open_ended = bounds.to.is_none();
-    let (to, outside) = anchor_range(client, &signed, from, to, is_open_ended, anchors).await?;
-    let export = fetch(client, &signed.checkpoint, from, to, draft).await?;
+    let (to, outside) =
+        fetch_outside_proofs(client, &signed, from, to, is_open_ended, anchors).await?;
+    let export = download_entries(client, &signed.checkpoint, from, to, draft).await?;
     draft.complete(export, &signed, &outside, &client.current_policy())
 }
 
 /// Keeps an export within a token's period. Beyond it, the tenant's entries would pass for those of
 /// other tenants, and the export would look complete without them.
-fn within_period(
+fn restrict_to_period(
     Bounds { from, to }: Bounds,
     period: &RangeInclusive<Micros>,
     sealed: Micros,
@@ -182,6 +184,7 @@ fn within_period(
 struct CheckpointProofs {
     checkpoint: Arc<VerifiedCheckpoint>,
     genesis: Receipt,
+    /// The receipts of the membership changes.
     changes: Vec<Receipt>,
 }
 
@@ -235,13 +238,13 @@ impl Renewal {
             .and_then(|file| file.into_inner()?.sync_all())
             .with_context(|| format!("cannot write `{}`", path.display()))?;
 
-        let mut range = Frontier::from_nodes(TreeSize(old.from.0), old.frontier.clone())?;
+        let mut frontier = Frontier::from_nodes(TreeSize(old.from.0), old.frontier.clone())?;
         for line in BufReader::new(File::open(&path)?).split(b'\n') {
             let line = line?;
-            range.push(parse_hidden(&line).unwrap_or_else(|| leaf_hash(&line)));
+            frontier.push(parse_hidden(&line).unwrap_or_else(|| leaf_hash(&line)));
         }
 
-        let range = Head::new(&old.origin, range.size(), range.root());
+        let range = Head::new(&old.origin, frontier.size(), frontier.root());
         let signed = CheckpointProofs::fetch(client, client.checkpoint(None).await?).await?;
         let tree = Head::of(signed.checkpoint.checkpoint());
         export.size = tree.size;
@@ -295,6 +298,7 @@ impl Draft {
         })
     }
 
+    /// Writes a file, and keeps its digest for the list in `export.json`.
     fn write(&mut self, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         self.digests.insert(name.to_owned(), sha3_256(bytes));
         self.write_undigested(name, bytes)
@@ -377,13 +381,16 @@ async fn resolve_range(
         None => Seq(0),
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
-            let located = client.locate(checkpoint, |entry| entry >= time).await?;
+            let located = client
+                .locate(checkpoint, |entry_time| entry_time >= time)
+                .await?;
             if located.from.is_none() {
                 return Err(Usage(format!(
                     "--from {time} is later than the latest checkpoint, sealed at {sealed}"
                 ))
                 .into());
             }
+            // The entry before the range proves that none is missing at its start.
             located.before.unwrap_or(Seq(0))
         }
     };
@@ -392,7 +399,9 @@ async fn resolve_range(
         None => last,
         Some(Bound::Seq(seq)) => seq,
         Some(Bound::Time(time)) => {
-            let located = client.locate(checkpoint, |entry| entry > time).await?;
+            let located = client
+                .locate(checkpoint, |entry_time| entry_time > time)
+                .await?;
             located.from.ok_or_else(|| {
                 Usage(format!(
                     "--to {time} is not sealed yet: the latest checkpoint was sealed at \
@@ -419,7 +428,7 @@ async fn resolve_range(
 ///
 /// A ledger's newest entries are never witnessed, if only because a head is stored in an entry. An
 /// open range that needs witnesses therefore ends where they do.
-async fn anchor_range(
+async fn fetch_outside_proofs(
     client: &Client,
     signed: &CheckpointProofs,
     from: Seq,
@@ -471,7 +480,7 @@ async fn anchor_range(
 }
 
 /// Downloads the range into the entries file.
-async fn fetch(
+async fn download_entries(
     client: &Client,
     checkpoint: &Arc<VerifiedCheckpoint>,
     from: Seq,
@@ -506,6 +515,7 @@ async fn fetch(
         .and_then(|()| file.get_ref().sync_all())
         .with_context(write_error)?;
 
+    // Only an export that hides other tenants' entries names its tenant.
     let tenant = if has_hidden { client.tenant() } else { "" };
     Ok(Export {
         origin: client.origin().to_owned(),

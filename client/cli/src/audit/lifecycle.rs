@@ -51,11 +51,11 @@ impl CheckedLifecycle {
             None => true,
             Some(report) => report.outcome == Outcome::Proved,
         };
-        is_proved && self.gaps() == 0
+        is_proved && self.gap_count() == 0
     }
 
     /// Returns the verdict that an auditor can attest to.
-    pub(crate) fn finding(&self) -> candor_ledger::entry::Verdict {
+    pub(crate) fn verdict(&self) -> candor_ledger::entry::Verdict {
         use candor_ledger::entry::Verdict;
         match self.report.as_ref().map(|report| report.outcome) {
             Some(Outcome::Proved) if self.is_valid() => Verdict::Proved,
@@ -65,7 +65,7 @@ impl CheckedLifecycle {
     }
 
     /// Counts the places where an event is missing, between two events or before the first.
-    fn gaps(&self) -> usize {
+    fn gap_count(&self) -> usize {
         let mut previous: Option<&Entry> = None;
         let mut gaps = 0;
         for event in &self.trail.entries {
@@ -80,7 +80,7 @@ impl CheckedLifecycle {
     }
 
     /// Counts the entries that do not hash to the signed root.
-    fn mismatches(&self) -> usize {
+    fn mismatch_count(&self) -> usize {
         let Some(report) = &self.report else { return 0 };
         let mut seqs: Vec<Seq> = report
             .findings
@@ -92,6 +92,7 @@ impl CheckedLifecycle {
         seqs.len()
     }
 
+    /// Counts the sealed events. Only those have an inclusion path.
     fn sealed_count(&self) -> usize {
         self.trail
             .entries
@@ -122,8 +123,8 @@ impl CheckedLifecycle {
         };
         text.push(format_args!(
             "Chain integrity: {verdict} ({total} entries, {} gaps, {} hash mismatches)",
-            self.gaps(),
-            self.mismatches()
+            self.gap_count(),
+            self.mismatch_count()
         ));
 
         if sealed < total {
@@ -189,8 +190,8 @@ impl CheckedLifecycle {
             "valid": self.is_valid() && self.sealed_count() > 0,
             "entries": self.trail.entries.len(),
             "sealed": self.sealed_count(),
-            "gaps": self.gaps(),
-            "hash_mismatches": self.mismatches(),
+            "gaps": self.gap_count(),
+            "hash_mismatches": self.mismatch_count(),
             "checkpoints": notes.collect::<Vec<_>>(),
             "findings": report.map_or_else(Vec::new, |report| {
                 report.findings.iter().map(ToString::to_string).collect()
@@ -271,16 +272,20 @@ fn event_line(trail: &AuditTrail, event: &TrailEntry, full: bool) -> String {
     )
 }
 
+/// Returns an event's label, such as `WRITE`, and its details.
 fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, String) {
     let actor = escaped(&event.entry.actor);
     match &event.entry.body {
-        Body::Write(write) => ("WRITE", write_text(trail, event, write)),
+        Body::Write(write) => ("WRITE", describe_write(trail, event, write)),
         Body::ReadAsOf(read) => {
             let as_of = match read.time {
                 Some(as_of) => format_time(as_of, true),
                 None => format!("size {}", read.as_of),
             };
-            ("AS_OF", format!("client={actor} as_of={}", quoted(&as_of)))
+            (
+                "AS_OF",
+                format!("client={actor} as_of={}", quote_if_needed(&as_of)),
+            )
         }
         Body::ReadHit(_) => {
             let verified = if is_write_verified(trail, event) {
@@ -311,17 +316,17 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
                 refused.refusal.code()
             ),
         ),
-        Body::Supersede(supersede) => ("SUPERSEDE", supersede_text(&supersede.by)),
+        Body::Supersede(supersede) => ("SUPERSEDE", describe_supersession(&supersede.by)),
         Body::ModelSupersede(model) => (
             "SUPERSEDE",
             format!(
                 "→ {} client={actor} reason={}",
                 escaped(&model.to.to_string()),
-                quoted(&model.reason)
+                quote_if_needed(&model.reason)
             ),
         ),
-        Body::Revoke(body) => ("REVOKE", revocation_text(body, event)),
-        Body::Reinstate(body) => ("REINSTATE", revocation_text(body, event)),
+        Body::Revoke(body) => ("REVOKE", describe_revocation(body, event)),
+        Body::Reinstate(body) => ("REINSTATE", describe_revocation(body, event)),
         Body::Expire(expire) => (
             "EXPIRE",
             format!("write={} status=EXPIRED", expire.write_seq),
@@ -339,7 +344,7 @@ fn describe_event(trail: &AuditTrail, event: &TrailEntry) -> (&'static str, Stri
     }
 }
 
-fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
+fn describe_write(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
     let conditions = match &write.fields {
         FingerprintFields::Exact(fields) | FingerprintFields::Semantic(fields) => {
             let temperature = if fields.temperature.is_empty() {
@@ -371,7 +376,7 @@ fn write_text(trail: &AuditTrail, event: &TrailEntry, write: &Write) -> String {
     )
 }
 
-fn supersede_text(by: &SupersedeBy) -> String {
+fn describe_supersession(by: &SupersedeBy) -> String {
     match by {
         SupersedeBy::Client {
             successor, reason, ..
@@ -379,7 +384,7 @@ fn supersede_text(by: &SupersedeBy) -> String {
             format!(
                 "→ {} reason={}",
                 abbreviate(&successor.to_hex()),
-                quoted(reason)
+                quote_if_needed(reason)
             )
         }
         SupersedeBy::Model { cause, successor } => {
@@ -388,13 +393,13 @@ fn supersede_text(by: &SupersedeBy) -> String {
     }
 }
 
-fn revocation_text(body: &Revocation, event: &TrailEntry) -> String {
+fn describe_revocation(body: &Revocation, event: &TrailEntry) -> String {
     format!(
         "client={} version={} output={} reason={}",
         escaped(&event.entry.actor),
         body.version,
         abbreviate(&hex::encode(body.output_hash)),
-        quoted(&body.reason)
+        quote_if_needed(&body.reason)
     )
 }
 
@@ -411,7 +416,7 @@ fn is_write_verified(trail: &AuditTrail, event: &TrailEntry) -> bool {
     })
 }
 
-fn quoted(text: &str) -> String {
+fn quote_if_needed(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();

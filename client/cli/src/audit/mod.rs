@@ -183,6 +183,7 @@ pub(crate) fn auditlog(args: &AuditlogArgs, output: Output) -> anyhow::Result<Ex
 }
 
 impl EvidenceArgs {
+    /// Returns the file of `candor evidence renew FILE`, or `None` if new evidence is requested.
     fn file_to_renew(&self) -> Result<Option<&Path>, Usage> {
         match &self.file {
             Some(file) if self.subject != "renew" => Err(Usage(format!(
@@ -246,7 +247,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
     let text = file.render();
     let evidence = file.evidence;
     let Some(path) = &args.out else {
-        write_data(text.as_bytes(), false)?;
+        write_data(text.as_bytes())?;
         if let Some(disclosed) = disclosed {
             eprintln!("{disclosed}");
         }
@@ -309,6 +310,7 @@ async fn subject_evidence(
     subject: &Subject,
 ) -> anyhow::Result<Evidence> {
     let trail = match (client.auditlog(&subject.to_string()).await, subject) {
+        // A decision without records is an unknown subject, but results may be cached for it.
         (Err(error), Subject::Decision(id))
             if error.error_code() == Some(ErrorCode::UnknownFingerprint) =>
         {
@@ -438,7 +440,7 @@ pub(crate) fn attest(args: &AttestArgs, output: Output) -> anyhow::Result<ExitCo
         } else {
             let trail = client.auditlog(&subject.to_string()).await?;
             require_entries(&trail)?;
-            lifecycle::check(trail, &client.current_policy())?.finding()
+            lifecycle::check(trail, &client.current_policy())?.verdict()
         };
 
         let options = ChangeOptions::default();

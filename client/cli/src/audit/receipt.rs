@@ -70,7 +70,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if !args.tlog_proof {
             return Ok((recorded, None));
         }
-        let proof = tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?;
+        let proof = fetch_tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?;
         Ok((recorded, Some(proof)))
     })?;
 
@@ -86,7 +86,7 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     output.print_data(text.as_bytes(), args.out.as_deref(), fields, || summary)
 }
 
-async fn tlog_proof(
+async fn fetch_tlog_proof(
     client: &Client,
     seq: Seq,
     wait: Option<Duration>,

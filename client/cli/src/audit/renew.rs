@@ -37,12 +37,12 @@ pub(super) fn run(
     connection: &Connection,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    let is_old = |out: &Path| {
+    let is_original = |out: &Path| {
         let out = fs::canonicalize(out);
         let old = fs::canonicalize(path);
         out.is_ok_and(|out| old.is_ok_and(|old| old == out))
     };
-    if out.is_some_and(is_old) {
+    if out.is_some_and(is_original) {
         let path = path.display();
         let error = format!("`--out` would overwrite `{path}`: keep it, and choose another file");
         return Err(Usage(error).into());
@@ -61,7 +61,7 @@ pub(super) fn run(
         renew(&client, path, out, options).await
     });
 
-    let Some((fields, summary)) = renewed.map_err(explain)? else {
+    let Some((fields, summary)) = renewed.map_err(explain_missing_evidence)? else {
         return Ok(ExitCode::SUCCESS);
     };
     output.print(fields, || summary)
@@ -84,7 +84,7 @@ async fn renew(
             copy.push(line);
         }
     };
-    let old = open(client, path, &mut on_line)
+    let old = open_and_verify(client, path, &mut on_line)
         .with_context(|| format!("cannot renew `{}`", path.display()))?;
 
     let bytes = match &old.file {
@@ -101,7 +101,7 @@ async fn renew(
                 return Err(Usage("an export needs `--out DIR`".to_owned()).into());
             };
             copy.finish(client, export, outside, options).await?;
-            return summary(client, old.kind, out).map(Some);
+            return verify_and_summarize(client, old.kind, out).map(Some);
         }
         Renewable::Receipt(receipt) => {
             if options.is_some_and(|options| options.wait.is_some() || !options.since.is_empty()) {
@@ -116,14 +116,15 @@ async fn renew(
     };
 
     let Some(out) = out else {
-        write_data(&bytes, false)?;
+        write_data(&bytes)?;
         return Ok(None);
     };
     write_file(out, &bytes)?;
-    summary(client, old.kind, out).map(Some)
+    verify_and_summarize(client, old.kind, out).map(Some)
 }
 
-fn open(
+/// Verifies a file under the client's policy. `on_line` gets each line of an export.
+fn open_and_verify(
     client: &Client,
     path: &Path,
     on_line: &mut dyn FnMut(&[u8]),
@@ -147,9 +148,14 @@ async fn renew_tlog_proof(
 }
 
 /// Verifies the renewal as its recipient will, and describes it.
-fn summary(client: &Client, old_kind: &str, out: &Path) -> anyhow::Result<(Value, String)> {
+fn verify_and_summarize(
+    client: &Client,
+    old_kind: &str,
+    out: &Path,
+) -> anyhow::Result<(Value, String)> {
     let path = out.display();
-    let new = open(client, out, &mut |_| ()).with_context(|| format!("do not use `{path}`"))?;
+    let new = open_and_verify(client, out, &mut |_| ())
+        .with_context(|| format!("do not use `{path}`"))?;
     for finding in &new.unmet {
         let problem = escaped(&finding.problem);
         match finding.code {
@@ -226,7 +232,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-fn explain(error: anyhow::Error) -> anyhow::Error {
+fn explain_missing_evidence(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref().and_then(Error::evidence_problem) {
         Some(problem) => anyhow::Error::new(problem.clone()).context(
             "this ledger does not contain the evidence: the file is of another ledger or was \

@@ -48,10 +48,11 @@ impl CachedResults {
         };
 
         // Each source is tried only if those before it may have missed a result.
-        let is_searched = is_permitted(finder.search_nodes().await)?;
-        let is_covered = (is_searched && starts_indexing(&client.entry(Seq(0)).await?.entry))
+        let has_searched_nodes = is_permitted(finder.search_nodes().await)?;
+        let is_covered = (has_searched_nodes
+            && starts_indexing(&client.entry(Seq(0)).await?.entry))
             || finder.search_index(connection).await?
-            || is_permitted(finder.scan(is_searched).await)?;
+            || is_permitted(finder.scan(has_searched_nodes).await)?;
 
         let mut subjects = Vec::new();
         for subject in finder.writes.into_values() {
@@ -87,7 +88,7 @@ impl Finder<'_> {
         let mut page = self.client.find_records(&search).await?;
         loop {
             for recorded in page.entries {
-                self.add(recorded.entry);
+                self.add_if_matching(recorded.entry);
             }
             match page.next {
                 Some(next) => page = self.client.find_more(&next).await?,
@@ -115,13 +116,13 @@ impl Finder<'_> {
         };
 
         for source in file.entries {
-            self.add(Entry::parse(source.line.as_bytes())?);
+            self.add_if_matching(Entry::parse(source.line.as_bytes())?);
         }
         Ok(true)
     }
 
     /// Reads the ledger from its start. If the nodes were searched, stops where their index begins.
-    async fn scan(&mut self, is_searched: bool) -> anyhow::Result<()> {
+    async fn scan(&mut self, has_searched_nodes: bool) -> anyhow::Result<()> {
         let size = self.checkpoint.size();
         let last = size.last().unwrap_or_default();
         let mut range = self
@@ -142,8 +143,8 @@ impl Finder<'_> {
             for item in page {
                 if let RangeItem::Entry(line) = item {
                     let entry = Entry::parse(&line)?;
-                    is_done |= is_searched && starts_indexing(&entry);
-                    self.add(entry);
+                    is_done |= has_searched_nodes && starts_indexing(&entry);
+                    self.add_if_matching(entry);
                 }
             }
         }
@@ -152,7 +153,7 @@ impl Finder<'_> {
         Ok(())
     }
 
-    fn add(&mut self, entry: Entry) {
+    fn add_if_matching(&mut self, entry: Entry) {
         if let Body::Write(write) = &entry.body
             && write.told.decision.as_deref() == Some(self.decision)
             && entry.tenant == self.client.tenant()
@@ -172,7 +173,7 @@ fn starts_indexing(entry: &Entry) -> bool {
     }
 }
 
-/// Tells a call that the token's rights forbid from one that succeeded.
+/// Returns `true` if a call succeeded, and `false` if the token's rights forbid it.
 fn is_permitted(result: anyhow::Result<()>) -> anyhow::Result<bool> {
     let is_denial = |error: &Error| error.error_code() == Some(ErrorCode::PermissionDenied);
     match result {

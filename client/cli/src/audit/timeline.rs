@@ -88,6 +88,7 @@ impl Timeline {
         })
     }
 
+    /// Reads a subject's own lifecycle, without those of the results cached for it.
     async fn read_own(
         client: &Client,
         subject: &Subject,
@@ -141,7 +142,7 @@ impl Timeline {
             }
 
             if !fields.is_empty() {
-                insert(&mut rendered.fields, "valid", rendered.is_valid.into());
+                insert_field(&mut rendered.fields, "valid", rendered.is_valid.into());
             }
 
             let caveat = cached.caveat();
@@ -150,13 +151,13 @@ impl Timeline {
                 "{}\n\nCached results: {count}; {caveat}",
                 rendered.text.trim_end()
             );
-            insert(&mut rendered.fields, "results", fields.into());
-            insert(
+            insert_field(&mut rendered.fields, "results", fields.into());
+            insert_field(
                 &mut rendered.fields,
                 "results_partial",
                 cached.is_partial.into(),
             );
-            insert(&mut rendered.fields, "results_caveat", caveat.into());
+            insert_field(&mut rendered.fields, "results_caveat", caveat.into());
         }
         Ok(rendered)
     }
@@ -175,7 +176,7 @@ fn render_trail(
     let checked = lifecycle::check(trail, policy)?;
     let mut fields = checked.to_json()?;
     if let Some(past) = past {
-        insert(&mut fields, "as_of", point_in_time::json(past));
+        insert_field(&mut fields, "as_of", point_in_time::json(past));
     }
 
     let text = match report {
@@ -193,7 +194,7 @@ fn render_trail(
     })
 }
 
-fn insert(fields: &mut Value, name: &str, value: Value) {
+fn insert_field(fields: &mut Value, name: &str, value: Value) {
     if let Some(fields) = fields.as_object_mut() {
         fields.insert(name.to_owned(), value);
     }

@@ -83,7 +83,7 @@ pub(crate) fn run(args: &Arguments) -> anyhow::Result<ExitCode> {
     for outcome in outcomes {
         text.push(outcome);
     }
-    write_data(text.into_text().as_bytes(), false)?;
+    write_data(text.into_text().as_bytes())?;
 
     Ok(if has_error {
         ExitCode::FAILURE
@@ -111,6 +111,7 @@ fn parse_lines(text: &str) -> Result<Vec<(BatchItem, FieldsWithParameters)>, Usa
     Ok(items)
 }
 
+/// Sends the sets and the lookups, and returns the outcome of each line as JSON.
 async fn execute(
     client: &Client,
     lines: &[(BatchItem, FieldsWithParameters)],

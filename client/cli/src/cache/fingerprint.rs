@@ -165,7 +165,7 @@ impl FieldArgs {
         match self.pattern {
             Pattern::Exact => validate(&self.exact_fields()?),
             Pattern::Semantic => {
-                let original = text_or_digest(
+                let original = digest_from_flags(
                     self.original_prompt.as_deref(),
                     self.original_prompt_hash.as_deref(),
                 );
@@ -185,9 +185,9 @@ impl FieldArgs {
     fn exact_fields(&self) -> anyhow::Result<FieldsWithParameters> {
         let prompt = match &self.prompt_file {
             Some(file) => Some(prompt_digest(&self.read_prompt(file)?)),
-            None => text_or_digest(self.prompt.as_deref(), self.prompt_hash.as_deref()),
+            None => digest_from_flags(self.prompt.as_deref(), self.prompt_hash.as_deref()),
         };
-        let system = text_or_digest(
+        let system = digest_from_flags(
             self.system_prompt.as_deref(),
             self.system_prompt_hash.as_deref(),
         );
@@ -214,6 +214,7 @@ impl FieldArgs {
         for parameter in &self.parameters {
             let count_before = fields.parameters.len();
             fields.parameters = parameter.add_to(fields.parameters);
+            // A parameter that adds nothing has the name of one in the request.
             if fields.parameters.len() == count_before {
                 let name = &parameter.name;
                 let error = format!("`--param {name}` conflicts with `{name}` in the request file");
@@ -355,7 +356,8 @@ fn validate(fields: &dyn Fields) -> anyhow::Result<ValidatedFields> {
     })
 }
 
-fn text_or_digest(text: Option<&str>, digest: Option<&str>) -> Option<String> {
+/// Returns the digest of the text if that is given, and otherwise the given digest.
+fn digest_from_flags(text: Option<&str>, digest: Option<&str>) -> Option<String> {
     text.map(|text| prompt_digest(text.as_bytes()))
         .or_else(|| digest.map(ToOwned::to_owned))
 }

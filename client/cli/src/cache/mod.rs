@@ -293,7 +293,7 @@ pub(crate) fn get(args: &GetArgs, output: Output) -> anyhow::Result<ExitCode> {
 
 /// Runs `candor supersede`.
 pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<ExitCode> {
-    args.reason.change(async |client, reason, options| {
+    args.reason.run_change(async |client, reason, options| {
         let from = session::fingerprint(&client, &args.fingerprint).await?;
         let to = session::fingerprint(&client, &args.successor).await?;
         let recorded = client.supersede(from, to, reason, options).await?;
@@ -314,7 +314,7 @@ pub(crate) fn supersede(args: &SupersedeArgs, output: Output) -> anyhow::Result<
 /// Runs `candor revoke`.
 pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
-    change_output(
+    revoke_or_reinstate(
         Op::CacheRevoke,
         &args.fingerprint,
         output_hash,
@@ -326,7 +326,7 @@ pub(crate) fn revoke(args: &RevokeArgs, output: Output) -> anyhow::Result<ExitCo
 /// Runs `candor reinstate`.
 pub(crate) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let output_hash = args.output_hash.as_deref();
-    change_output(
+    revoke_or_reinstate(
         Op::CacheReinstate,
         &args.fingerprint,
         output_hash,
@@ -336,7 +336,7 @@ pub(crate) fn reinstate(args: &ReinstateArgs, output: Output) -> anyhow::Result<
 }
 
 /// Revokes or reinstates an output, depending on `op`.
-fn change_output(
+fn revoke_or_reinstate(
     op: Op,
     fingerprint: &str,
     output_hash: Option<&str>,
@@ -346,8 +346,9 @@ fn change_output(
     let output_hash = parse_output_hash(output_hash)?;
     let is_revocation = op == Op::CacheRevoke;
 
-    reason.change(async |client, reason, options| {
+    reason.run_change(async |client, reason, options| {
         let fingerprint = session::fingerprint(&client, fingerprint).await?;
+        // Without `--output-hash`, the newest entry of this operation names the output.
         let source_op = if is_revocation {
             Op::CacheWrite
         } else {
@@ -355,7 +356,7 @@ fn change_output(
         };
         let hash = match output_hash {
             Some(hash) => hash,
-            None => newest_output(&client, fingerprint, source_op).await?,
+            None => newest_output_hash(&client, fingerprint, source_op).await?,
         };
 
         let (action, outcome) = if is_revocation {
@@ -392,7 +393,7 @@ pub(crate) fn supersede_model(
     args: &SupersedeModelArgs,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
-    args.reason.change(async |client, reason, options| {
+    args.reason.run_change(async |client, reason, options| {
         let recorded = client
             .supersede_model(&args.from, &args.to, reason, options)
             .await?;
@@ -422,7 +423,8 @@ impl From<Wait> for WaitFor {
 }
 
 impl ReasonArgs {
-    fn change(
+    /// Checks the reason, connects, and runs `operation` with the reason and the options.
+    fn run_change(
         &self,
         operation: impl AsyncFnOnce(Client, &str, ChangeOptions) -> anyhow::Result<ExitCode>,
     ) -> anyhow::Result<ExitCode> {
@@ -608,7 +610,7 @@ fn parse_output_hash(text: Option<&str>) -> anyhow::Result<Option<[u8; 32]>> {
 }
 
 /// Returns the hash of the most recently written or revoked output in the verified lifecycle.
-async fn newest_output(
+async fn newest_output_hash(
     client: &Client,
     fingerprint: Fingerprint,
     op: Op,

@@ -253,7 +253,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 fn completions(args: &CompletionsArgs) -> anyhow::Result<ExitCode> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Arguments::command(), "candor", &mut script);
-    write_data(&script, false)?;
+    write_data(&script)?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -33,9 +33,13 @@ fn may_promote_later(error: &Error) -> bool {
     }
 }
 
-pub(super) async fn add(cluster: &Cluster, new: &str, output: Output) -> anyhow::Result<ExitCode> {
+pub(super) async fn add(
+    cluster: &Cluster,
+    address: &str,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
-    let joining = cluster.operator(new)?;
+    let joining = cluster.operator(address)?;
     let identity = joining.identity().await?;
     if !identity.has_log_keys {
         bail!("the new node has no log keys: run `candor keys install`, then restart it");

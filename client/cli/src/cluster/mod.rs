@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
 pub(crate) struct ClusterFlags {
     /// Client address of a node. Repeatable; for `init`, list every node. Default: the endpoints in
     /// the client configuration.
-    #[arg(long = "node", global = true, value_name = "HOST:PORT", value_parser = address)]
+    #[arg(long = "node", global = true, value_name = "HOST:PORT", value_parser = parse_address)]
     nodes: Vec<String>,
     /// File with an operator token, or `-` for standard input. Default: `operator.token` next to
     /// the client configuration.
@@ -66,7 +66,7 @@ enum Command {
     /// then promoted to voter.
     Add {
         /// Client address of the new node. It must be running, with the log keys installed.
-        #[arg(value_parser = address, value_name = "HOST:PORT")]
+        #[arg(value_parser = parse_address, value_name = "HOST:PORT")]
         new: String,
     },
     /// Initialize a new cluster and print its trust policy.
@@ -92,7 +92,7 @@ Example:
     /// First change `advertise` (or `listen`) in the node's configuration and restart the node.
     Move {
         /// New client address of the member.
-        #[arg(value_name = "HOST:PORT", value_parser = address)]
+        #[arg(value_name = "HOST:PORT", value_parser = parse_address)]
         to: String,
     },
     /// Print the current trust policy, which clients and auditors verify against.
@@ -113,7 +113,7 @@ Example:
         /// Follow the recovery with this ID, although the members in the trusted policy did not sign
         /// it. Without the flag, the command prints the ID and fails: confirm it with the cluster's
         /// operator. It does not wait for witnesses. Repeatable.
-        #[arg(long, value_name = "ID", requires = "trust", value_parser = recovery_id)]
+        #[arg(long, value_name = "ID", requires = "trust", value_parser = parse_recovery_id)]
         accept_recovery: Vec<String>,
         #[command(flatten)]
         outside: third_parties::OutsideArgs,
@@ -175,7 +175,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                 outside,
             } => {
                 let policy =
-                    policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
+                    fetch_policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
                 write_policy(&policy, out.as_deref())
             }
             Command::Remove { id } => remove_node(&cluster, id, output).await,
@@ -256,17 +256,17 @@ async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Resul
 fn write_policy(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
     match path {
         Some(path) => write_file(path, policy.as_bytes())?,
-        None => write_data(policy.as_bytes(), false)?,
+        None => write_data(policy.as_bytes())?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
 /// Fetches the current policy from the leader, because a lagging node may have an older one.
-async fn policy(
+async fn fetch_policy(
     cluster: &Cluster,
     trust: Option<&Path>,
     current_only: bool,
-    accepted: &[String],
+    accepted_recoveries: &[String],
     outside: &third_parties::OutsideArgs,
 ) -> anyhow::Result<String> {
     let Some(path) = trust else {
@@ -276,11 +276,12 @@ async fn policy(
     };
 
     let trusted = session::read_text(path)?;
-    let updated = policy::update(cluster, path, &trusted, current_only, accepted).await?;
+    let updated =
+        policy::update(cluster, path, &trusted, current_only, accepted_recoveries).await?;
     Ok(policy::with_comments(&outside.apply(updated)?, &trusted))
 }
 
-fn recovery_id(text: &str) -> Result<String, &'static str> {
+fn parse_recovery_id(text: &str) -> Result<String, &'static str> {
     let is_id = text.len() == 2 * recovery::ID_BYTES && hex::decode(text).is_ok();
     if !is_id {
         return Err("expected 32 hex digits: run the command without this flag to see the ID");
@@ -340,7 +341,7 @@ impl ClusterFlags {
 
 /// Parses `host:port`, optionally with an `https://` or `http://` prefix. The operator's token is
 /// sent to this address, so a bare number or name is rejected before connecting.
-fn address(text: &str) -> Result<String, String> {
+fn parse_address(text: &str) -> Result<String, String> {
     let rest = ["https://", "http://"]
         .into_iter()
         .find_map(|scheme| text.strip_prefix(scheme))

@@ -16,7 +16,7 @@ pub(super) async fn update(
     path: &Path,
     text: &str,
     current_only: bool,
-    accepted: &[String],
+    accepted_recoveries: &[String],
 ) -> anyhow::Result<String> {
     let path = path.display();
     let trusted = Policy::parse(text).with_context(|| format!("cannot use `{path}`"))?;
@@ -47,8 +47,8 @@ pub(super) async fn update(
     let followed = recovery::follow(&trusted, &changes)?;
     let is_recovered = !followed.recoveries.is_empty();
     if is_recovered {
-        followed.require_accepted(&trusted, accepted)?;
-    } else if !accepted.is_empty() {
+        followed.require_accepted(&trusted, accepted_recoveries)?;
+    } else if !accepted_recoveries.is_empty() {
         eprintln!("warning: --accept-recovery is ignored: no recovery is newer than `{path}`");
     }
 
@@ -128,6 +128,7 @@ pub(super) fn warn_if_one_node_suffices(text: &str) {
 pub(super) fn with_comments(new: &str, old: &str) -> String {
     let mut blocks = Vec::new();
     let mut block = Vec::new();
+    // The first line names the format.
     for line in old.lines().skip(1).filter(|line| !line.trim().is_empty()) {
         if line.trim_start().starts_with('#') {
             block.push(line);
@@ -151,8 +152,10 @@ pub(super) fn with_comments(new: &str, old: &str) -> String {
 /// Returns the items of a line that stay the same when a policy is updated.
 fn line_key(line: &str) -> Vec<&str> {
     let count = match line.split_whitespace().next() {
+        // The keyword, the origin, the suite and the three keys.
         Some("keyset") => 6,
         Some("pin") => 3,
+        // The keyword and the name.
         _ => 2,
     };
     line.split_whitespace().take(count).collect()

@@ -22,6 +22,7 @@ pub(super) struct Recovery {
     pub(super) id: String,
     /// Its first entry. The earlier members signed no checkpoint beyond it.
     seq: Seq,
+    /// The members that it replaced.
     before: Vec<CosignerPublic>,
     after: Vec<CosignerPublic>,
 }
@@ -84,7 +85,7 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
 
     let policy = follower.policy_with_former();
     let policy = if trusted.required_nodes() > 1 {
-        without_new_former_lines(&policy, trusted, |members| members == 1)?
+        without_new_former_lines(&policy, trusted, |node_count| node_count == 1)?
     } else {
         policy
     };
@@ -120,6 +121,7 @@ fn members_after(policy: &Policy, changes: &[Receipt]) -> Option<Vec<CosignerPub
     Some(members)
 }
 
+/// Computes a recovery's ID from the checkpoint of its last change and the resulting members.
 fn recovery_id(changes: &[Receipt], members: &[CosignerPublic]) -> Option<String> {
     let mut preimage = changes.last()?.note().text.clone().into_bytes();
     for member in members {
@@ -229,6 +231,7 @@ pub(super) fn without_new_former_lines(
     let text = policy.to_text();
     let trusted = trusted.to_text();
     let should_retain = |line: &&str| match line.strip_prefix("former ") {
+        // The size comes first, and then one key for each node.
         Some(rest) if is_unwanted(rest.split(' ').skip(1).count()) => {
             trusted.lines().any(|known| known == *line)
         }

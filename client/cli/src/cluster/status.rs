@@ -188,7 +188,7 @@ fn push_storage(text: &mut Lines, storage: &StorageStatus) {
         return text.push("cold     no archive");
     };
 
-    let until = last_time(archive).map_or(String::new(), |time| format!(", up to {time}"));
+    let until = last_archived_time(archive).map_or(String::new(), |time| format!(", up to {time}"));
     let location = match archive.location.as_str() {
         "" => "an archive that is not configured",
         location => location,
@@ -217,7 +217,7 @@ fn storage_json(storage: &StorageStatus) -> Value {
             "objects": archive.objects,
             "bytes": archive.bytes,
             "index_bytes": archive.index_bytes,
-            "last_time": last_time(archive).map(|time| time.to_string()),
+            "last_time": last_archived_time(archive).map(|time| time.to_string()),
             "locked": archive.locked,
             "unavailable": Some(&archive.unavailable).filter(|reason| !reason.is_empty()),
             "damaged": archive.damaged,
@@ -233,7 +233,7 @@ fn storage_json(storage: &StorageStatus) -> Value {
 }
 
 /// Returns the time of the last archived entry, to the second.
-fn last_time(archive: &ArchiveStatus) -> Option<Micros> {
+fn last_archived_time(archive: &ArchiveStatus) -> Option<Micros> {
     let seconds = u64::try_from(archive.last_time?.seconds).ok()?;
     Some(Micros(seconds.saturating_mul(1_000_000)).min(Micros::MAX))
 }

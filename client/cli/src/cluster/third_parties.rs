@@ -16,18 +16,18 @@ const GROUP: &str = "witnesses";
 #[command(next_help_heading = "Outside parties (the policy becomes version 2)")]
 pub(super) struct OutsideArgs {
     /// Trust a witness. Repeatable.
-    #[arg(long = "witness", value_name = "'NAME VKEY [URL]'", value_parser = one_line)]
+    #[arg(long = "witness", value_name = "'NAME VKEY [URL]'", value_parser = parse_single_line)]
     witnesses: Vec<String>,
     /// Trust a witness that also replays the ledger and recomputes the index, such as
     /// `candor-audit watch`. Repeatable.
-    #[arg(long = "checker", value_name = "'NAME VKEY [URL]'", value_parser = one_line)]
+    #[arg(long = "checker", value_name = "'NAME VKEY [URL]'", value_parser = parse_single_line)]
     checkers: Vec<String>,
     /// The number of these witnesses and checkers that an audit requires: `any`, `all`, a number or
     /// `none`. Default: a majority.
-    #[arg(long, value_name = "COUNT", value_parser = one_line)]
+    #[arg(long, value_name = "COUNT", value_parser = parse_single_line)]
     witnessed: Option<String>,
     /// The public key under which heads are sent to witnesses.
-    #[arg(long, value_name = "VKEY", value_parser = one_line)]
+    #[arg(long, value_name = "VKEY", value_parser = parse_single_line)]
     head_key: Option<String>,
     /// Trust a time-stamp authority: a PEM file with its certificate or that of its CA. The file's
     /// name becomes its name in reports. Repeatable.
@@ -38,7 +38,7 @@ pub(super) struct OutsideArgs {
 impl OutsideArgs {
     /// Returns the policy with the lines that the options ask for.
     pub(super) fn apply(&self, text: String) -> anyhow::Result<String> {
-        let lines = self.lines()?;
+        let lines = self.policy_lines()?;
         if lines.is_empty() {
             return Ok(text);
         }
@@ -57,7 +57,7 @@ impl OutsideArgs {
         Ok(policy.to_text())
     }
 
-    fn lines(&self) -> anyhow::Result<Vec<String>> {
+    fn policy_lines(&self) -> anyhow::Result<Vec<String>> {
         let mut lines = Vec::new();
         lines.extend(self.head_key.iter().map(|key| format!("head {key}")));
         lines.extend(
@@ -109,7 +109,7 @@ fn authority_line(path: &Path) -> anyhow::Result<String> {
     Ok(format!("tsa {name} {}", base64(&read_certificate(path)?)))
 }
 
-fn one_line(text: &str) -> Result<String, &'static str> {
+fn parse_single_line(text: &str) -> Result<String, &'static str> {
     match text.trim() {
         text if text.contains(char::is_control) => Err("expected one line"),
         text => Ok(text.to_owned()),

@@ -58,6 +58,7 @@ fn print_details(error: &anyhow::Error) {
     }
 }
 
+/// Returns an error's code for JSON output, and its exit status.
 fn classify(error: &anyhow::Error) -> (&str, u8) {
     if error.is::<Usage>() {
         return ("USAGE", USAGE);

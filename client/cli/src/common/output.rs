@@ -44,7 +44,7 @@ impl Output {
             Self::Json => serde_json::to_string_pretty(&with_version(fields))?,
             Self::Table => text(),
         };
-        write_data(text.trim_end_matches('\n').as_bytes(), true)?;
+        write_line(text.trim_end_matches('\n').as_bytes())?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -66,7 +66,7 @@ impl Output {
 
         if file.is_none() {
             let line_feed = io::stdout().is_terminal() && !data.ends_with(b"\n");
-            write_data(data, line_feed)?;
+            write_stdout(data, line_feed)?;
         }
         eprintln!("{}", summary().trim_end_matches('\n'));
         Ok(ExitCode::SUCCESS)
@@ -79,7 +79,16 @@ pub(crate) fn write_file(path: &Path, bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 /// Writes to standard output, ignoring a broken pipe.
-pub(crate) fn write_data(bytes: &[u8], line_feed: bool) -> anyhow::Result<()> {
+pub(crate) fn write_data(bytes: &[u8]) -> anyhow::Result<()> {
+    write_stdout(bytes, false)
+}
+
+/// Like [`write_data`], and adds a line feed.
+pub(crate) fn write_line(bytes: &[u8]) -> anyhow::Result<()> {
+    write_stdout(bytes, true)
+}
+
+fn write_stdout(bytes: &[u8], line_feed: bool) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     let end: &[u8] = if line_feed { b"\n" } else { b"" };
     let written = stdout

@@ -70,7 +70,7 @@ fn lookup_text(lookup: &PastLookup) -> String {
         ));
     }
 
-    push_proof(&mut text, past, &lookup.caveats());
+    push_completeness(&mut text, past, &lookup.caveats());
     let seq = lookup.read().seq();
     text.push(format_args!("  recorded    this lookup is entry {seq}"));
     text.into_text()
@@ -101,7 +101,7 @@ fn lookup_json(lookup: &PastLookup, out: Option<&Path>) -> Value {
 }
 
 /// Appends what the result proves and what it does not.
-fn push_proof(text: &mut Lines, past: &PastTrail, caveats: &[String]) {
+fn push_completeness(text: &mut Lines, past: &PastTrail, caveats: &[String]) {
     if let Some(seq) = past.next {
         text.push(format_args!(
             "  complete    the next event, entry {seq}, links to the last event before that time"
@@ -120,7 +120,7 @@ pub(crate) fn text(past: &PastTrail) -> String {
         past.time,
         describe_state(past)
     ));
-    push_proof(&mut text, past, &past.caveats());
+    push_completeness(&mut text, past, &past.caveats());
     text.into_text()
 }
 

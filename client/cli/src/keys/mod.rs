@@ -10,7 +10,7 @@ use candor_ledger::signature::{AttestKey, SigningKeys};
 use clap::{Subcommand, ValueEnum};
 
 use crate::common::error::Usage;
-use crate::common::output::{Output, write_data};
+use crate::common::output::{Output, write_line};
 use crate::common::secrets::{fill_random, read_secret, write_secret};
 
 #[cfg(feature = "server")]
@@ -172,7 +172,7 @@ fn export_public(file: &Path) -> anyhow::Result<()> {
     let text = read_secret(file)?;
     if let Ok(key) = AttestKey::parse_secret_text(&text) {
         let line = format!("ed25519 {}", hex::encode(key.public_key().as_bytes()));
-        return write_data(line.as_bytes(), true);
+        return write_line(line.as_bytes());
     }
 
     let keys =
@@ -184,5 +184,5 @@ fn export_public(file: &Path) -> anyhow::Result<()> {
         set.suite(),
         set.vkeys().join(" ")
     );
-    write_data(line.as_bytes(), true)
+    write_line(line.as_bytes())
 }

@@ -95,7 +95,7 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
                 (connection, Some(headline))
             }
             Command::Register { file, connection } => {
-                let headline = register(&connection, file.as_deref()).await?;
+                let headline = register_keys(&connection, file.as_deref()).await?;
                 (connection, Some(headline))
             }
             Command::Retire { id, connection } => {
@@ -119,6 +119,7 @@ pub(super) fn run(command: Command, output: Output) -> anyhow::Result<ExitCode> 
     })
 }
 
+/// Brings a new key into the ring and the register. Returns the headline to print.
 async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<String> {
     let (path, wrapping) = configured_ring(&connection.file()?)?;
     let file = RingFile::lock(&path, wrapping)?;
@@ -156,7 +157,8 @@ async fn rotate(connection: &Connection, lost: &[String]) -> anyhow::Result<Stri
     ))
 }
 
-async fn register(connection: &Connection, key_file: Option<&Path>) -> anyhow::Result<String> {
+/// Registers the keys of a file, or else of the configured ring. Returns the headline to print.
+async fn register_keys(connection: &Connection, key_file: Option<&Path>) -> anyhow::Result<String> {
     let (path, wrapping) = configured_ring(&connection.file()?)?;
     let client = connection.client()?;
     let register = require_register(&client).await?;
@@ -209,6 +211,7 @@ fn merge(mut ring: KeyRing, keys: &KeyRing) -> anyhow::Result<Option<KeyRing>> {
     }
 }
 
+/// Returns the keys that can encrypt and decrypt. An auditor's ring has none.
 fn full_keys(ring: &KeyRing) -> impl Iterator<Item = &Arc<TenantKey>> {
     ring.ids().into_iter().filter_map(|id| ring.key(&id))
 }
@@ -228,6 +231,7 @@ async fn register_all(client: &Client, register: &Register, ring: &KeyRing) -> a
     Ok(())
 }
 
+/// Forbids writing with a key. Returns the headline to print.
 async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
     let register = require_register(client).await?;
     let headline = format!("retired tenant key {id}");
@@ -240,9 +244,9 @@ async fn retire(client: &Client, id: String) -> anyhow::Result<String> {
     }
 
     let own = client.key_ring().and_then(KeyRing::current);
-    let is_other = |key: &RegisteredKey| key.id != id && register.is_usable(&key.id);
+    let is_other_usable_key = |key: &RegisteredKey| key.id != id && register.is_usable(&key.id);
     ensure!(
-        own.is_none_or(|own| own.id() != id) && register.keys().iter().any(is_other),
+        own.is_none_or(|own| own.id() != id) && register.keys().iter().any(is_other_usable_key),
         "tenant key `{id}` is the one that writes: run `candor keys tenant rotate` first"
     );
 
@@ -302,7 +306,8 @@ fn key_rows(register: &Register, ring: Option<&KeyRing>) -> Vec<KeyRow> {
 
     for id in ring.map(KeyRing::ids).unwrap_or_default() {
         if register.key(&id).is_none() {
-            rows.push(row(id, "unregistered", true));
+            let in_ring = true;
+            rows.push(row(id, "unregistered", in_ring));
         }
     }
     rows
@@ -366,6 +371,7 @@ async fn require_register(client: &Client) -> Result<Register, candor_client::Er
     Ok(client.register().await?.ok_or(KeyError::NoRegister)?)
 }
 
+/// Returns the path of a client configuration's key ring, and how that file is wrapped.
 fn configured_ring(config: &Path) -> anyhow::Result<(PathBuf, Wrapping)> {
     let connection = candor_client::Connection::read(config)?;
     let path = connection.tenant_key_file;

@@ -16,7 +16,7 @@ use clap::Args;
 use crate::common::admin::time_after;
 use crate::common::duration;
 use crate::common::error::Usage;
-use crate::common::output::write_data;
+use crate::common::output::write_line;
 use crate::common::secrets::{fill_random, write_secret};
 use crate::common::session::read_text;
 
@@ -120,7 +120,7 @@ pub(super) fn create(args: &TokenArgs) -> anyhow::Result<()> {
         .with_context(|| format!("cannot write `{}`", args.file.display()))?;
 
     if args.out.is_none() && args.certificate_name.is_none() {
-        write_data(token.as_bytes(), true)?;
+        write_line(token.as_bytes())?;
         eprintln!("save this token now: it is not stored and cannot be shown again");
     }
     Ok(())

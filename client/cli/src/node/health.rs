@@ -9,7 +9,7 @@ use candor_runtime::client;
 use clap::Args;
 use reqwest::Url;
 
-use crate::common::output::write_data;
+use crate::common::output::write_line;
 use crate::common::session::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         None => ("ready".to_owned(), ExitCode::SUCCESS),
         Some(reasons) => (reasons.trim_end().to_owned(), ExitCode::FAILURE),
     };
-    write_data(text.as_bytes(), true)?;
+    write_line(text.as_bytes())?;
     Ok(code)
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn run(arguments: &Arguments, output: Output) -> anyhow::Result<ExitC
     if let Some(Offline::Recover(args)) = &arguments.offline {
         return block_on(recover(args, output));
     }
+    // clap requires `--config` unless there is a subcommand.
     let config = arguments.config.as_deref().unwrap_or("".as_ref());
     process::run(config, arguments.exit_with_stdin)?;
     Ok(ExitCode::SUCCESS)

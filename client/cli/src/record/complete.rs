@@ -26,7 +26,7 @@ const INDEX_VARIABLE: &str = "CANDOR_INDEX";
 /// Three rounds of heads at the anchor's default interval.
 const CHECKER_WAIT: Duration = Duration::from_mins(3);
 
-const ONE_NAME: &str = "--evidence proves all entries under one name: pass exactly one of --person, \
+const ONE_NAME_REQUIRED: &str = "--evidence proves all entries under one name: pass exactly one of --person, \
      --decision, --trace, --fingerprint and --model (with or without --model-version), and no other filter";
 
 #[derive(Args)]
@@ -55,7 +55,7 @@ pub(super) struct EvidenceArgs {
 
 /// The arguments of `find` that apply here.
 pub(super) struct FindOptions<'a> {
-    /// The filters, or `None` if one of them is no name.
+    /// The filters, or `None` with `--observed-model`, `--from` or `--to`, which have no proof.
     pub(super) search: Option<Search>,
     pub(super) limit: usize,
     pub(super) connection: &'a Connection,
@@ -71,7 +71,7 @@ impl EvidenceArgs {
     ) -> anyhow::Result<ExitCode> {
         let (file, report) = session::block_on(async {
             let client = find.connection.client()?;
-            let mut query = self.query(&client, find.search.as_ref()).await?;
+            let mut query = self.index_query(&client, find.search.as_ref()).await?;
             if let Some(entries) = self.entries.clone() {
                 query = query.within(entries);
             }
@@ -95,10 +95,15 @@ impl EvidenceArgs {
         print(&file, &report, path, find, output)
     }
 
-    async fn query(&self, client: &Client, search: Option<&Search>) -> anyhow::Result<IndexQuery> {
+    /// Turns the filters into a query. Fails unless they give exactly one name.
+    async fn index_query(
+        &self,
+        client: &Client,
+        search: Option<&Search>,
+    ) -> anyhow::Result<IndexQuery> {
         let search = search
             .filter(|search| search.actor.is_none() && search.kind.is_none())
-            .ok_or_else(|| Usage(ONE_NAME.to_owned()))?;
+            .ok_or_else(|| Usage(ONE_NAME_REQUIRED.to_owned()))?;
 
         let version = search.model_version.as_deref();
         let fingerprint = match &self.fingerprint {
@@ -119,10 +124,11 @@ impl EvidenceArgs {
         let mut queries = queries.into_iter().flatten();
         match (queries.next(), queries.next()) {
             (Some(query), None) => Ok(query),
-            _ => Err(Usage(ONE_NAME.to_owned()).into()),
+            _ => Err(Usage(ONE_NAME_REQUIRED.to_owned()).into()),
         }
     }
 
+    /// Fetches the evidence. If the policy has a checker, first waits for its cosignature.
     async fn fetch(
         &self,
         client: &Client,
@@ -136,7 +142,7 @@ impl EvidenceArgs {
         }
 
         let options =
-            IndexOptions::new(self.endpoint(connection)?).anchors(self.anchors.options()?);
+            IndexOptions::new(self.index_endpoint(connection)?).anchors(self.anchors.options()?);
         let has_checker = client
             .policy()
             .witnesses()
@@ -156,7 +162,7 @@ impl EvidenceArgs {
         Ok(client.index_evidence(query, &options).await?)
     }
 
-    fn endpoint(&self, connection: &Connection) -> anyhow::Result<String> {
+    fn index_endpoint(&self, connection: &Connection) -> anyhow::Result<String> {
         let variable = std::env::var(INDEX_VARIABLE)
             .ok()
             .filter(|value| !value.is_empty());

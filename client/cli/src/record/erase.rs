@@ -14,7 +14,8 @@ use crate::common::entry_status::{recorded_json, recorded_text};
 use crate::common::output::{Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 
-const WAITING: &str = "Records that still wait in a journal will arrive without their contents";
+const JOURNAL_NOTE: &str =
+    "Records that still wait in a journal will arrive without their contents";
 
 /// Permanently erase the contents of a decision or a person, or a cached output, from all nodes.
 ///
@@ -129,7 +130,7 @@ async fn erase_person(client: &Client, person: &str, args: &Arguments) -> anyhow
             .map(|gap| format!(". Not covered: {gap}"))
             .collect();
         bail!(
-            "found nothing to erase about `{}`: the identifier must be the recorded one. {WAITING}{}",
+            "found nothing to erase about `{}`: the identifier must be the recorded one. {JOURNAL_NOTE}{}",
             escaped(person),
             gaps.concat()
         );
@@ -166,7 +167,7 @@ async fn erase_subject(client: &Client, text: &str, args: &Arguments) -> anyhow:
             escaped(&args.role.join("` or `"))
         ),
         None if matches!(subject, Subject::Decision(_)) => {
-            bail!("`{subject}` has nothing left to erase. {WAITING}")
+            bail!("`{subject}` has nothing left to erase. {JOURNAL_NOTE}")
         }
         None => bail!("`{subject}` has nothing left to erase"),
     }

@@ -199,6 +199,7 @@ impl Arguments {
             return Err(Usage(format!("pass at least one filter: {filters}")).into());
         }
 
+        // The time is filtered by this client, so with no other filter every kind is searched.
         Ok(SEARCHED_KINDS
             .iter()
             .map(|kind| Search {
@@ -242,6 +243,7 @@ impl Arguments {
     }
 }
 
+/// Returns a record's field as text, or `None` if it is absent or the entry is no record.
 pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
     let Body::RecordAdd(record) = &recorded.entry.body else {
         return None;

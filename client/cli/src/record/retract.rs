@@ -71,7 +71,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
     let (actor, counts) = session::block_on(async {
         let client = args.connection.client()?;
-        let actor = args.importer(&client).await?;
+        let actor = args.find_importer(&client).await?;
         let counts = args.retract(&client, &actor).await?;
         Ok((actor, counts))
     })?;
@@ -94,7 +94,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 
 impl Arguments {
     /// Returns the actor who imported both ends of the range. That catches most mistyped numbers.
-    async fn importer(&self, client: &Client) -> anyhow::Result<String> {
+    async fn find_importer(&self, client: &Client) -> anyhow::Result<String> {
         let read_actor = async |seq| {
             let entry = client
                 .entry(Seq(seq))
@@ -119,6 +119,8 @@ impl Arguments {
         Ok(first)
     }
 
+    /// Retracts the actor's imported records in the range, or in a dry run only counts them.
+    ///
     /// Goes through the actor's records from the newest, which needs no right to audit.
     async fn retract(&self, client: &Client, actor: &str) -> anyhow::Result<Counts> {
         let search = Search {

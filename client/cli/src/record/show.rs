@@ -65,7 +65,7 @@ struct Matches {
 }
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (timelines, matches) = session::block_on(args.read())?;
+    let (timelines, matches) = session::block_on(args.read_timelines())?;
     let Some(first) = timelines.first() else {
         bail!(
             "the ledger has no records about `{}`, and no call with that ID; a gateway's calls \
@@ -115,7 +115,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 impl Arguments {
     /// Returns the timeline of the subject with this ID, if there is one, and then those of the
     /// decisions that have a call with it.
-    async fn read(&self) -> anyhow::Result<(Vec<Story>, Matches)> {
+    async fn read_timelines(&self) -> anyhow::Result<(Vec<Story>, Matches)> {
         let id = self.subject.trim();
         let is_subject = id.starts_with("decision:") || id.starts_with("model:");
         let named_subject = match candor_records::parse_subject(id) {
@@ -126,7 +126,7 @@ impl Arguments {
         let client = self.connection.client()?;
         let mut timelines = Vec::new();
         if let Some(subject) = &named_subject {
-            timelines.extend(self.timeline(&client, subject).await?);
+            timelines.extend(self.read_timeline(&client, subject).await?);
         }
 
         let wants_files = self.evidence.is_some() || self.html.is_some();
@@ -134,7 +134,8 @@ impl Arguments {
             return Ok((timelines, Matches::default()));
         }
 
-        let mut matches = self.matches(&client, id, timelines.is_empty()).await?;
+        let falls_back_to_trace = timelines.is_empty();
+        let mut matches = self.find_matches(&client, id, falls_back_to_trace).await?;
         let is_other = |subject: &Subject| Some(subject) != named_subject.as_ref();
         matches.subjects.retain(is_other);
         matches.records.retain(|item| is_other(&item.entry.subject));
@@ -149,12 +150,13 @@ impl Arguments {
         }
 
         for subject in &matches.subjects {
-            timelines.extend(self.timeline(&client, subject).await?);
+            timelines.extend(self.read_timeline(&client, subject).await?);
         }
         Ok((timelines, matches))
     }
 
-    async fn matches(
+    /// Finds the records of the calls with this ID, for up to `--limit` subjects.
+    async fn find_matches(
         &self,
         client: &Client,
         id: &str,
@@ -190,6 +192,7 @@ impl Arguments {
         }
     }
 
+    /// Returns the name of the field in which a record has the requested ID.
     fn matching_field(&self, record: &Recorded) -> &'static str {
         let id = Some(encode_name(self.subject.trim()));
         ID_FIELDS
@@ -198,7 +201,12 @@ impl Arguments {
             .unwrap_or("trace_id")
     }
 
-    async fn timeline(&self, client: &Client, subject: &Subject) -> anyhow::Result<Option<Story>> {
+    /// Returns `None` if the ledger has nothing about the subject.
+    async fn read_timeline(
+        &self,
+        client: &Client,
+        subject: &Subject,
+    ) -> anyhow::Result<Option<Story>> {
         let mut story = match client.story(subject, self.contents).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 return Ok(None);
@@ -215,6 +223,7 @@ impl Arguments {
         Ok(Some(story))
     }
 
+    /// Writes the files of `--evidence` and `--html`.
     fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
         if self.evidence.is_none() && self.html.is_none() {
             return Ok(());

@@ -119,6 +119,7 @@ async fn create(
         )?;
     }
 
+    // The result is `Ok(false)` if the tenant exists already.
     let created = client.admin().create_tenant(name, bytes).await;
     // Nothing was written with the key yet, and it could be mistaken for the tenant's own.
     if !matches!(created, Ok(true))

@@ -148,7 +148,7 @@ async fn erase_and_export(
             .seq
             .context("the node named no entry for the new token")?);
         let erased = erase_all(&client, last_seq, &args.approver).await?;
-        let checkpoint = checkpoint_with(&client, erased.last).await?;
+        let checkpoint = wait_for_checkpoint(&client, erased.last).await?;
         let digest =
             export::write_complete(&client, checkpoint, &args.export, &args.anchors).await?;
         anyhow::Ok((erased, digest))
@@ -211,7 +211,7 @@ async fn erase_all(
 
 /// Returns the digests that are not erased yet, each with a subject that refers to it.
 async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u8; 32], Subject>> {
-    let mut range = client.range(Seq(0), last, checkpoint_with(client, last).await?)?;
+    let mut range = client.range(Seq(0), last, wait_for_checkpoint(client, last).await?)?;
     let mut values = BTreeMap::new();
     let progress = output::progress_bar(last.0 + 1, "entries");
 
@@ -247,7 +247,7 @@ async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u
 }
 
 /// Waits for a checkpoint that covers an entry. A node that lags may not even know the token yet.
-async fn checkpoint_with(client: &Client, seq: Seq) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+async fn wait_for_checkpoint(client: &Client, seq: Seq) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
     for _ in 0..POLLS_MAX {
         match client.checkpoint(None).await {
             Ok(checkpoint) if checkpoint.size().covers(seq) => return Ok(checkpoint),

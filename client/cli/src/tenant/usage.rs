@@ -27,7 +27,7 @@ pub(super) async fn list(client: &Client, output: Output) -> anyhow::Result<Exit
                 status,
                 entries.to_string(),
                 used.to_string(),
-                quota(tenant),
+                format_quota(tenant),
             ]
         };
         table(
@@ -47,7 +47,7 @@ pub(super) async fn show(client: &Client, name: &str, output: Output) -> anyhow:
             "used       {}",
             BinaryBytes(used_bytes(&tenant))
         ));
-        text.push(format_args!("quota      {}", quota(&tenant)));
+        text.push(format_args!("quota      {}", format_quota(&tenant)));
         text.push(format_args!("status     {}", status(&tenant)));
         text.push(format_args!("entries    {size} ({count} entries)"));
         text.push(format_args!(
@@ -72,7 +72,7 @@ pub(super) async fn find(client: &Client, name: &str) -> anyhow::Result<Tenant> 
 
 /// Waits until the figures are complete. A node takes about a second over each incomplete response.
 async fn fetch_tenants(client: &Client) -> anyhow::Result<Vec<Tenant>> {
-    let mut fewest = u64::MAX;
+    let mut fewest_uncounted = u64::MAX;
     let mut stalls = 0;
     loop {
         let response = client.admin().tenants().await?;
@@ -80,15 +80,16 @@ async fn fetch_tenants(client: &Client) -> anyhow::Result<Vec<Tenant>> {
         if uncounted == 0 {
             return Ok(response.tenants);
         }
-        if fewest == u64::MAX {
+        // Only the first incomplete response is announced.
+        if fewest_uncounted == u64::MAX {
             eprintln!(
                 "the leader is counting: {} entries are left",
                 Count(uncounted)
             );
         }
 
-        if uncounted < fewest {
-            fewest = uncounted;
+        if uncounted < fewest_uncounted {
+            fewest_uncounted = uncounted;
             stalls = 0;
         } else {
             stalls += 1;
@@ -120,7 +121,7 @@ fn used_bytes(tenant: &Tenant) -> u64 {
     tenant.entry_bytes.saturating_add(values)
 }
 
-fn quota(tenant: &Tenant) -> String {
+fn format_quota(tenant: &Tenant) -> String {
     tenant
         .quota_bytes
         .map_or_else(|| "none".to_owned(), |bytes| BinaryBytes(bytes).to_string())

@@ -60,7 +60,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let client = args.flags.client()?;
-    let holder = holder(args, client.tenant());
+    let holder = holder_from_flags(args, client.tenant());
 
     // Everything that can fail locally comes first, so that it leaves no unused token.
     let prepare = |out: &PathBuf| {
@@ -94,7 +94,7 @@ pub(super) async fn run(args: &Arguments, output: Output) -> anyhow::Result<Exit
     })
 }
 
-fn holder(args: &Arguments, default_tenant: &str) -> Caller {
+fn holder_from_flags(args: &Arguments, default_tenant: &str) -> Caller {
     let from = args.records_from;
     let to = args.records_to;
 

@@ -48,8 +48,8 @@ pub(super) fn caller(caller: &Caller) -> String {
         ("tenant", Some(caller.tenant.clone())),
         ("actor", Some(caller.actor.clone())),
         ("rights", Some(caller.rights.join(","))),
-        ("expires", Some(expiry(caller))),
-        ("records", caller.period.as_ref().map(period)),
+        ("expires", Some(format_expiry(caller))),
+        ("records", caller.period.as_ref().map(format_period)),
         (
             "rate",
             caller
@@ -78,10 +78,10 @@ pub(super) fn list(tokens: &[Token]) -> String {
 
     let row = |token: &Token| {
         let caller = Caller::of(token);
-        let expires = expiry(&caller);
+        let expires = format_expiry(&caller);
         let mut rights = caller.rights.join(",");
         if let Some(records) = &caller.period {
-            rights = format!("{rights} ({})", period(records));
+            rights = format!("{rights} ({})", format_period(records));
         }
 
         let source = match token.seq {
@@ -111,11 +111,11 @@ pub(super) fn time(time: Micros) -> String {
     format!("{:.19}Z", time.to_string())
 }
 
-fn expiry(caller: &Caller) -> String {
+fn format_expiry(caller: &Caller) -> String {
     caller.expires.map_or_else(|| "never".to_owned(), time)
 }
 
-fn period(period: &RangeInclusive<Micros>) -> String {
+fn format_period(period: &RangeInclusive<Micros>) -> String {
     match (*period.start(), *period.end()) {
         (from, Micros::MAX) => format!("from {}", time(from)),
         (Micros(0), to) => format!("until {}", time(to)),

@@ -48,7 +48,7 @@ impl ClientDirectory {
             is_finished: false,
         };
 
-        directory.copy(&source, &["endpoints", "origin", "index"]);
+        directory.copy_settings(&source, &["endpoints", "origin", "index"]);
         directory.set("tenant", holder.tenant.as_str());
         directory.set("permanent_fields", Vec::<String>::new());
         directory.add_file("policy_file", "policy", config.policy.as_bytes())?;
@@ -58,7 +58,7 @@ impl ClientDirectory {
 
         let is_same_tenant = holder.tenant == config.tenant;
         if is_same_tenant {
-            directory.copy(&source, &["permanent_fields", "erasable_fields"]);
+            directory.copy_settings(&source, &["permanent_fields", "erasable_fields"]);
         }
 
         let needs_key = KEYED_RIGHTS.iter().any(|right| holder.may(right));
@@ -68,11 +68,13 @@ impl ClientDirectory {
             (None, Some(key)) if is_same_tenant && needs_key => {
                 // A wrapped key stays wrapped.
                 directory.add_file("tenant_key_file", "tenant.key", &read(&key)?)?;
-                directory.copy(
+                directory.copy_settings(
                     &source,
                     &["tenant_key_unwrap_command", "tenant_key_command_timeout_ms"],
                 );
             }
+            // Names that start with `_` are reserved for the ledger's own tenants, such as
+            // `_anchor`.
             _ if needs_key && !holder.tenant.starts_with('_') => eprintln!(
                 "warning: the configuration gets no tenant key, so it cannot encrypt or decrypt \
                  contents: if `{}` has a key, pass --tenant-key",
@@ -111,6 +113,7 @@ impl ClientDirectory {
         self.add_file("tenant_key_file", "tenant.key", text.as_bytes())
     }
 
+    /// Writes a file, and points a setting at it.
     fn add_file(&mut self, setting: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
         self.set(setting, name);
         self.write(name, bytes)
@@ -122,7 +125,7 @@ impl ClientDirectory {
             .with_context(|| format!("cannot create `{}`", path.display()))
     }
 
-    fn copy(&mut self, source: &Table, settings: &[&str]) {
+    fn copy_settings(&mut self, source: &Table, settings: &[&str]) {
         for (setting, value) in settings
             .iter()
             .filter_map(|name| source.get_key_value(*name))

@@ -47,10 +47,10 @@ pub(crate) struct RotateArgs {
     passphrase_file: Option<PathBuf>,
     /// Program and arguments that unwrap both key files, as a JSON list. See `keys.unwrap_command` in
     /// the node configuration.
-    #[arg(long, value_name = "LIST", value_parser = key_command, conflicts_with = "passphrase_file")]
+    #[arg(long, value_name = "LIST", value_parser = parse_key_command, conflicts_with = "passphrase_file")]
     unwrap_command: Option<KeyCommand>,
     /// Program and arguments that wrap a generated file, as a JSON list. They read it in base64.
-    #[arg(long, value_name = "LIST", value_parser = key_command, requires = "unwrap_command")]
+    #[arg(long, value_name = "LIST", value_parser = parse_key_command, requires = "unwrap_command")]
     wrap_command: Option<KeyCommand>,
     /// Reason to record. It is permanent, and appears in all later evidence.
     #[arg(long, value_name = "TEXT", default_value = "scheduled rotation")]
@@ -80,11 +80,11 @@ pub(super) fn run(args: &RotateArgs, output: Output) -> anyhow::Result<ExitCode>
             .wait_for_deletion()
             .await
             .context("the new keys are in force, but no node responds now")?;
-        report(&rotation, rotated, &members, output)
+        print_outcome(&rotation, rotated, &members, output)
     })
 }
 
-fn key_command(text: &str) -> Result<KeyCommand, String> {
+fn parse_key_command(text: &str) -> Result<KeyCommand, String> {
     let expected = r#"expected a JSON list, such as ["program", "argument"]"#;
     let arguments = serde_json::from_str(text).map_err(|_| expected)?;
     Ok(KeyCommand::new(arguments, ".".as_ref(), DEFAULT_TIMEOUT))
@@ -122,6 +122,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
         );
     }
 
+    // A rotation that the ledger already records needs no authorization to finish.
     if !next.as_ref().is_some_and(|next| is_in_ledger(&view, next)) {
         require_in_force(args, current.as_ref(), &view)?;
     }
@@ -148,6 +149,7 @@ async fn prepare<'a>(args: &'a RotateArgs, cluster: &'a Cluster) -> anyhow::Resu
     })
 }
 
+/// Fails unless `--current` has the keys that are in force.
 fn require_in_force(
     args: &RotateArgs,
     current: Option<&SigningKeys>,
@@ -190,7 +192,7 @@ fn node_state(keys: Option<&GetKeysResponse>, next: &[u8; 32]) -> (&'static str,
     }
 }
 
-fn report(
+fn print_outcome(
     rotation: &Rotation<'_>,
     rotated: RotateKeysResponse,
     members: &[Member],

@@ -122,6 +122,7 @@ pub(super) fn is_in_ledger(view: &GetKeysResponse, keys: &SigningKeys) -> bool {
     view.keysets.iter().any(|set| set.keyset_id == id[..])
 }
 
+/// Whether a node still has the secret keys of a set from before `newest`.
 pub(super) fn holds_retired_keys(view: &GetKeysResponse, newest: &[u8; 32]) -> bool {
     view.keysets
         .iter()
@@ -179,6 +180,8 @@ impl Rotation<'_> {
         Ok(leader.rotate_keys(request).await?)
     }
 
+    /// Installs and tests the next keys on a node. `view` is that node's, and `newest` that of the
+    /// member that knows the most rotations.
     async fn install_on(
         &self,
         node: &Node,
@@ -206,6 +209,7 @@ impl Rotation<'_> {
         }
     }
 
+    /// Returns the current keys' authorization of the next ones. Without `--current` it is empty.
     fn authorization(&self) -> Vec<u8> {
         match &self.current {
             Some(current) => authorize(current, self.next.key_set()),

@@ -80,6 +80,7 @@ impl Arguments {
 
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
     let mapping = args.flags.mapping()?;
+    // This only validates the mapping: each file gets a mapper of its own.
     candor_records::Mapper::new(&mapping).map_err(Usage)?;
     if mapping.generate_ids == Some(true) && args.files.len() > 1 {
         let problem = "`--generate-ids` numbers the rows of one file: import each with an \

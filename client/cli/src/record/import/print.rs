@@ -147,9 +147,9 @@ fn print(
 
     output.print(fields, || {
         if summary.has_questions() {
-            write_questions(summary, &mut text);
+            push_questions(summary, &mut text);
         } else {
-            write_rows(summary, &mut text, head, tail);
+            push_rows(summary, &mut text, head, tail);
         }
         text.into_text()
     })?;
@@ -161,7 +161,7 @@ fn print(
     })
 }
 
-fn write_questions(summary: &Summary, text: &mut Lines) {
+fn push_questions(summary: &Summary, text: &mut Lines) {
     for (file, question) in summary.questions.iter().take(PRINTED_MAX) {
         let name = summary
             .file_label(*file)
@@ -180,7 +180,7 @@ fn write_questions(summary: &Summary, text: &mut Lines) {
     text.push("nothing was imported");
 }
 
-fn write_rows(summary: &Summary, text: &mut Lines, head: &str, tail: &str) {
+fn push_rows(summary: &Summary, text: &mut Lines, head: &str, tail: &str) {
     for rows in [&summary.rejected, &summary.changed] {
         for (position, problem) in rows.listed.iter().take(PRINTED_MAX) {
             let location = summary.describe(*position);
