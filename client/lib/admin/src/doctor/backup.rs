@@ -13,8 +13,8 @@ use super::{Installation, age, format_roughly, now};
 /// The default intervals of `candor backup create`, with two days for a run that is late.
 const VERIFIED_WITHIN: Duration = Duration::from_hours(9 * 24);
 const REHEARSED_WITHIN: Duration = Duration::from_hours(32 * 24);
-/// The lead that differing clocks explain.
-const LEAD_MAX_MS: u64 = 300_000;
+/// How far in the future a time may be because the machines' clocks differ.
+const CLOCK_SKEW_MAX_MS: u64 = 300_000;
 
 const CREATE: &str = "run `candor backup create`, and check its schedule: docs/operate/backup.md";
 
@@ -48,7 +48,7 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
                 ]);
             };
 
-            if is_continued(installation, location).await? == Some(false) {
+            if ledger_extends_backup(installation, location).await? == Some(false) {
                 let message = format!("{name} is not a backup of this ledger as it is now");
                 let action = "keep it, and back up to a new location: docs/operate/backup.md";
                 return Ok(vec![Check::Backup.failed(message, action)]);
@@ -111,7 +111,7 @@ impl Routine {
         };
 
         let message = format!("{name} was {verb} {} ago", format_roughly(age(time)));
-        if time > now().plus_millis(LEAD_MAX_MS) {
+        if time > now().plus_millis(CLOCK_SKEW_MAX_MS) {
             let message = format!("{name} was {verb} at {time}, which is in the future");
             Check::Backup.unknown(message, "check the clocks of both machines")
         } else if age(time) > self.age_max {
@@ -122,7 +122,11 @@ impl Routine {
     }
 }
 
-async fn is_continued(installation: &Installation<'_>, name: &str) -> anyhow::Result<Option<bool>> {
+/// Returns `None` if the backup does not show which its last entry is.
+async fn ledger_extends_backup(
+    installation: &Installation<'_>,
+    name: &str,
+) -> anyhow::Result<Option<bool>> {
     let source = installation.cluster.source()?;
     backup::is_continued(&Location::open(name, None, false)?, &source).await
 }

@@ -47,7 +47,7 @@ fn read_validities(path: &Path) -> anyhow::Result<Vec<Validity>> {
     for block in Pem::iter_from_buffer(&std::fs::read(path)?) {
         let block = block?;
         if block.label == "CERTIFICATE" {
-            validities.push(validity(&block.contents)?);
+            validities.push(parse_validity(&block.contents)?);
         }
     }
 
@@ -56,7 +56,7 @@ fn read_validities(path: &Path) -> anyhow::Result<Vec<Validity>> {
 }
 
 /// Returns the validity period of a DER certificate.
-pub(super) fn validity(der: &[u8]) -> anyhow::Result<Validity> {
+pub(super) fn parse_validity(der: &[u8]) -> anyhow::Result<Validity> {
     let (_, parsed) = x509_parser::parse_x509_certificate(der).context("invalid certificate")?;
     let validity = parsed.validity();
     Ok(Validity {

@@ -9,7 +9,8 @@ use super::ClientConfig;
 use super::nodes::Nodes;
 use super::report::{Check, Finding};
 
-pub(super) async fn policy(
+/// Checks that a client's policy accepts the ledger, and requires a majority of the nodes.
+pub(super) async fn check_policy(
     config: &dyn ClientConfig,
     nodes: &Nodes,
 ) -> anyhow::Result<Vec<Finding>> {
@@ -19,6 +20,7 @@ pub(super) async fn policy(
 
     let client = config.client()?;
     if let Err(error) = client.checkpoint(None).await {
+        // Only an error that is the fault of a node or of the log counts as a rejection.
         if !matches!(error.fault(), Fault::Endpoint | Fault::Log) {
             return Err(error).context(name);
         }
@@ -46,7 +48,8 @@ pub(super) async fn policy(
     }])
 }
 
-pub(super) async fn key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
+/// Checks that a client has every registered key, and writes with one that is not retired.
+pub(super) async fn check_key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Finding>> {
     let client = config.client()?;
     let name = format!(
         "`{}` (tenant `{}`)",
@@ -72,10 +75,14 @@ pub(super) async fn key_ring(config: &dyn ClientConfig) -> anyhow::Result<Vec<Fi
             Check::KeyRing.unknown(message, "see the finding under `rules`"),
         ]);
     };
-    Ok(vec![compare(&name, client.key_ring(), &register)])
+    Ok(vec![compare_with_register(
+        &name,
+        client.key_ring(),
+        &register,
+    )])
 }
 
-fn compare(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
+fn compare_with_register(name: &str, ring: Option<&KeyRing>, register: &Register) -> Finding {
     let check = Check::KeyRing;
     let keys = register.keys();
     let missing: Vec<_> = keys

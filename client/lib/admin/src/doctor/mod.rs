@@ -65,34 +65,43 @@ pub async fn run(cluster: &Cluster, options: &Options<'_>) -> Report {
         cluster,
         nodes: Nodes::query(cluster).await,
     };
-    Report::new(installation.examine().await, options.skip)
+    Report::new(installation.run_checks().await, options.skip)
 }
 
 impl Installation<'_> {
-    async fn examine(&self) -> Vec<Finding> {
+    async fn run_checks(&self) -> Vec<Finding> {
         let mut findings = self.nodes.findings(self.options.skip);
         if let Some(tls) = &self.cluster.tls {
             findings.extend(certificates::check_files(tls));
         }
 
         let mut checks = vec![
-            self.attempt(Check::Backup, backup::check(self).boxed_local()),
-            self.attempt(Check::Anchor, outside::anchor(self).boxed_local()),
-            self.attempt(Check::Witnesses, outside::witnesses(self).boxed_local()),
+            self.run_check(Check::Backup, backup::check(self).boxed_local()),
+            self.run_check(Check::Anchor, outside::check_anchor(self).boxed_local()),
+            self.run_check(
+                Check::Witnesses,
+                outside::check_witnesses(self).boxed_local(),
+            ),
         ];
         if let Some(location) = &self.options.anchors {
-            checks.push(self.attempt(Check::Anchor, outside::daily(self, location).boxed_local()));
+            checks.push(self.run_check(
+                Check::Anchor,
+                outside::check_daily_anchor(self, location).boxed_local(),
+            ));
         }
 
         for client in &self.options.clients {
             let client = client.as_ref();
-            let policy = clients::policy(client, &self.nodes);
-            checks.push(self.attempt(Check::Policy, policy.boxed_local()));
-            checks.push(self.attempt(Check::KeyRing, clients::key_ring(client).boxed_local()));
+            let policy = clients::check_policy(client, &self.nodes);
+            checks.push(self.run_check(Check::Policy, policy.boxed_local()));
+            checks.push(self.run_check(
+                Check::KeyRing,
+                clients::check_key_ring(client).boxed_local(),
+            ));
         }
 
         for url in self.options.urls {
-            checks.push(self.attempt(Check::Services, services::check(self, url).boxed_local()));
+            checks.push(self.run_check(Check::Services, services::check(self, url).boxed_local()));
         }
 
         findings.extend(join_all(checks).await.into_iter().flatten());
@@ -100,7 +109,7 @@ impl Installation<'_> {
     }
 
     /// Runs a check unless it is skipped. An error or a timeout makes its result unknown.
-    async fn attempt(
+    async fn run_check(
         &self,
         check: Check,
         work: LocalBoxFuture<'_, anyhow::Result<Vec<Finding>>>,

@@ -38,6 +38,7 @@ const ALARM_CHECKS: [Check; 4] = [
 /// The responses of all members.
 pub(super) struct Nodes(Vec<Probe>);
 
+/// The result of asking one node for its status.
 struct Probe {
     address: String,
     /// This machine's time before the request and after the response.
@@ -124,12 +125,12 @@ impl Nodes {
             .flat_map(|probe| probe.findings(skipped))
             .collect();
         if let Some(view) = self.newest_status() {
-            findings.extend([self.membership(view), self.rules(view)]);
+            findings.extend([self.check_membership(view), self.check_rules(view)]);
         }
         findings
     }
 
-    fn membership(&self, view: &GetStatusResponse) -> Finding {
+    fn check_membership(&self, view: &GetStatusResponse) -> Finding {
         let voters = view.members.iter().filter(|member| member.voter).count();
         let responding = self.statuses().count();
         let members = view.members.len();
@@ -152,7 +153,7 @@ impl Nodes {
         }
     }
 
-    fn rules(&self, view: &GetStatusResponse) -> Finding {
+    fn check_rules(&self, view: &GetStatusResponse) -> Finding {
         let versions: BTreeSet<_> = self
             .statuses()
             .map(|status| &*status.software_version)
@@ -204,6 +205,7 @@ impl Probe {
         }
     }
 
+    /// Returns the node's ID, if it responded.
     fn id(&self) -> Option<u64> {
         Some(self.response.as_ref().ok()?.status.node_id)
     }
@@ -262,6 +264,7 @@ fn is_measured(code: AlarmCode) -> bool {
     )
 }
 
+/// Assigns an alarm its check, its severity and its remedy.
 fn rate_alarm(code: AlarmCode, message: String) -> Finding {
     let inspect_disk = "check the disk for other users and for failure";
     match code {

@@ -33,8 +33,8 @@ struct Ledger<'a> {
 }
 
 /// Checks that the anchor stores heads and time stamps.
-pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
-    let ledger = Ledger::open(installation).await?;
+pub(super) async fn check_anchor(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
+    let ledger = Ledger::connect(installation).await?;
     let mut findings = Vec::new();
 
     if let Some(newest) = ledger.client.stored_heads(1).await?.first() {
@@ -75,11 +75,11 @@ pub(super) async fn anchor(installation: &Installation<'_>) -> anyhow::Result<Ve
 }
 
 /// Checks that the newest daily anchor that is due exists, and is of this ledger.
-pub(super) async fn daily(
+pub(super) async fn check_daily_anchor(
     installation: &Installation<'_>,
     location: &str,
 ) -> anyhow::Result<Vec<Finding>> {
-    let ledger = Ledger::open(installation).await?;
+    let ledger = Ledger::connect(installation).await?;
     let storage = Storage::open(location, false)?;
 
     let days = [now().0, now().0.saturating_sub(DAILY_GRACE_US)];
@@ -90,9 +90,10 @@ pub(super) async fn daily(
         };
 
         let object = storage.describe(&name);
-        let newest = ledger.tree();
+        let newest = ledger.checkpoint_head();
         let linked = match Head::parse_prefix(&String::from_utf8_lossy(&note)) {
             Ok(head) => match ledger.client.link_trees(&newest, &head).await {
+                // An outage says nothing about the anchor, so the result is unknown.
                 Err(error) if error.fault() == candor_client::Fault::World => {
                     return Err(error.into());
                 }
@@ -115,8 +116,10 @@ pub(super) async fn daily(
 }
 
 /// Checks that each of the policy's witnesses keeps cosigning, and that enough of them do.
-pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result<Vec<Finding>> {
-    let ledger = Ledger::open(installation).await?;
+pub(super) async fn check_witnesses(
+    installation: &Installation<'_>,
+) -> anyhow::Result<Vec<Finding>> {
+    let ledger = Ledger::connect(installation).await?;
     let heads = ledger.client.stored_heads(HEADS_MAX).await?;
     let policy = ledger.policy;
     if policy.witnesses().is_empty() {
@@ -168,7 +171,8 @@ pub(super) async fn witnesses(installation: &Installation<'_>) -> anyhow::Result
 }
 
 impl<'a> Ledger<'a> {
-    async fn open(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
+    /// Connects under the auditors' policy, and verifies the newest checkpoint.
+    async fn connect(installation: &'a Installation<'_>) -> anyhow::Result<Self> {
         let policy = installation
             .options
             .policy
@@ -190,7 +194,7 @@ impl<'a> Ledger<'a> {
         })
     }
 
-    fn tree(&self) -> Head {
+    fn checkpoint_head(&self) -> Head {
         Head::of(self.checkpoint.checkpoint())
     }
 
@@ -205,8 +209,9 @@ impl<'a> Ledger<'a> {
             && !self.is_overdue(stored.head.size, within).await?)
     }
 
+    /// Returns a finding if an entry has waited longer than `within` for the required witnesses.
     async fn check_quorum(&self, within: Duration) -> anyhow::Result<Option<Finding>> {
-        let tree = self.tree();
+        let tree = self.checkpoint_head();
         let options = AnchorOptions::default();
         let last = tree.size.last().unwrap_or_default();
         let size = self

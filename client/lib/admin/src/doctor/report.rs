@@ -97,6 +97,7 @@ impl Report {
     pub fn new(mut findings: Vec<Finding>, skipped: &[Check]) -> Self {
         findings.retain(|finding| !skipped.contains(&finding.check));
 
+        // Services are checked only if their URLs are given, so they may have no finding.
         for check in Check::ALL {
             if skipped.contains(check) {
                 let status = Status::Skipped;

@@ -40,7 +40,7 @@ pub(super) async fn check(
     if let Some(der) = tls.and_then(TlsInfo::peer_certificate) {
         findings.push(certificates::check_validity(
             &name,
-            certificates::validity(der)?,
+            certificates::parse_validity(der)?,
         ));
     }
 

@@ -59,8 +59,8 @@ impl Change {
             Some(plan) => plan.clone(),
             None => self.first_plan()?,
         };
-        self.check_permanent(&plan)?;
-        self.check_platform(plan.platform)?;
+        self.reject_changes_to_fixed_settings(&plan)?;
+        self.reject_unused_flags(plan.platform)?;
 
         if plan.platform == Platform::Kubernetes {
             self.chart.assign_roles(&mut plan);
@@ -152,7 +152,8 @@ impl Change {
         })
     }
 
-    fn check_permanent(&self, plan: &Plan) -> Result<(), Usage> {
+    /// Refuses another value for a setting that the first run has fixed.
+    fn reject_changes_to_fixed_settings(&self, plan: &Plan) -> Result<(), Usage> {
         let differs = |requested: Option<&String>, current: &String| {
             requested.is_some_and(|value| value != current)
         };
@@ -180,7 +181,7 @@ impl Change {
     }
 
     /// Refuses the flags that would have no effect.
-    fn check_platform(&self, platform: Platform) -> Result<(), Usage> {
+    fn reject_unused_flags(&self, platform: Platform) -> Result<(), Usage> {
         let names_hosts = !self.nodes.is_empty() || self.hosts != HostChanges::default();
         let destinations = [&self.upstream, &self.backup_to, &self.anchors_to];
         let problem = match platform {

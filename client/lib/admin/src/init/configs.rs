@@ -40,6 +40,7 @@ pub(super) fn read_policy(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Op
     Ok(Some(text.to_string()))
 }
 
+/// Writes the operator's and the officer's client configurations, and copies of the CA certificate.
 pub(super) fn write_for_people(
     tree: &mut FileTree<'_>,
     plan: &Plan,
@@ -87,15 +88,16 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     lines.concat()
 }
 
+/// Returns a `node.toml`.
 pub(super) fn node(plan: &Plan, host: &Host, id: u64) -> String {
     // Under Compose the volume may hold keys from a rotation, which only a copying node uses.
     let (folder, copy) = match plan.platform {
         Platform::Systemd => ("/var/lib/candor", false),
         _ => ("/data/node", true),
     };
-    let client = host.listen(CLIENT_PORT);
-    let peer = host.listen(PEER_PORT);
-    let http = host.listen(HTTP_PORT);
+    let client = host.listen_address(CLIENT_PORT);
+    let peer = host.listen_address(PEER_PORT);
+    let http = host.listen_address(HTTP_PORT);
     let advertised_client = host.address(CLIENT_PORT);
     let advertised_peer = host.address(PEER_PORT);
 
@@ -128,9 +130,10 @@ copy = {copy}
     )
 }
 
-pub(super) fn gateway(plan: &Plan, host: &Host, has_key: bool) -> String {
-    let listen = host.listen(GATEWAY_PORT);
-    let routes = gateway_routes(plan, has_key);
+/// Returns a `gateway.toml`.
+pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
+    let listen = host.listen_address(GATEWAY_PORT);
+    let routes = gateway_routes(plan, has_upstream_key);
     format!(
         r#"# `candor gateway example` explains every key.
 listen = "{listen}"
@@ -146,12 +149,12 @@ key = "tls.key"
 }
 
 /// Returns the gateway's `[auth]` and `[[routes]]`.
-pub(super) fn gateway_routes(plan: &Plan, has_key: bool) -> String {
+pub(super) fn gateway_routes(plan: &Plan, has_upstream_key: bool) -> String {
     // The pattern admits later tokens from `candor token create` without a new configuration.
     let callers = plan.applications.iter().map(String::as_str);
     let callers = json!(callers.chain(["app-*"]).collect::<Vec<_>>());
     let upstream = json!(plan.upstream);
-    let key = if has_key {
+    let key = if has_upstream_key {
         "key_file = \"upstream.key\"\n"
     } else {
         ""
@@ -167,11 +170,12 @@ upstream = {upstream}
     )
 }
 
+/// Returns an `anchor.toml`.
 pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
-    let listen = host.listen(ANCHOR_PORT);
-    let index = host.listen(INDEX_PORT);
+    let listen = host.listen_address(ANCHOR_PORT);
+    let index = host.listen_address(INDEX_PORT);
     let name = &host.name;
-    let daily = daily(plan, "/var/lib/candor-anchor/anchors");
+    let daily = daily_section(plan, "/var/lib/candor-anchor/anchors");
     format!(
         r#"# `candor anchor example` shows how to add witnesses and time stamps.
 client = "client.toml"
@@ -195,7 +199,7 @@ key_file = "tls.key"
 }
 
 /// Returns the anchor's `[daily]`.
-pub(super) fn daily(plan: &Plan, default: &str) -> String {
+pub(super) fn daily_section(plan: &Plan, default: &str) -> String {
     let to = json!(plan.anchors_to.as_deref().unwrap_or(default));
     format!("[daily]\nto = {to}\n")
 }
@@ -206,7 +210,7 @@ pub(super) fn environment(plan: &Plan, host: &Host, role: Role) -> Option<String
         Role::Console => Some(format!(
             "OPTIONS=--listen {} --tls-certificate /etc/candor/console/tls.crt \
              --tls-key /etc/candor/console/tls.key\n",
-            host.listen(CONSOLE_PORT)
+            host.listen_address(CONSOLE_PORT)
         )),
         Role::Backup => plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n")),
         Role::Feed => plan

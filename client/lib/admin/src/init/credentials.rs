@@ -59,7 +59,7 @@ pub(super) fn create_keys(
         (CLIENT_CA, CLIENT_CA_KEY, certs::CLIENT_CA_NAME),
     ] {
         if !tree.has(file)? {
-            let key = key_pair(tree, key)?;
+            let key = read_or_create_key(tree, key)?;
             tree.create(file, &certs::ca_params(name)?.self_signed(&key)?.pem())?;
         }
     }
@@ -99,6 +99,7 @@ fn check_keys(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Copies the provider's API key into the deployment, and retires a different earlier one.
 fn store_upstream_key(tree: &mut FileTree<'_>, path: &Path) -> anyhow::Result<()> {
     let key = zeroize::Zeroizing::new(read_text(path)?);
     ensure!(!key.trim().is_empty(), "`{}` is empty", path.display());
@@ -119,7 +120,7 @@ pub(super) fn retire(tree: &mut FileTree<'_>, directory: &str) -> anyhow::Result
         .filter(|(path, _)| Path::new(path).starts_with(directory))
         .flat_map(|(_, hashes)| hashes)
         .collect();
-    let is_other_token = |line: &&str| !hashes.iter().any(|hash| *hash == first_word(line));
+    let is_other_token = |line: &&str| !hashes.iter().any(|hash| *hash == token_hash(line));
 
     let text = tree.text(TOKENS)?;
     let remaining: String = text.split_inclusive('\n').filter(is_other_token).collect();
@@ -157,6 +158,7 @@ pub(super) fn issue_tokens(tree: &mut FileTree<'_>, plan: &Plan) -> anyhow::Resu
     Ok(())
 }
 
+/// Creates a token unless its file exists, and notes its hash in the manifest.
 fn issue_token(
     tree: &mut FileTree<'_>,
     file: &str,
@@ -183,13 +185,14 @@ fn issue_token(
         tree.create(file, &format!("{token}\n"))?;
     }
 
-    let hash = first_word(&line(tree.text(file)?.trim())).to_owned();
+    let hash = token_hash(&line(tree.text(file)?.trim())).to_owned();
     let hashes = tree.written.tokens.entry(file.to_owned()).or_default();
     hashes.insert(hash);
     Ok(())
 }
 
-fn first_word(line: &str) -> &str {
+/// Returns the hash with which a line of the token file starts.
+fn token_hash(line: &str) -> &str {
     line.split_ascii_whitespace().next().unwrap_or_default()
 }
 
@@ -224,15 +227,18 @@ pub(super) fn issue_certificates(
 
         let hint = "new certificates need the CA's key: bring it back, and run `candor init` again";
         let authority = certs::load_ca(&tree.path(CA)).context(hint)?;
-        let key = key_pair(tree, &key)?;
-        tree.put(&certificate, sign(&authority, &key, &names, role)?)?;
+        let key = read_or_create_key(tree, &key)?;
+        tree.put(
+            &certificate,
+            sign_certificate(&authority, &key, &names, role)?,
+        )?;
         tree.written.certificates.insert(certificate, names);
     }
     Ok(())
 }
 
 /// Reads a TLS key, which is created if it is missing.
-fn key_pair(tree: &mut FileTree<'_>, name: &str) -> anyhow::Result<KeyPair> {
+fn read_or_create_key(tree: &mut FileTree<'_>, name: &str) -> anyhow::Result<KeyPair> {
     if !tree.has(name)? {
         tree.create(name, &KeyPair::generate()?.serialize_pem())?;
     }
@@ -255,7 +261,7 @@ fn certificate_names(plan: &Plan, host: &Host, role: Role) -> Vec<String> {
     names
 }
 
-fn sign(
+fn sign_certificate(
     authority: &Authority,
     key: &KeyPair,
     names: &[String],

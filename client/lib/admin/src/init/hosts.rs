@@ -27,6 +27,7 @@ pub(super) fn write(
 ) -> anyhow::Result<()> {
     let has_units = plan.platform == Platform::Systemd;
     for (host, role) in plan.processes() {
+        // Only a node has no token.
         match role.grant(plan) {
             Some(grant) => write_client(tree, plan, host, role, grant.tenant, policy)?,
             None => write_node(tree, plan, host)?,
@@ -54,6 +55,7 @@ fn write_node(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Resu
     tree.copy(CLIENT_CA, &file("tls/client-ca.crt"))
 }
 
+/// Writes the files with which a service connects to the nodes.
 fn write_client(
     tree: &mut FileTree<'_>,
     plan: &Plan,

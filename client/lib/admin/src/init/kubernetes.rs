@@ -13,14 +13,14 @@ pub(super) fn write(
     plan: &Plan,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
-    let has_key = tree.has(UPSTREAM_KEY)?;
+    let has_upstream_key = tree.has(UPSTREAM_KEY)?;
     let list = |items| json!({ "apiVersion": "v1", "kind": "List", "items": items });
 
     for (name, document) in [
-        ("secrets", list(secrets(tree, plan, has_key)?)),
+        ("secrets", list(secrets(tree, plan, has_upstream_key)?)),
         // A file of their own, because cert-manager can take its place.
-        ("certificates", list(certificates(tree, plan)?)),
-        ("values", values(plan, policy, has_key)),
+        ("certificates", list(certificate_secrets(tree, plan)?)),
+        ("values", chart_values(plan, policy, has_upstream_key)),
     ] {
         let text = serde_json::to_string_pretty(&document)? + "\n";
         tree.put(&format!("kubernetes/{name}.json"), text)?;
@@ -28,7 +28,8 @@ pub(super) fn write(
     Ok(())
 }
 
-fn secrets(tree: &FileTree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Vec<Value>> {
+/// Returns the Secrets with the keys and tokens.
+fn secrets(tree: &FileTree<'_>, plan: &Plan, has_upstream_key: bool) -> anyhow::Result<Vec<Value>> {
     let mut items = Vec::new();
     for (suffix, key, file) in [
         ("log-key", "log.key", LOG_KEY),
@@ -43,7 +44,7 @@ fn secrets(tree: &FileTree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Ve
     for (host, role) in plan.processes().filter(|(_, role)| *role != Role::Node) {
         let token = host.file(role, "token");
         let mut files = vec![("token", token.as_str())];
-        if role == Role::Gateway && has_key {
+        if role == Role::Gateway && has_upstream_key {
             files.push(("upstream.key", UPSTREAM_KEY));
         }
         items.push(secret(tree, plan, role.name(), &files)?);
@@ -51,7 +52,7 @@ fn secrets(tree: &FileTree<'_>, plan: &Plan, has_key: bool) -> anyhow::Result<Ve
     Ok(items)
 }
 
-fn certificates(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
+fn certificate_secrets(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> {
     let mut items = vec![secret(tree, plan, "tls", &[("ca.crt", CA)])?];
     for (host, role) in plan
         .processes()
@@ -68,6 +69,7 @@ fn certificates(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Vec<Value>> 
     Ok(items)
 }
 
+/// Returns a Secret. `files` pairs each of its keys with the file that has the value.
 fn secret(
     tree: &FileTree<'_>,
     plan: &Plan,
@@ -84,7 +86,7 @@ fn secret(
     Ok(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data }))
 }
 
-fn values(plan: &Plan, policy: Option<&str>, has_key: bool) -> Value {
+fn chart_values(plan: &Plan, policy: Option<&str>, has_upstream_key: bool) -> Value {
     let name = |suffix| secret_name(plan, suffix);
     // The clients of the cluster cannot start before there is a policy.
     let enabled = policy.is_some();
@@ -102,12 +104,12 @@ fn values(plan: &Plan, policy: Option<&str>, has_key: bool) -> Value {
         "permanentFields": plan.permanent_fields,
         "gateway": {
             "enabled": enabled, "secret": name("gateway"),
-            "config": configs::gateway_routes(plan, has_key),
+            "config": configs::gateway_routes(plan, has_upstream_key),
         },
         "console": { "enabled": enabled, "secret": name("console") },
         "anchor": {
             "enabled": enabled, "secret": name("anchor"),
-            "config": configs::daily(plan, "/data/anchors"),
+            "config": configs::daily_section(plan, "/data/anchors"),
         },
         "backup": {
             "enabled": enabled, "secret": name("backup"),

@@ -73,7 +73,7 @@ pub fn run<T>(
 
     // From here on, a run without arguments finishes an interrupted one.
     plan.save(&tree)?;
-    let write_result = write(&mut tree, &plan, policy.as_deref(), options.renew);
+    let write_result = write_deployment(&mut tree, &plan, policy.as_deref(), options.renew);
     plan.save(&tree)?;
     write_result?;
 
@@ -91,7 +91,7 @@ pub fn run<T>(
     Ok(reported)
 }
 
-fn write(
+fn write_deployment(
     tree: &mut FileTree<'_>,
     plan: &Plan,
     policy: Option<&str>,

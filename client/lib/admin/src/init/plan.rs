@@ -193,7 +193,7 @@ impl Host {
     }
 
     /// Returns the socket address on which a process of the host accepts connections.
-    pub(super) fn listen(&self, port: u16) -> String {
+    pub(super) fn listen_address(&self, port: u16) -> String {
         let is_v6 = self.name.contains(':');
         format!("{}:{port}", if is_v6 { "[::]" } else { "0.0.0.0" })
     }

@@ -157,6 +157,7 @@ impl Report<'_> {
             ));
         }
 
+        // If no earlier node is left at all, `next_steps` says so.
         if self.has_policy && (1..=plan.leaving.len()).contains(&self.existing_node_count()) {
             warnings.push(format!(
                 "without the nodes that leave, the cluster has no majority: if they are lost, see {RECOVERY}"

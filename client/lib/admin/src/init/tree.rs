@@ -205,6 +205,7 @@ impl<'a> FileTree<'a> {
         Ok(path)
     }
 
+    /// Returns this run's directory in `retired/`, which has the first free number.
     fn retired_directory(&self) -> anyhow::Result<String> {
         if let Some(directory) = &self.retired {
             return Ok(directory.clone());
@@ -217,6 +218,7 @@ impl<'a> FileTree<'a> {
         Ok(format!("retired/{number}"))
     }
 
+    /// Returns `None` if the file does not exist.
     fn file_digest(&self, name: &str) -> anyhow::Result<Option<String>> {
         match fs::read(self.path(name)).map(Zeroizing::new) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
