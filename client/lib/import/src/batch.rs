@@ -52,7 +52,7 @@ pub(crate) struct RowSource {
     /// Whether the record has lost contents that were erased.
     pub(crate) is_redacted: bool,
     /// Whether an attempt to add the record has an unknown outcome.
-    pub(crate) may_be_added: bool,
+    pub(crate) may_have_been_added: bool,
 }
 
 /// Groups records into batches. Its methods return `Break` once the receiver is gone.
@@ -63,17 +63,17 @@ struct Batcher<'s> {
 }
 
 /// Starts a pass over all files. The thread ends with the last batch, or when the receiver is dropped.
-pub(crate) fn start(
+pub(crate) fn start_reading(
     inputs: &Arc<[Input]>,
 ) -> (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>) {
     let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
     let inputs = Arc::clone(inputs);
-    let reader = tokio::task::spawn_blocking(move || read(&inputs, &sender));
+    let reader = tokio::task::spawn_blocking(move || read_into_batches(&inputs, &sender));
     (batches, reader)
 }
 
 /// Blocks while the channel is full, so only a few batches are in memory.
-fn read(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
+fn read_into_batches(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
     let mut batcher = Batcher {
         sender,
         batch: Batch::default(),
@@ -108,12 +108,12 @@ impl Batcher<'_> {
                 position,
                 row: row.take(),
                 is_redacted: false,
-                may_be_added: false,
+                may_have_been_added: false,
             };
             if record.kind == "model" {
                 self.model_events.push(record, source);
             } else {
-                self.add(record, source)?;
+                self.add_record(record, source)?;
             }
         }
 
@@ -123,13 +123,14 @@ impl Batcher<'_> {
             self.flush_model_events()?;
         }
 
+        // Rows without a record also fill a batch, since their counts and errors travel with it.
         if usize::try_from(self.batch.stats.rows).is_ok_and(|rows| rows < BATCH_RECORDS) {
             return ControlFlow::Continue(());
         }
         self.send()
     }
 
-    fn add(&mut self, record: NewRecord, source: RowSource) -> ControlFlow<()> {
+    fn add_record(&mut self, record: NewRecord, source: RowSource) -> ControlFlow<()> {
         let bytes = self.batch.bytes + row_bytes(&record, &source);
         if self.batch.records.len() >= BATCH_RECORDS || bytes > BATCH_BYTES {
             self.send()?;
@@ -138,6 +139,7 @@ impl Batcher<'_> {
         ControlFlow::Continue(())
     }
 
+    /// Batches the model events that were held back, in the order in which they occurred.
     fn flush_model_events(&mut self) -> ControlFlow<()> {
         let events = mem::take(&mut self.model_events);
         let mut events: Vec<_> = events.records.into_iter().zip(events.sources).collect();
@@ -147,7 +149,7 @@ impl Batcher<'_> {
 
         events
             .into_iter()
-            .try_for_each(|(record, source)| self.add(record, source))
+            .try_for_each(|(record, source)| self.add_record(record, source))
     }
 
     fn send(&mut self) -> ControlFlow<()> {
@@ -197,6 +199,7 @@ impl Batch {
     }
 }
 
+/// Estimates a record's size from its contents and its row's JSON.
 fn row_bytes(record: &NewRecord, source: &RowSource) -> usize {
     let contents = record.contents.iter().map(|content| content.value.len());
     let json = source.row.as_ref().and_then(|row| row.json.as_ref());

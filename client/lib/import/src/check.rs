@@ -36,7 +36,7 @@ pub(crate) enum Disposition {
     Add,
     /// It is in the ledger at this entry, or about to be.
     Present(Option<Seq>),
-    /// With the description for the user.
+    /// It differs from the record of the same decision, as the text describes.
     Changed(String),
     Conflict(Conflict),
     /// It is the review or the outcome of a row that is not imported.
@@ -46,7 +46,7 @@ pub(crate) enum Disposition {
 /// The use of a row's id for another decision.
 pub(crate) struct Conflict {
     pub(crate) problem: String,
-    /// Otherwise that decision is an earlier row of the import.
+    /// Whether that decision is in the ledger. Otherwise it is an earlier row of the import.
     pub(crate) is_with_ledger: bool,
 }
 
@@ -82,22 +82,23 @@ impl Checker {
     ) -> Result<Vec<Disposition>, Error> {
         let rows = || batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
-        let events: Vec<_> = rows()
+        let legacy_events: Vec<_> = rows()
             .filter(|(record, _)| is_about_a_model(record))
-            .filter_map(|(_, source)| self.as_released(source))
+            .filter_map(|(_, source)| self.legacy_record(source))
             .collect();
-        let all: Vec<_> = batch.records.iter().chain(&events).collect();
+        let all: Vec<_> = batch.records.iter().chain(&legacy_events).collect();
         self.ledger.load(&all).await?;
 
         let dispositions = rows().map(|(record, source)| {
             let number = source.position.file;
             let file = ImportedFile::new(number, first_entries.get(&number).copied());
-            self.disposition(record, source, file)
+            self.decide(record, source, file)
         });
         Ok(dispositions.collect())
     }
 
-    fn disposition(
+    /// Decides what becomes of a record. One that is to be added counts as present for later rows.
+    fn decide(
         &mut self,
         record: &NewRecord,
         source: &RowSource,
@@ -112,7 +113,7 @@ impl Checker {
         if is_present {
             return Disposition::Present(entry);
         }
-        if self.has_earlier_form(record, source, file) {
+        if self.was_imported_by_earlier_release(record, source, file) {
             return Disposition::Present(None);
         }
         if self.withheld == Some(source.position) {
@@ -144,7 +145,7 @@ impl Checker {
     }
 
     /// Returns whether an earlier release has imported the row, which it read in its own way.
-    fn has_earlier_form(
+    fn was_imported_by_earlier_release(
         &mut self,
         record: &NewRecord,
         source: &RowSource,
@@ -170,15 +171,15 @@ impl Checker {
             return true;
         }
 
-        let released = self.as_released(source);
-        if let Some(released) = &released {
-            let (is_present, _) = self.ledger.find(released, file);
+        let legacy_record = self.legacy_record(source);
+        if let Some(legacy_record) = &legacy_record {
+            let (is_present, _) = self.ledger.find(legacy_record, file);
             if is_present {
                 return true;
             }
         }
 
-        for candidate in std::iter::once(record).chain(&released) {
+        for candidate in std::iter::once(record).chain(&legacy_record) {
             for fields in &legacy::imported_fields(row, input.layout.separator, &candidate.kind) {
                 if self.ledger.find_fields(candidate, fields, file) {
                     return true;
@@ -189,7 +190,7 @@ impl Checker {
     }
 
     /// Returns the record that release 0.1.0 made of the row.
-    fn as_released(&self, source: &RowSource) -> Option<NewRecord> {
+    fn legacy_record(&self, source: &RowSource) -> Option<NewRecord> {
         let columns = source.row.as_ref()?.columns.clone().ok()?;
         let mapper = &self.inputs.get(source.position.file)?.mapper;
         NewRecord::imported(&mapper.map_as_released(columns)?).ok()

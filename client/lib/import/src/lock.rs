@@ -94,7 +94,7 @@ impl ImportLock {
     ///
     /// # Errors
     /// The reason why the last attempt to get it failed. The attempts go on.
-    pub(crate) async fn lease(&self) -> Result<Lease, Error> {
+    pub(crate) async fn wait_for_lease(&self) -> Result<Lease, Error> {
         let mut status = self.status.clone();
         loop {
             if let Some(lease) = status.borrow_and_update().clone()?
@@ -117,9 +117,10 @@ impl ImportLock {
             let _ = task.await;
         }
 
+        // The lease is given up by renewing it for a millisecond.
         match self
             .holder
-            .set(Duration::from_millis(1), WaitFor::Sealed)
+            .write_lease(Duration::from_millis(1), WaitFor::Sealed)
             .await
         {
             // Another import has taken over. The conflict is an entry too, and is sealed.
@@ -130,6 +131,7 @@ impl ImportLock {
 }
 
 impl Holder {
+    /// Takes and renews the lease until `stopped` resolves, and publishes each result in `status`.
     async fn keep_renewing(
         self,
         status: watch::Sender<Status>,
@@ -171,7 +173,7 @@ impl Holder {
     }
 
     async fn renew(&self, sent_at: Instant) -> Status {
-        let attested = match self.set(TTL, WaitFor::Committed).await {
+        let attested = match self.write_lease(TTL, WaitFor::Committed).await {
             Err(Error::Conflict { .. }) => return Ok(None),
             attested => attested?,
         };
@@ -184,7 +186,9 @@ impl Holder {
         }))
     }
 
-    async fn set(&self, ttl: Duration, wait_for: WaitFor) -> Result<Attested, Error> {
+    /// Caches this holder's name for `ttl`. It fails with a conflict if another import has the
+    /// lease.
+    async fn write_lease(&self, ttl: Duration, wait_for: WaitFor) -> Result<Attested, Error> {
         let request = r#"{"model": "candor-import-lock", "prompt": ""}"#;
         let fields = FieldsWithParameters::of_request(request, "1", HARDWARE_UNDISCLOSED)?;
         let options = SetOptions {

@@ -32,7 +32,7 @@ pub(crate) async fn run(
     summary: &mut Summary,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
-    let (mut batches, reader) = batch::start(inputs);
+    let (mut batches, reader) = batch::start_reading(inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
     let none_added = BTreeMap::new();
@@ -42,7 +42,7 @@ pub(crate) async fn run(
         let dispositions = loop {
             match checker.check(&batch, &none_added).await {
                 Ok(dispositions) => break dispositions,
-                Err(error) => retries.pause(error).await?,
+                Err(error) => retries.pause_or_give_up(error).await?,
             }
         };
         retries.record_progress();
@@ -85,6 +85,7 @@ impl FileStatus {
         }
     }
 
+    /// Returns the choice that the user must make if any of the file's ids are in use.
     fn conflict_question(&self, summary: &Summary, file_count: usize) -> Option<Ambiguity> {
         let (position, conflict) = self.first_conflict.as_ref()?;
         let more = match self.conflicts - 1 {

@@ -75,7 +75,7 @@ pub fn dry_run(
                 }
                 summary.add_notes(mapped.notes);
                 for record in mapped.records {
-                    preview.add(record)?;
+                    preview.sample_and_validate(record)?;
                     summary.added += 1;
                 }
                 Ok(())
@@ -94,7 +94,8 @@ pub fn dry_run(
 }
 
 impl Preview {
-    fn add(&mut self, mut record: MappedRecord) -> Result<(), String> {
+    /// Takes samples of a record's columns, and fails if the record is invalid.
+    fn sample_and_validate(&mut self, mut record: MappedRecord) -> Result<(), String> {
         let new_record = NewRecord::imported(&record).map_err(|error| error.to_string())?;
         record.normalise();
         self.policy.apply(&record.kind, &mut record.fields);
@@ -153,6 +154,7 @@ impl Preview {
                     (storage, _) => (storage, value),
                 }
             }
+            // The kind and the decision ID are stored in the entry, outside the record's fields.
             (None, None) if field == "kind" => (Storage::Permanent, record.kind.as_str().into()),
             (None, None) => (Storage::Permanent, record.subject.to_string().into()),
         }

@@ -47,7 +47,7 @@ impl Retries {
     ///
     /// # Errors
     /// The same error, if the import should stop.
-    pub(crate) async fn pause(&mut self, error: Error) -> Result<(), Error> {
+    pub(crate) async fn pause_or_give_up(&mut self, error: Error) -> Result<(), Error> {
         let Some(reason) = self.reason_to_wait(&error, Instant::now()) else {
             return Err(error);
         };
@@ -62,6 +62,8 @@ impl Retries {
         Ok(())
     }
 
+    /// Returns the notice for the user, or `None` if the import should stop. It also tracks the
+    /// outage.
     fn reason_to_wait(&mut self, error: &Error, now: Instant) -> Option<&'static str> {
         if error.error_code() == Some(ErrorCode::SubjectLimit) {
             self.outage_since = None;

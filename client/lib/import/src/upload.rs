@@ -74,10 +74,10 @@ pub async fn upload(
     let mut summary = Summary::new(&inputs, reporter);
     summary.rejects_changes = choices.on_change == OnChange::Reject;
 
-    let version = loop {
-        match lock.lease().await {
+    let lease_version = loop {
+        match lock.wait_for_lease().await {
             Ok(lease) => break lease.version,
-            Err(error) => retries.pause(error).await?,
+            Err(error) => retries.pause_or_give_up(error).await?,
         }
     };
     retries.record_progress();
@@ -98,13 +98,13 @@ pub async fn upload(
         return outcome.map(|()| summary);
     }
 
-    let (unread, reader) = batch::start(&inputs);
+    let (unread, reader) = batch::start_reading(&inputs);
     let upload = Upload {
         client,
         inputs,
         choices,
         lock,
-        preflight_checker: Some((version, checker)),
+        preflight_checker: Some((lease_version, checker)),
         unread,
         postponed: BTreeMap::new(),
         retries,
@@ -129,7 +129,7 @@ impl Upload<'_> {
 
         while let Err(error) = self.lock.release().await {
             self.retries
-                .pause(error)
+                .pause_or_give_up(error)
                 .await
                 .context("the records are committed, but not sealed yet")?;
         }
@@ -140,7 +140,7 @@ impl Upload<'_> {
         loop {
             match self.add_under_one_lease().await {
                 Ok(()) => return Ok(()),
-                Err(Interruption::Failed(error)) => self.retries.pause(error).await?,
+                Err(Interruption::Failed(error)) => self.retries.pause_or_give_up(error).await?,
                 Err(Interruption::LockLost) => self.reporter.notice(
                     "the import's lock had expired: looking again for records that are present",
                 ),
@@ -166,8 +166,9 @@ impl Upload<'_> {
         anyhow::Error::from(error).context(context)
     }
 
+    /// Checks and writes batches until all are added, a request fails, or the lease is lost.
     async fn add_under_one_lease(&mut self) -> Result<(), Interruption> {
-        let version = self.lock.lease().await?.version;
+        let version = self.lock.wait_for_lease().await?.version;
         let mut checker = match self.preflight_checker.take() {
             Some((checked_version, checker)) if checked_version == version => checker,
             _ => Checker::new(self.client, &self.inputs, self.choices),
@@ -175,7 +176,9 @@ impl Upload<'_> {
 
         let mut write = None;
         while let Some(mut batch) = self.next_batch().await {
-            let check_result = self.check(&mut batch, &mut checker, &mut write).await;
+            let check_result = self
+                .retain_new_records(&mut batch, &mut checker, &mut write)
+                .await;
             let prepared = self.client.prepare_records(mem::take(&mut batch.records));
 
             let ready = async {
@@ -183,7 +186,7 @@ impl Upload<'_> {
                 self.finish_write(write.take()).await?;
                 check_result?;
 
-                let lease = self.lock.lease().await?;
+                let lease = self.lock.wait_for_lease().await?;
                 if lease.version != version {
                     return Err(Interruption::LockLost);
                 }
@@ -201,6 +204,7 @@ impl Upload<'_> {
         Ok(self.finish_write(write).await?)
     }
 
+    /// Returns the first postponed batch, or else reads a new one and counts its rows.
     async fn next_batch(&mut self) -> Option<Batch> {
         if let Some((_, batch)) = self.postponed.pop_first() {
             return Some(batch);
@@ -218,7 +222,7 @@ impl Upload<'_> {
     }
 
     /// Leaves in the batch only what is to be added.
-    async fn check(
+    async fn retain_new_records(
         &mut self,
         batch: &mut Batch,
         checker: &mut Checker,
@@ -244,7 +248,8 @@ impl Upload<'_> {
                     batch.push(record, source);
                     continue;
                 }
-                Disposition::Present(entry) if source.may_be_added => {
+                // An earlier attempt of this import has added it after all.
+                Disposition::Present(entry) if source.may_have_been_added => {
                     self.summary
                         .count_added(position, entry, source.is_redacted);
                 }
@@ -314,8 +319,8 @@ impl Upload<'_> {
                     self.summary.reject(source.position, error.to_string());
                 }
                 Err(error) => {
-                    source.may_be_added = matches!(error, Error::OutcomeUnknown { .. });
-                    has_unknown_outcome |= source.may_be_added;
+                    source.may_have_been_added = matches!(error, Error::OutcomeUnknown { .. });
+                    has_unknown_outcome |= source.may_have_been_added;
                     failed.push(record, source);
                     first_error.get_or_insert(error);
                     continue;
