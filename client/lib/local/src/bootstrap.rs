@@ -47,7 +47,7 @@ pub(crate) async fn bootstrap_with_rules(
         members.push(member_from_identity(operator.identity().await?)?);
     }
 
-    let genesis = genesis(&members, keys, cluster_id, former, rules)?;
+    let genesis = encode_genesis(&members, keys, cluster_id, former, rules)?;
     let mut genesis_digest = String::new();
     for operator in operators {
         genesis_digest = operator
@@ -83,7 +83,7 @@ pub fn member_from_identity(identity: GetIdentityResponse) -> anyhow::Result<Nod
     Ok(node)
 }
 
-fn genesis(
+fn encode_genesis(
     members: &[Node],
     keys: &KeySet,
     cluster_id: ClusterId,

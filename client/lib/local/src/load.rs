@@ -155,7 +155,7 @@ impl<W: Workload> Load<W> {
             let progress = Arc::clone(&load.progress);
             let stop = load.workers.stop();
             let client = client.clone();
-            let work = async move { progress.work(&client, worker, &stop).await };
+            let work = async move { progress.run_worker(&client, worker, &stop).await };
             load.workers.spawn(work);
         }
         load
@@ -215,7 +215,8 @@ impl<W: Workload> Load<W> {
 }
 
 impl<W: Workload> Progress<W> {
-    async fn work(
+    /// Repeats the workload until the stop signal, and returns the worker's responses.
+    async fn run_worker(
         &self,
         client: &Client,
         worker: u64,

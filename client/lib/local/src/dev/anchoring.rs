@@ -31,7 +31,7 @@ pub(super) const WATCHER_TOKEN: &str = "watcher.token";
 
 /// The anchor's configuration and the watcher's process.
 pub(super) struct Anchoring {
-    anchor: PathBuf,
+    config_file: PathBuf,
     watcher: Process<Watcher>,
 }
 
@@ -67,12 +67,12 @@ impl Anchoring {
         let watcher_address = address(WATCHER_PORT_OFFSET);
         let index_address = address(INDEX_PORT_OFFSET);
 
-        let anchor = folder.path("anchor.toml");
-        if !anchor.exists() {
+        let config_file = folder.path("anchor.toml");
+        if !config_file.exists() {
             let checker = write_witnessed_policy(folder, cluster, auditor).await?;
             write_client_configs(folder, &index_address)?;
             fs::write(
-                &anchor,
+                &config_file,
                 anchor_config(&watcher_address, &checker, &index_address),
             )?;
         }
@@ -84,7 +84,10 @@ impl Anchoring {
             address: watcher_address,
         };
         let watcher = Process::new(watcher, cluster.root());
-        Ok(Self { anchor, watcher })
+        Ok(Self {
+            config_file,
+            watcher,
+        })
     }
 
     /// Runs both until the future is dropped. The cluster serves without them, so a failure of the
@@ -96,8 +99,13 @@ impl Anchoring {
         self.watcher.spawn()?;
 
         let anchor = async {
-            if let Err(failure) =
-                candor_services::anchor::run_file(&self.anchor, false, std::future::pending()).await
+            let run_once = false;
+            if let Err(failure) = candor_services::anchor::run_file(
+                &self.config_file,
+                run_once,
+                std::future::pending(),
+            )
+            .await
             {
                 reporter.problem(&failure.context("the anchor stopped"));
             }

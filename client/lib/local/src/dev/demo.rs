@@ -100,7 +100,7 @@ impl Demo<'_> {
 
         let victim = self.cluster.leader().await?;
         let term = self.cluster.status(victim).await?.term;
-        let killed = Instant::now();
+        let killed_at = Instant::now();
         self.cluster.kill(victim)?;
         load.wait_for(LOAD_AFTER).await?;
 
@@ -113,7 +113,7 @@ impl Demo<'_> {
         ))?;
         self.report_line(format!(
             "  failover   longest gap between acknowledgements {}; node {leader} is the leader in term {new_term}",
-            HumanDuration(load::longest_pause(&acks, killed))
+            HumanDuration(load::longest_pause(&acks, killed_at))
         ))?;
 
         let restart_time = self.cluster.start(victim).await.map_err(with_log_tail)?;
@@ -228,7 +228,7 @@ impl Demo<'_> {
     pub(crate) async fn rewrite(&mut self) -> anyhow::Result<()> {
         // An outcome, because a decision without an approval would be a violation in the console.
         let fields = r#"{"action": "declined"}"#;
-        let record = NewRecord::new(loan(), "outcome", "candor.outcome/1", fields)?;
+        let record = NewRecord::new(loan_subject(), "outcome", "candor.outcome/1", fields)?;
         let recorded = self
             .client()?
             .add_record(record, ChangeOptions::default())
@@ -264,7 +264,7 @@ impl Demo<'_> {
         let mut watch_genuine = [watch.as_slice(), &["--token-file", &token]].concat();
         watch_genuine.extend(nodes.iter().map(String::as_str));
         let run = self
-            .audit(&watch_genuine, 0, "the watcher rejected the genuine ledger")
+            .audit_expecting_status(&watch_genuine, 0, "the watcher rejected the genuine ledger")
             .await?;
         self.report_line(format!(
             "  watcher    {}",
@@ -273,7 +273,7 @@ impl Demo<'_> {
 
         let audit = ["ledger", &forged, "--trust", &policy];
         let run = self
-            .audit(&audit, 0, "the forgery is not valid by itself")
+            .audit_expecting_status(&audit, 0, "the forgery is not valid by itself")
             .await?;
         self.report_run(&run)?;
         self.report_line(
@@ -282,7 +282,7 @@ impl Demo<'_> {
 
         let watch_forged = [watch.as_slice(), &[&forged]].concat();
         let run = self
-            .audit(&watch_forged, 1, "the watcher missed it")
+            .audit_expecting_status(&watch_forged, 1, "the watcher missed it")
             .await?;
         self.report_run(&run)?;
         let finding = run.line_with("misbehaviour").unwrap_or_default();
@@ -299,13 +299,13 @@ impl Demo<'_> {
             &policy,
         ];
         let run = self
-            .audit(&check, 1, "the watcher's file proves nothing")
+            .audit_expecting_status(&check, 1, "the watcher's file proves nothing")
             .await?;
         self.report_run(&run)
     }
 
     /// Runs the auditor, and fails with `problem` unless it exits with `status`.
-    async fn audit(
+    async fn audit_expecting_status(
         &self,
         arguments: &[&str],
         status: i32,
@@ -367,7 +367,7 @@ impl Demo<'_> {
                 Ok(size) => return self.report_comparison(label, &position, nodes, size),
                 Err(difference) => {
                     let now = self.settle().await?;
-                    position = after_difference(&difference, &position, now)?;
+                    position = require_growth(&difference, &position, now)?;
                 }
             }
         }
@@ -480,7 +480,7 @@ impl Demo<'_> {
 }
 
 /// Returns the subject of the record that step 5 rewrites.
-pub(super) fn loan() -> Subject {
+pub(super) fn loan_subject() -> Subject {
     Subject::Decision("demo-loan".to_owned())
 }
 
@@ -509,7 +509,7 @@ impl fmt::Display for LogPosition {
 
 /// Accepts a difference between the nodes' directories only if the ledger grew during the
 /// comparison. Settling itself advances the log index but adds no entry.
-fn after_difference(
+fn require_growth(
     difference: &anyhow::Error,
     before: &LogPosition,
     now: LogPosition,
@@ -549,14 +549,11 @@ mod tests {
         let position = |index, size| LogPosition { index, size };
         let before = position(90, 42);
         let grown = position(93, 43);
-        assert_eq!(
-            after_difference(&difference, &before, grown).unwrap(),
-            grown
-        );
+        assert_eq!(require_growth(&difference, &before, grown).unwrap(), grown);
 
         // Settling again advances the log index, and an election may advance it further.
         for unchanged in [position(91, 42), position(95, 42)] {
-            let error = after_difference(&difference, &before, unchanged).unwrap_err();
+            let error = require_growth(&difference, &before, unchanged).unwrap_err();
             let text = error.to_string();
             for word in [
                 "0000000000000042",

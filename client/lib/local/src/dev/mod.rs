@@ -168,6 +168,8 @@ impl<'a> Dev<'a> {
         outcome
     }
 
+    /// Starts the nodes, initializes a new cluster, and runs the demo and the sample data if
+    /// requested.
     async fn start(&mut self) -> anyhow::Result<()> {
         self.cluster.start_all().await.map_err(with_log_tail)?;
         if !self.folder.is_initialized() {
@@ -183,7 +185,7 @@ impl<'a> Dev<'a> {
         // A reopened cluster must elect a leader first.
         self.cluster.leader().await?;
         if self.options.demo {
-            self.demo().await?;
+            self.run_demo().await?;
         }
         if self.options.sample_data {
             sample::load(&self.folder, &self.cluster, self.reporter)
@@ -193,7 +195,7 @@ impl<'a> Dev<'a> {
         Ok(())
     }
 
-    async fn demo(&mut self) -> anyhow::Result<()> {
+    async fn run_demo(&mut self) -> anyhow::Result<()> {
         let mut demo = demo::Demo {
             folder: &self.folder,
             cluster: &mut self.cluster,
@@ -214,6 +216,7 @@ impl<'a> Dev<'a> {
         self.reporter.result(&summary)
     }
 
+    /// Runs the requested services beside the nodes, until `stop` completes or one of them ends.
     async fn serve(&mut self, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
         let options = self.options;
         let folder = &self.folder;
@@ -257,6 +260,7 @@ impl<'a> Dev<'a> {
             "serving; press Ctrl-C to stop. Nodes that exit are restarted; try: kill -9 $(cat {})",
             folder.path("node-1.pid").display()
         ));
+        // The first two end only with an error, so their `match` has no arms.
         tokio::select! {
             error = supervise_all(&mut self.cluster, reporter) => match error? {},
             error = anchoring => match error? {},

@@ -13,7 +13,8 @@ use super::Reporter;
 pub(super) fn current() -> anyhow::Result<(PathBuf, Vec<String>)> {
     let program = current_exe()?;
     let canonical = |file: &Path| file.canonicalize().ok();
-    let is_on_path = on_path("candor").is_some_and(|file| canonical(&file) == canonical(&program));
+    let is_on_path =
+        find_on_path("candor").is_some_and(|file| canonical(&file) == canonical(&program));
     let name = if is_on_path {
         "candor".to_owned()
     } else {
@@ -32,7 +33,7 @@ pub(super) fn find(name: &str, reporter: &dyn Reporter) -> anyhow::Result<PathBu
         return Ok(sibling);
     }
 
-    if let Some(program) = on_path(name) {
+    if let Some(program) = find_on_path(name) {
         return Ok(program);
     }
     if sibling.is_file() {
@@ -50,7 +51,7 @@ fn current_exe() -> anyhow::Result<PathBuf> {
     std::env::current_exe().context("cannot find the path of the current executable")
 }
 
-fn on_path(name: &str) -> Option<PathBuf> {
+fn find_on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
         .filter_map(|folder| std::path::absolute(folder.join(name)).ok())

@@ -46,6 +46,7 @@ pub(super) fn forge(
     bail!("entry {seq} is not sealed on node 1")
 }
 
+/// Sets a field of a record, and recomputes the request digest that covers it.
 fn change_record(entry: &mut Entry, field: &str, value: &str) -> anyhow::Result<()> {
     let (Body::RecordAdd(body), Some(request_id)) = (&mut entry.body, entry.request_id) else {
         bail!("entry {} is not a record", entry.seq);
@@ -120,6 +121,7 @@ fn copy_checkpoints(ledger: &Path, changed: Seq, to: &Path) -> anyhow::Result<()
     Ok(())
 }
 
+/// Signs a checkpoint for the forged seal, with the log keys and every node's cosigner key.
 fn write_checkpoint(
     cluster: &Cluster,
     seal: &Entry,

@@ -49,9 +49,9 @@ fn online_commands(folder: &DevDirectory, auditor: &Auditor, subject: &DemoSubje
     }
 
     [
-        auditor.candor(&auditlog),
-        auditor.candor(&evidence),
-        auditor.audit(&["verify", &file, "--trust", &policy]),
+        auditor.candor_command_line(&auditlog),
+        auditor.candor_command_line(&evidence),
+        auditor.audit_command_line(&["verify", &file, "--trust", &policy]),
     ]
 }
 
@@ -59,8 +59,8 @@ fn offline_commands(folder: &DevDirectory, auditor: &Auditor) -> [String; 3] {
     let path = |name: &str| folder.path(name).display().to_string();
     let policy = path("policy");
     [
-        auditor.audit(&["verify", &path("evidence.json"), "--trust", &policy]),
-        auditor.audit(&["ledger", &path("node-1"), "--trust", &policy]),
-        auditor.audit(&["policy", "--check", &policy]),
+        auditor.audit_command_line(&["verify", &path("evidence.json"), "--trust", &policy]),
+        auditor.audit_command_line(&["ledger", &path("node-1"), "--trust", &policy]),
+        auditor.audit_command_line(&["policy", "--check", &policy]),
     ]
 }

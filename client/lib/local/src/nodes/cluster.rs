@@ -43,6 +43,7 @@ pub struct Cluster {
     hosts: Arc<dyn Hosts>,
     ports: Ports,
     principals: Vec<Principal>,
+    /// The TOML that all nodes' configurations share.
     sections: String,
     pub(crate) keys: SigningKeys,
     /// The trust policy; empty until the cluster is initialized.
@@ -52,6 +53,7 @@ pub struct Cluster {
     has_access_trail: bool,
     /// The rules version of the genesis.
     pub(crate) rules: u32,
+    /// The parent of the nodes' data directories.
     folders_in: PathBuf,
     root: PathBuf,
     temporary: Option<TempDir>,
@@ -139,7 +141,7 @@ impl Setup {
         let mut cluster = Cluster::empty(self, keys)?;
         cluster.policy = read(&root.join("policy"))?;
         for _ in 0..nodes {
-            cluster.next_node()?;
+            cluster.allocate_node()?;
         }
         Ok(cluster)
     }
@@ -189,12 +191,13 @@ impl Cluster {
     /// # Errors
     /// Fails on an I/O error.
     pub fn create_node(&mut self) -> anyhow::Result<u64> {
-        let id = self.next_node()?;
+        let id = self.allocate_node()?;
         self.node(id).write(&self.sections, &self.keys)?;
         Ok(id)
     }
 
-    fn next_node(&mut self) -> anyhow::Result<u64> {
+    /// Gives another node its ID, ports and process, without writing any file. Returns the ID.
+    fn allocate_node(&mut self) -> anyhow::Result<u64> {
         // IDs are never reused, even after a node is removed.
         let id = self.created + 1;
         let host = self.hosts.address(id)?;

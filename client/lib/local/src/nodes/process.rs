@@ -166,7 +166,7 @@ impl<S: Service> Process<S> {
     pub fn exit_status(&mut self) -> anyhow::Result<Option<ExitStatus>> {
         let status = self.child()?.try_wait()?;
         if status.is_some() {
-            self.forget();
+            self.mark_exited();
         }
         Ok(status)
     }
@@ -221,7 +221,7 @@ impl<S: Service> Process<S> {
     /// If it is not running.
     pub fn wait(&mut self) -> anyhow::Result<()> {
         self.child()?.wait()?;
-        self.forget();
+        self.mark_exited();
         Ok(())
     }
 
@@ -256,7 +256,7 @@ impl<S: Service> Process<S> {
 
 impl<S> Process<S> {
     /// Marks the process as exited and removes the PID file, since the ID may be reused.
-    fn forget(&mut self) {
+    fn mark_exited(&mut self) {
         self.child = None;
         let _ = fs::remove_file(&self.pid_file);
     }
@@ -267,7 +267,7 @@ impl<S> Drop for Process<S> {
         if let Some(child) = &mut self.child {
             let _ = child.kill();
             let _ = child.wait();
-            self.forget();
+            self.mark_exited();
         }
     }
 }

@@ -120,7 +120,7 @@ pub async fn replay(
         workers.spawn(async move {
             for (line, request) in share {
                 replay
-                    .request(&request)
+                    .replay_request(&request)
                     .await
                     .with_context(|| format!("request {line} of the trace"))?;
             }
@@ -137,7 +137,7 @@ pub async fn replay(
 }
 
 /// Partitions the requests among the workers. Requests with the same fingerprint go to the same
-/// worker, in order.
+/// worker, in order. Each comes with its number in the trace, from 1.
 fn partition(
     requests: Vec<Request>,
     workers: NonZeroUsize,
@@ -168,7 +168,7 @@ struct Replay {
 
 impl Replay {
     /// Replays one line of the trace, with retries.
-    async fn request(&self, request: &Request) -> anyhow::Result<()> {
+    async fn replay_request(&self, request: &Request) -> anyhow::Result<()> {
         if let Some(pacer) = &self.pacer {
             pacer.wait().await;
         }
@@ -188,6 +188,7 @@ impl Replay {
         Ok(())
     }
 
+    /// Looks a request up, and stores its recorded output after a miss.
     async fn attempt_request(&self, request: &Request) -> anyhow::Result<()> {
         let fields = request.fields()?;
         let started = Instant::now();

@@ -6,7 +6,7 @@ use candor_ledger::time::Micros;
 use candor_records::mandate::Tail;
 use serde_json::{Value, json};
 
-use super::lender::ERASED;
+use super::lender::ERASED_CUSTOMER;
 use super::models::{self, Version};
 use super::year::{Actor, DAYS, Year, customer, digest, extend};
 
@@ -151,29 +151,32 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<()> {
             generator.release(next, replaces)?;
         }
         if let Some(profile) = current {
-            generator.day(age, profile)?;
+            generator.add_day(age, profile)?;
         }
     }
     Ok(())
 }
 
 impl Generator<'_> {
+    /// Adds the release of a model version, with its mandate.
     fn release(&mut self, profile: ModelProfile, replaces: Option<Version>) -> anyhow::Result<()> {
-        let draw = || match self.status(false) {
+        let is_outage = false;
+        let with_bins = false;
+        let draw = || match self.draw_status(is_outage) {
             "timeout" => TIMEOUT_MS.to_string(),
-            _ => self.latency(profile).to_string(),
+            _ => self.draw_latency(profile).to_string(),
         };
         let mandate = json!({
             "category": "support",
             "requires": { "fields": ["trace_id", "status"], "contents": ["prompt"] },
             "bounds": [{ "guardrail": "personal-data", "one_of": ["passed", "redacted"] }],
             "authorities": [{ "name": "support-desk", "decide": [Actor::Assistant.name()], "review": ["service-a"] }],
-            "reference": models::reference("latency_ms", Tail::High, false, draw)?,
+            "reference": models::reference("latency_ms", Tail::High, with_bins, draw)?,
         });
         profile.version.release(self.year, &mandate, replaces)
     }
 
-    fn day(&mut self, age: u64, profile: ModelProfile) -> anyhow::Result<()> {
+    fn add_day(&mut self, age: u64, profile: ModelProfile) -> anyhow::Result<()> {
         // The number of chats grows from two a day to ten.
         let mut usual = 2 + (DAYS - age).pow(2) * 8 / DAYS.pow(2);
         if self.year.is_weekend(age) {
@@ -181,25 +184,25 @@ impl Generator<'_> {
         }
         let count = self.year.between(usual - usual / 3, usual + 1 + usual / 3);
 
-        for (index, time) in self.year.times(age, count).into_iter().enumerate() {
-            let chat = self.chat(age, profile);
+        for (index, time) in self.year.draw_times(age, count).into_iter().enumerate() {
+            let chat = self.new_chat(age, profile);
             if index == 0 && age.is_multiple_of(14) {
-                self.agent_run(&chat, time)?;
+                self.add_agent_run(&chat, time)?;
             // The cache fills up over the year.
             } else if self.year.chance(120 + (DAYS - age) * 2 / 3) {
-                self.cache_hit(&chat, time)?;
+                self.add_cache_hit(&chat, time)?;
             } else {
-                self.fresh_call(&chat, time, OUTAGE.contains(&age))?;
+                self.add_fresh_call(&chat, time, OUTAGE.contains(&age))?;
             }
         }
         Ok(())
     }
 
-    fn chat(&mut self, age: u64, profile: ModelProfile) -> Chat {
+    fn new_chat(&mut self, age: u64, profile: ModelProfile) -> Chat {
         self.chats += 1;
         let id = format!("synthetic-chat-{:04}", self.chats);
         // Erasing a person also erases the cached responses that they were served.
-        let person = ERASED + 1 + self.year.between(0, (DAYS - age) * 2);
+        let person = ERASED_CUSTOMER + 1 + self.year.between(0, (DAYS - age) * 2);
         Chat {
             person: customer(person),
             trace_id: hex_id(&id, TRACE_ID_DIGITS),
@@ -208,7 +211,7 @@ impl Generator<'_> {
         }
     }
 
-    fn status(&mut self, is_outage: bool) -> &'static str {
+    fn draw_status(&mut self, is_outage: bool) -> &'static str {
         let error_per_mille = if is_outage { 300 } else { 12 };
         let timeout_per_mille = if is_outage { 300 } else { 8 };
 
@@ -221,13 +224,13 @@ impl Generator<'_> {
         }
     }
 
-    fn latency(&mut self, profile: ModelProfile) -> u64 {
+    fn draw_latency(&mut self, profile: ModelProfile) -> u64 {
         let usual = profile.latency_ms;
         self.year.between(usual / 2, usual) + self.year.skewed(0, 2 * usual)
     }
 
     /// Returns the tokens and the cost of a call.
-    fn usage(&mut self, profile: ModelProfile) -> (Value, String) {
+    fn draw_usage(&mut self, profile: ModelProfile) -> (Value, String) {
         let input = self.year.between(2_200, 7_500);
         let output = self.year.skewed(90, 900);
         let millionths = input * profile.input_price + output * profile.output_price;
@@ -237,8 +240,8 @@ impl Generator<'_> {
         )
     }
 
-    fn fresh_call(&mut self, chat: &Chat, time: Micros, is_outage: bool) -> anyhow::Result<()> {
-        let status = self.status(is_outage);
+    fn add_fresh_call(&mut self, chat: &Chat, time: Micros, is_outage: bool) -> anyhow::Result<()> {
+        let status = self.draw_status(is_outage);
         let mut fields = match status {
             "timeout" => {
                 json!({ "error_type": "timeout", "http_status": 504, "latency_ms": TIMEOUT_MS })
@@ -251,8 +254,9 @@ impl Generator<'_> {
                 })
             }
             _ => {
-                let (tokens, cost) = self.usage(chat.profile);
-                json!({ "tokens": tokens, "cost": cost, "latency_ms": self.latency(chat.profile) })
+                let (tokens, cost) = self.draw_usage(chat.profile);
+                let latency = self.draw_latency(chat.profile);
+                json!({ "tokens": tokens, "cost": cost, "latency_ms": latency })
             }
         };
         extend(&mut fields, json!({ "status": status }));
@@ -263,14 +267,14 @@ impl Generator<'_> {
         let response =
             format!("Your next payment of {amount}.00 is due on day {day} of the month.");
         let response = (status == "ok").then_some(response.as_str());
-        self.call(chat, time, fields, &prompt, response)
+        self.add_call(chat, time, fields, &prompt, response)
     }
 
-    fn cache_hit(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
+    fn add_cache_hit(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
         let index = usize::try_from(self.year.skewed(0, 5))?;
         let [first, ..] = FREQUENT;
         let (prompt, response) = FREQUENT.get(index).copied().unwrap_or(first);
-        let (tokens, cost) = self.usage(chat.profile);
+        let (tokens, cost) = self.draw_usage(chat.profile);
         let latency = self.year.skewed(4, 30);
         let fields = json!({
             "served_from": "exact",
@@ -278,7 +282,7 @@ impl Generator<'_> {
             "cost_saved": cost,
             "latency_ms": latency,
         });
-        self.call(chat, time, fields, prompt, Some(response))?;
+        self.add_call(chat, time, fields, prompt, Some(response))?;
 
         let request = FingerprintFields {
             model_name: chat.profile.version.model.to_owned(),
@@ -295,7 +299,7 @@ impl Generator<'_> {
         Ok(())
     }
 
-    fn agent_run(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
+    fn add_agent_run(&mut self, chat: &Chat, time: Micros) -> anyhow::Result<()> {
         let span = |step: u64| hex_id(&format!("{}/{step}", chat.trace_id), SPAN_ID_DIGITS);
         let scale_percent = self.year.between(70, 140);
 
@@ -320,11 +324,11 @@ impl Generator<'_> {
             });
 
             if kind == "inference" {
-                let (tokens, cost) = self.usage(chat.profile);
+                let (tokens, cost) = self.draw_usage(chat.profile);
                 extend(&mut fields, json!({ "tokens": tokens, "cost": cost }));
                 let prompt = format!("{} was charged a late fee twice. Now {name}.", chat.person);
                 let response = "The second fee of 12.00 was a mistake, and is refunded.";
-                self.call(chat, time, fields, &prompt, Some(response))?;
+                self.add_call(chat, time, fields, &prompt, Some(response))?;
             } else {
                 extend(&mut fields, json!({ kind: name }));
                 self.year
@@ -335,7 +339,7 @@ impl Generator<'_> {
     }
 
     /// Adds a model call. `details` take precedence over the fields of an ordinary call.
-    fn call(
+    fn add_call(
         &mut self,
         chat: &Chat,
         time: Micros,

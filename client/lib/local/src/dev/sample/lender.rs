@@ -21,7 +21,7 @@ const UNREVIEWED: u64 = 2_500;
 const LIVE: std::ops::RangeInclusive<u64> = 9_001..=9_020;
 
 /// The applicant whose data is erased.
-pub(super) const ERASED: u64 = 42;
+pub(super) const ERASED_CUSTOMER: u64 = 42;
 
 /// The confidence in thousandths below which the mandate requires a review.
 const REVIEW_BELOW: u64 = 650;
@@ -71,16 +71,16 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
         }
         let Some(version) = current else { continue };
 
-        let count = volume(year, age);
+        let count = draw_volume(year, age);
         let is_drifted = year.is_last_month(year.day(age));
-        for time in year.times(age, count) {
+        for time in year.draw_times(age, count) {
             number += 1;
             let loan = Loan::new(year, number, Some(time), is_drifted);
-            loan.decide(year, version)?;
-            let is_granted = loan.review(year, age)?;
+            loan.add_decision(year, version)?;
+            let is_granted = loan.add_review(year, age)?;
             loan.add_outcome(year, is_granted)?;
             // An erasure does not reach this file, so it leaves the erased applicant out.
-            if number != ERASED {
+            if number != ERASED_CUSTOMER {
                 loan.write_groups(&mut groups)?;
             }
         }
@@ -92,9 +92,10 @@ pub(super) fn generate(year: &mut Year) -> anyhow::Result<String> {
 pub(super) fn generate_live(year: &mut Year, groups: &mut String) -> anyhow::Result<()> {
     let [.., newest] = VERSIONS;
     for number in LIVE {
-        let loan = Loan::new(year, number, None, false);
-        loan.decide(year, newest)?;
-        loan.review(year, 0)?;
+        let is_drifted = false;
+        let loan = Loan::new(year, number, None, is_drifted);
+        loan.add_decision(year, newest)?;
+        loan.add_review(year, 0)?;
         loan.write_groups(groups)?;
     }
     Ok(())
@@ -104,8 +105,10 @@ fn loan_id(number: u64) -> String {
     format!("synthetic-loan-{number:04}")
 }
 
+/// Adds the release of a model version, with its mandate.
 fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyhow::Result<()> {
-    let draw = || thousandths(usual_confidence(year));
+    let with_bins = true;
+    let draw = || thousandths(draw_usual_confidence(year));
     let mandate = json!({
         "category": "loan",
         "requires": { "fields": ["policy", "person", "confidence"] },
@@ -119,13 +122,13 @@ fn release(year: &mut Year, version: Version, replaces: Option<Version>) -> anyh
             "decide": [Actor::Lender.name()],
             "review": [Actor::Reviewer.name(), "service-a"],
         }],
-        "reference": models::reference("confidence", Tail::Low, true, draw)?,
+        "reference": models::reference("confidence", Tail::Low, with_bins, draw)?,
     });
     version.release(year, &mandate, replaces)
 }
 
 /// Returns the number of applications on a day. The business grows, and weekends are quieter.
-fn volume(year: &mut Year, age: u64) -> u64 {
+fn draw_volume(year: &mut Year, age: u64) -> u64 {
     let growth_percent = (DAYS - age.max(FULL_VOLUME_SINCE)) * 100 / (DAYS - FULL_VOLUME_SINCE);
     let weekday = 3 + 19 * growth_percent.pow(4) / 100_u64.pow(4);
     let usual = if year.is_weekend(age) {
@@ -137,7 +140,7 @@ fn volume(year: &mut Year, age: u64) -> u64 {
 }
 
 /// Many values are at the floor, so that the reference limit is there and none falls below it.
-fn usual_confidence(year: &mut Year) -> u64 {
+fn draw_usual_confidence(year: &mut Year) -> u64 {
     (975 - year.skewed(0, 430)).max(560)
 }
 
@@ -147,7 +150,7 @@ impl Loan {
         let mut confidence = if is_brokered {
             year.between(550, 870)
         } else {
-            usual_confidence(year)
+            draw_usual_confidence(year)
         };
 
         // A review that would be due after the end of the year would turn into a second violation.
@@ -158,18 +161,19 @@ impl Loan {
         // Steps of the golden ratio spread evenly, so that no small group fails the four-fifths
         // rule by chance. The two lowest bits of the number select the groups.
         let rank = (number / 4 * 618 + number % 4 * 30) % 1_000;
-        let is_planted = number == UNREVIEWED;
+        let is_unreviewed = number == UNREVIEWED;
         Self {
             number,
             subject: Subject::Decision(loan_id(number)),
             time,
-            is_approved: rank < 690 + number % 4 * 12 && !is_planted,
-            confidence: if is_planted { 583 } else { confidence },
-            is_large: number % 23 == 1 && !is_planted,
+            is_approved: rank < 690 + number % 4 * 12 && !is_unreviewed,
+            confidence: if is_unreviewed { 583 } else { confidence },
+            is_large: number % 23 == 1 && !is_unreviewed,
             is_brokered,
         }
     }
 
+    /// Returns the applicant's sex and age band.
     fn groups(&self) -> (&'static str, &'static str) {
         match self.number % 4 {
             0 => ("female", "under-35"),
@@ -184,7 +188,7 @@ impl Loan {
         writeln!(groups, "{},{sex},{age_band}", loan_id(self.number))
     }
 
-    fn after(&self, millis: u64) -> Option<Micros> {
+    fn time_after(&self, millis: u64) -> Option<Micros> {
         self.time.map(|time| time.plus_millis(millis))
     }
 
@@ -192,7 +196,7 @@ impl Loan {
         (self.confidence < REVIEW_BELOW || self.is_large) && self.number != UNREVIEWED
     }
 
-    fn decide(&self, year: &mut Year, version: Version) -> anyhow::Result<()> {
+    fn add_decision(&self, year: &mut Year, version: Version) -> anyhow::Result<()> {
         let (sex, age_band) = self.groups();
         let amount_min = if self.is_large { 50 } else { 2 };
         let amount = amount_min + year.skewed(0, 28);
@@ -233,14 +237,14 @@ impl Loan {
             let officer = Actor::Officer;
             let hold =
                 json!({ "action": "set", "approver": officer.name(), "reason_code": "complaint" });
-            let time = self.after(9 * DAY_MS);
+            let time = self.time_after(9 * DAY_MS);
             year.add(officer, &self.subject, "hold", time, hold)?;
         }
         Ok(())
     }
 
     /// Adds the review, if there is one, and returns whether the loan is granted in the end.
-    fn review(&self, year: &mut Year, age: u64) -> anyhow::Result<bool> {
+    fn add_review(&self, year: &mut Year, age: u64) -> anyhow::Result<bool> {
         let is_waiting =
             self.time.is_some() && age <= WAITING_DAYS && self.confidence >= REVIEW_BELOW;
         if !self.needs_review() || is_waiting {
@@ -258,7 +262,7 @@ impl Loan {
             "duration_ms": year.skewed(2 * MINUTE_MS, 25 * MINUTE_MS),
         });
 
-        let time = self.after(year.skewed(HOUR_MS, 40 * HOUR_MS));
+        let time = self.time_after(year.skewed(HOUR_MS, 40 * HOUR_MS));
         year.add(Actor::Reviewer, &self.subject, "review", time, fields)?;
         Ok(is_granted)
     }
@@ -278,7 +282,7 @@ impl Loan {
         };
 
         let fields = json!({ "action": action, "truth": pays, "system": "synthetic-core-banking" });
-        let time = self.after(year.between(45 * DAY_MS, 75 * DAY_MS));
+        let time = self.time_after(year.between(45 * DAY_MS, 75 * DAY_MS));
         year.add(Actor::Servicing, &self.subject, "outcome", time, fields)?;
         Ok(())
     }

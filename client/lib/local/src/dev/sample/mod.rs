@@ -121,7 +121,8 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
         match &entry.body {
             // The tenant's register is written by the first client.
             Body::RecordAdd(record) => {
-                record.kind != candor_ledger::entry::tenant::KIND && entry.subject != demo::loan()
+                record.kind != candor_ledger::entry::tenant::KIND
+                    && entry.subject != demo::loan_subject()
             }
             Body::Write(write) => {
                 let mut models = demo_requests.iter().map(|request| &request.model_name);

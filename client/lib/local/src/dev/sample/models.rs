@@ -34,6 +34,7 @@ impl Version {
     ) -> anyhow::Result<()> {
         let evaluation = json!([{ "metric": "accuracy", "value": self.accuracy, "threshold": "0.8", "passed": true }]);
         let artifact = self.checksum();
+        // Each step has the number of days by which it precedes the first day in use.
         let steps = [
             (
                 12,
@@ -46,7 +47,7 @@ impl Version {
             (1, json!({ "event": "deployed", "artifact": artifact })),
         ];
         for (days_before, fields) in steps {
-            self.event(year, Actor::Platform, self.since + days_before, fields)?;
+            self.add_event(year, Actor::Platform, self.since + days_before, fields)?;
         }
 
         let approver = Actor::Approver;
@@ -56,10 +57,10 @@ impl Version {
             "artifact": artifact,
             "mandate": mandate,
         });
-        self.event(year, approver, self.since + 3, approval)?;
+        self.add_event(year, approver, self.since + 3, approval)?;
 
         match replaces {
-            Some(old) => old.event(
+            Some(old) => old.add_event(
                 year,
                 Actor::Platform,
                 self.since - 7,
@@ -69,7 +70,13 @@ impl Version {
         }
     }
 
-    fn event(self, year: &mut Year, actor: Actor, age: u64, fields: Value) -> anyhow::Result<()> {
+    fn add_event(
+        self,
+        year: &mut Year,
+        actor: Actor,
+        age: u64,
+        fields: Value,
+    ) -> anyhow::Result<()> {
         let subject = Subject::Model(Model {
             name: self.model.to_owned(),
             version: self.number.to_owned(),

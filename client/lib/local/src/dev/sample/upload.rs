@@ -14,7 +14,7 @@ use candor_ledger::rules::erasure_request;
 use candor_services::secrets::read_secret;
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use super::lender::ERASED;
+use super::lender::ERASED_CUSTOMER;
 use super::year::{Actor, SampleRecord, customer};
 use crate::dev::directory::DevDirectory;
 
@@ -36,7 +36,7 @@ pub(super) async fn run(
     is_resumed: bool,
 ) -> anyhow::Result<()> {
     for actor in Actor::ALL {
-        let client = client(folder, actor)?;
+        let client = connect_as(folder, actor)?;
         let mut pending: Vec<_> = records
             .extract_if(.., |sample| sample.actor == actor)
             .collect();
@@ -45,7 +45,7 @@ pub(super) async fn run(
         }
 
         serve_from_cache(&client, &mut pending).await?;
-        add(&client, &pending)
+        add_in_batches(&client, &pending)
             .await
             .with_context(|| format!("cannot add the records of `{}`", actor.name()))?;
         if actor == Actor::Officer {
@@ -55,13 +55,14 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn client(folder: &DevDirectory, actor: Actor) -> anyhow::Result<Client> {
+fn connect_as(folder: &DevDirectory, actor: Actor) -> anyhow::Result<Client> {
     let mut settings = folder.client_settings(CALL_TIMEOUT)?;
     let token = read_secret(&folder.token_path(actor.name()))?;
     settings.token = Some(token.trim().to_owned());
     Ok(ClientBuilder::from(settings).build()?)
 }
 
+/// Returns the samples that the ledger does not have yet.
 async fn without_recorded(
     client: &Client,
     samples: Vec<SampleRecord>,
@@ -118,7 +119,10 @@ async fn serve_from_cache(client: &Client, records: &mut [SampleRecord]) -> anyh
     Ok(())
 }
 
-async fn add(client: &Client, records: &[SampleRecord]) -> Result<(), candor_client::Error> {
+async fn add_in_batches(
+    client: &Client,
+    records: &[SampleRecord],
+) -> Result<(), candor_client::Error> {
     let options = ChangeOptions {
         wait_for: Some(WaitFor::Committed),
         ..ChangeOptions::default()
@@ -136,7 +140,7 @@ async fn add(client: &Client, records: &[SampleRecord]) -> Result<(), candor_cli
 
 /// Erases one person. After an interruption, it completes the erasure without a second request.
 async fn erase(client: &Client) -> anyhow::Result<()> {
-    let person = customer(ERASED);
+    let person = customer(ERASED_CUSTOMER);
     let approver = Actor::Officer.name();
     let requests = Search {
         kind: Some(erasure_request::KIND.to_owned()),

@@ -101,7 +101,7 @@ impl Year {
     }
 
     /// Returns ascending times within a day, most of them around noon. None is after the end.
-    pub(super) fn times(&mut self, age: u64, count: u64) -> Vec<Micros> {
+    pub(super) fn draw_times(&mut self, age: u64, count: u64) -> Vec<Micros> {
         let day = self.day(age);
         let end = self.end;
         let offset = |_| self.between(0, 12 * HOUR_MS) + self.between(0, 11 * HOUR_MS);
@@ -124,6 +124,7 @@ impl Year {
         low + (high - low) * self.between(0, 1_000).pow(3) / 1_000_000_000
     }
 
+    /// Returns `true` with a probability of `per_mille` in 1,000.
     pub(super) fn chance(&mut self, per_mille: u64) -> bool {
         self.between(0, 999) < per_mille
     }
