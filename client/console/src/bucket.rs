@@ -143,6 +143,7 @@ impl Bucket {
             None => self.load_state(replica).await?,
         };
 
+        // Nothing is due until a segment fills or the day changes.
         let day: String = now().to_string().chars().take("YYYY-MM-DD".len()).collect();
         let up_to = Some((Seq(replica.snapshot()?.tail.seqs.start), day.clone()));
         let result = if uploaded.up_to == up_to {
@@ -158,13 +159,15 @@ impl Bucket {
         result
     }
 
+    /// Lists the bucket, and claims it for this ledger. Fails if it holds another one.
     async fn load_state(&self, replica: &Replica) -> anyhow::Result<UploadState> {
         let mut names = self.list().await?;
-        self.put(&mut names, "ledger", replica.ledger().into())
+        self.create_object(&mut names, "ledger", replica.ledger().into())
             .await?;
         Ok(UploadState { names, up_to: None })
     }
 
+    /// Uploads the segments that the bucket lacks, and the day's summary if it has none.
     async fn upload_new(
         &self,
         replica: &Replica,
@@ -191,7 +194,7 @@ impl Bucket {
             "records": count_records(replica, &snapshot).await?,
             "files": digests,
         });
-        self.put(uploaded, &name, serde_json::to_vec_pretty(&summary)?)
+        self.create_object(uploaded, &name, serde_json::to_vec_pretty(&summary)?)
             .await
     }
 
@@ -208,26 +211,27 @@ impl Bucket {
 
         let name = format!("{VERSION}/segments/{stem}.sha256");
         if !uploaded.contains(&name) {
-            self.put(uploaded, &name, hex::encode(digest).into())
+            self.create_object(uploaded, &name, hex::encode(digest).into())
                 .await?;
         }
 
         let name = format!("{VERSION}/segments/{stem}.parquet");
         if !uploaded.contains(&name) {
             block_in_place(|| segment.check())?;
-            self.put(uploaded, &name, fs::read(path)?).await?;
+            self.create_object(uploaded, &name, fs::read(path)?).await?;
         }
 
         let name = format!("{VERSION}/{}/{partition}/{stem}.csv", partitions::DIRECTORY);
         if !uploaded.contains(&name) {
             let row = format!("file,first_entry\n{stem}.parquet,{}\n", segment.seqs.start);
-            self.put(uploaded, &name, row.into()).await?;
+            self.create_object(uploaded, &name, row.into()).await?;
         }
 
         Ok(hex::encode(digest))
     }
 
-    async fn put(
+    /// Writes an object unless it exists, and adds its name to `uploaded`.
+    async fn create_object(
         &self,
         uploaded: &mut BTreeSet<String>,
         name: &str,

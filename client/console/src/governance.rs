@@ -31,6 +31,9 @@ const APPROVERS_FILE: &str = "approvers";
 /// The number of entries that are in memory at once while cases are judged.
 const BATCH_ENTRIES: usize = 100_000;
 
+/// Stands for the overall question "Governed?" where one of the single questions could be named.
+pub(crate) const GOVERNED: Option<Question> = None;
+
 /// Everything that judging needs besides a case.
 pub(crate) struct Judge {
     pub(crate) models: Models,
@@ -135,7 +138,7 @@ impl Judge {
             for (id, seqs) in batch {
                 let entries = parse_entries(seqs, &lines)?;
                 let entries: Vec<_> = entries.iter().collect();
-                if let Some(judgement) = self.case(&entries, self.as_of) {
+                if let Some(judgement) = self.judge_case(&entries, self.as_of) {
                     visit(id, &entries, judgement);
                 }
                 // Other tasks may be waiting for this thread.
@@ -146,7 +149,7 @@ impl Judge {
     }
 
     /// Returns `None` if the case has nothing to judge.
-    fn case(&self, entries: &[&Entry], as_of: Micros) -> Option<Judgement> {
+    fn judge_case(&self, entries: &[&Entry], as_of: Micros) -> Option<Judgement> {
         let judgement = judge(entries, &self.models.approvals, &self.approvers, as_of);
         (!judgement.findings.is_empty()).then_some(judgement)
     }
@@ -247,9 +250,10 @@ impl Summary {
 
 impl AnswerSet {
     fn questions() -> impl Iterator<Item = Option<Question>> {
-        Question::ALL.into_iter().map(Some).chain([None])
+        Question::ALL.into_iter().map(Some).chain([GOVERNED])
     }
 
+    /// Returns every pair of a question and an answer, in the order of their bits.
     fn all() -> impl Iterator<Item = (Option<Question>, Rating)> {
         Self::questions().flat_map(|question| Rating::ALL.map(|answer| (question, answer)))
     }

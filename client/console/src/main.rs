@@ -84,6 +84,7 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs `work` on threads whose stacks are large enough to plan any accepted query.
 fn run_on_large_stacks(
     work: impl Future<Output = anyhow::Result<()>> + Send + 'static,
 ) -> anyhow::Result<()> {
@@ -281,6 +282,7 @@ async fn run_alerts(
             Ok(())
         }
         AlertsCommand::Test => findings::command::test(&replica.client, folder).await,
+        // `static_output` has handled it.
         AlertsCommand::Secret => Ok(()),
     }
 }
@@ -299,6 +301,7 @@ async fn run_retention(
     result
 }
 
+/// Lists or erases the contents that the retention rules make due.
 async fn apply_rules(
     replica: &Replica,
     folder: &Path,
@@ -362,6 +365,7 @@ async fn apply_rules(
                 );
             }
         }
+        // `static_output` has handled these.
         RetentionCommand::Example | RetentionCommand::Presets => {}
     }
     Ok(())

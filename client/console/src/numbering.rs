@@ -45,6 +45,7 @@ impl Numbering {
         Ok(sums)
     }
 
+    /// Sums each source's numbers, up to the highest one that is settled.
     pub(crate) fn by_source(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, Self>> {
         let sealed = snapshot.checkpoint.sealed().0;
         let cutoff = sealed.saturating_sub(SETTLED_AFTER_MICROS);
@@ -54,7 +55,7 @@ impl Numbering {
         let mut settled = RunsBySource::new();
         let mut unordered = RunsBySource::new();
         for part in snapshot.parts() {
-            if !is_numbered(part) {
+            if !has_numbered_records(part) {
                 continue;
             }
             let Some(recorded) = part.outline.recorded else {
@@ -80,16 +81,17 @@ impl Numbering {
 
         let mut sums = BTreeMap::<_, Self>::new();
         for (source, runs) in &all {
-            let Some((oldest, newest)) = bounds(&settled, source) else {
+            let Some((lowest, highest)) = bounds(&settled, source) else {
                 continue;
             };
 
             // Sources count from 1, but a pruned replica has lost their first numbers.
-            let skipped = bounds(&unordered, source).map(|(_, last)| last.saturating_add(1));
-            let start = skipped.unwrap_or(if first == 0 { 1 } else { oldest });
+            let after_unordered =
+                bounds(&unordered, source).map(|(_, last)| last.saturating_add(1));
+            let start = after_unordered.unwrap_or(if first == 0 { 1 } else { lowest });
             sums.entry(source.clone())
                 .or_default()
-                .add(runs, (start, newest));
+                .add(runs, (start, highest));
         }
         Ok(sums)
     }
@@ -121,13 +123,13 @@ impl Numbering {
     }
 }
 
-fn is_numbered(segment: &Segment) -> bool {
+fn has_numbered_records(segment: &Segment) -> bool {
     segment.outline.may_have("source_seq", |_| true)
 }
 
 /// Stores a segment's runs, unless they are stored already.
 pub(crate) fn prepare(segment: &Segment) -> anyhow::Result<()> {
-    if is_numbered(segment) {
+    if has_numbered_records(segment) {
         stored_runs(segment)?;
     }
     Ok(())

@@ -161,7 +161,7 @@ fn compute(
                     let bits = if is_exact {
                         latency.to_bits()
                     } else {
-                        rounded(latency)
+                        rounded_bits(latency)
                     };
                     total.latencies.push((bits, 1));
                 }
@@ -174,7 +174,7 @@ fn compute(
 }
 
 /// Returns the bits of a latency, rounded to the nearest value whose last [`DROPPED_BITS`] are zero.
-fn rounded(latency: f64) -> u64 {
+fn rounded_bits(latency: f64) -> u64 {
     (latency.to_bits() + (1 << (DROPPED_BITS - 1))) >> DROPPED_BITS << DROPPED_BITS
 }
 
@@ -218,6 +218,7 @@ impl Total {
         }
     }
 
+    /// Merges equal latencies, and adds up their calls.
     fn merge_latencies(&mut self) {
         self.latencies.sort_unstable();
         self.latencies

@@ -14,23 +14,30 @@ const INTERVAL: Duration = Duration::from_mins(5);
 /// Uploads segments as they fill, and newer entries at intervals.
 pub(crate) struct Uploader {
     bucket: Bucket,
-    last: Option<Instant>,
+    last_recent_upload: Option<Instant>,
 }
 
 impl Uploader {
     pub(crate) fn new(bucket: Bucket) -> Self {
-        Self { bucket, last: None }
+        Self {
+            bucket,
+            last_recent_upload: None,
+        }
     }
 
     pub(crate) async fn upload(&mut self, replica: &Replica) -> anyhow::Result<()> {
         self.bucket.upload(replica).await?;
-        if self.last.is_none_or(|last| last.elapsed() >= INTERVAL) {
+        if self
+            .last_recent_upload
+            .is_none_or(|time| time.elapsed() >= INTERVAL)
+        {
             self.upload_recent(replica).await?;
-            self.last = Some(Instant::now());
+            self.last_recent_upload = Some(Instant::now());
         }
         Ok(())
     }
 
+    /// Uploads the entries of the tail that no earlier object has.
     async fn upload_recent(&self, replica: &Replica) -> anyhow::Result<()> {
         let mut state = self.bucket.state.lock().await;
         let Some(state) = state.as_mut() else {
@@ -61,7 +68,7 @@ impl Uploader {
         let rows = rows.slice((first - start).try_into()?, (end - first).try_into()?);
         let name = format!("{prefix}{first:012}-{end:012}.parquet");
         self.bucket
-            .put(&mut state.names, &name, encode(&rows)?)
+            .create_object(&mut state.names, &name, encode(&rows)?)
             .await
     }
 }

@@ -80,7 +80,7 @@ impl Monitor {
             .map(|seqs| ChangedCases::cases_at(snapshot, seqs));
         for ids in std::iter::once(Ok(rejudged_cases)).chain(batches) {
             judge.judge_each(snapshot, ids?, |id, entries, judgement| {
-                pass.apply(&mut self.store(), id, entries, judgement);
+                pass.raise_or_clear(&mut self.store(), id, entries, judgement);
             })?;
         }
         Ok(())
@@ -88,7 +88,8 @@ impl Monitor {
 }
 
 impl CaseScan {
-    fn apply(
+    /// Raises or clears each kind of finding on one case, and keeps count of the open ones.
+    fn raise_or_clear(
         &mut self,
         store: &mut FindingStore,
         case: &str,
@@ -96,10 +97,10 @@ impl CaseScan {
         judgement: &Judgement,
     ) {
         let candidates = [
-            (Kind::Violation, violation(entries, judgement)),
+            (Kind::Violation, violation_facts(entries, judgement)),
             (
                 Kind::ReviewDue,
-                nearly_due(entries, judgement, self.horizon),
+                review_due_facts(entries, judgement, self.horizon),
             ),
         ];
 
@@ -123,7 +124,7 @@ impl CaseScan {
             };
 
             if is_new && *open >= OPEN_MAX {
-                store.raise(overflow(kind, last.time), None);
+                store.raise(overflow_facts(kind, last.time), None);
                 continue;
             }
 
@@ -136,7 +137,8 @@ impl CaseScan {
     }
 }
 
-fn violation(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
+/// Describes a case's violations, if it has any.
+fn violation_facts(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
     let questions: BTreeSet<_> = reasons.iter().map(|finding| finding.question).collect();
@@ -150,7 +152,8 @@ fn violation(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
     case_facts(Kind::Violation, entries, &reasons, summary, basis)
 }
 
-fn nearly_due(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Option<Facts> {
+/// Describes a case's deadlines up to `horizon`, if it has any.
+fn review_due_facts(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Option<Facts> {
     let is_near = |finding: &&Finding| finding.deadline.is_some_and(|time| time <= horizon);
     let reasons: Vec<_> = judgement.findings.iter().filter(is_near).collect();
     let deadline = reasons
@@ -171,6 +174,7 @@ fn nearly_due(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Opt
     )
 }
 
+/// Describes a finding on the record that the first reason is about. The caller sets `case`.
 fn case_facts(
     kind: Kind,
     entries: &[&Entry],
@@ -214,7 +218,8 @@ fn case_facts(
     })
 }
 
-fn overflow(kind: Kind, recorded: Micros) -> Facts {
+/// Describes the finding that the cases of one hour share once [`OPEN_MAX`] are open.
+fn overflow_facts(kind: Kind, recorded: Micros) -> Facts {
     let hour = format_time(Micros(recorded.0 - recorded.0 % HOUR_MICROS));
     let summary = format!(
         "{OPEN_MAX} findings of this kind are open, so this one stands for further cases that were \

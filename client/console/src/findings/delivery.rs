@@ -134,13 +134,13 @@ impl Monitor {
             }
         };
 
-        let mut is_stored = false;
+        let mut is_cursor_stored = false;
         loop {
-            let has_sent = sender.attempt().await;
-            if has_sent || !is_stored {
-                is_stored = self.report(&task, block_in_place(|| sender.store_cursor()));
+            let has_attempted = sender.attempt().await;
+            if has_attempted || !is_cursor_stored {
+                is_cursor_stored = self.report(&task, block_in_place(|| sender.store_cursor()));
             }
-            if !has_sent {
+            if !has_attempted {
                 tokio::time::sleep(TICK).await;
             }
         }
@@ -241,7 +241,7 @@ impl<'m> WebhookSender<'m> {
     /// Returns the next new message, and the next rejected one.
     fn next_messages(&mut self) -> (Option<NewMessage>, Option<Message>) {
         let store = self.monitor.store();
-        let address = self.monitor.address();
+        let address = self.monitor.console_url();
         let webhook = &self.webhook;
         let since = self.cursor.since;
 
@@ -268,7 +268,7 @@ impl<'m> WebhookSender<'m> {
             .collect();
         new.sort_unstable_by_key(|finding| finding.announcement.number);
 
-        self.update(|progress| {
+        self.update_progress(|progress| {
             progress.pending = new.len() + rejected.len();
             progress.oldest = new
                 .iter()
@@ -303,9 +303,10 @@ impl<'m> WebhookSender<'m> {
         (next, retry)
     }
 
+    /// Posts a message, and counts the result. A repeated error is logged once.
     async fn send(&self, message: &Message) -> Result<(), DeliveryError> {
         let result = post(&self.http, &self.webhook, message).await;
-        self.update(|progress| match &result {
+        self.update_progress(|progress| match &result {
             Ok(()) => progress.delivered += 1,
             Err(failure) => {
                 let error = Some(format!("{:#}", failure.error));
@@ -324,7 +325,7 @@ impl<'m> WebhookSender<'m> {
         result
     }
 
-    fn update(&self, change: impl FnOnce(&mut DeliveryProgress)) {
+    fn update_progress(&self, change: impl FnOnce(&mut DeliveryProgress)) {
         let mut webhooks = self.monitor.webhooks.lock();
         change(webhooks.entry(self.webhook.name.clone()).or_default());
     }

@@ -40,8 +40,8 @@ fn failure_path(folder: &Path, kind: Kind) -> PathBuf {
 }
 
 /// Returns the recent failures that are on record in the console's directory. A run that is
-/// unfinished and older than `started` was interrupted.
-pub(super) fn stored(folder: &Path, started: Micros) -> Vec<Facts> {
+/// unfinished and older than `console_started` was interrupted.
+pub(super) fn stored(folder: &Path, console_started: Micros) -> Vec<Facts> {
     let is_recent = |time: Micros| now().0.saturating_sub(time.0) < AGE_MAX_MICROS;
 
     let mut failures = Vec::new();
@@ -52,7 +52,7 @@ pub(super) fn stored(folder: &Path, started: Micros) -> Vec<Facts> {
             failures.push(facts(kind, "command", time, &error));
         }
     }
-    if let Some((time, error)) = failed_run(folder, started)
+    if let Some((time, error)) = failed_run(folder, console_started)
         && is_recent(time)
     {
         failures.push(facts(Kind::RetentionFailed, "serve", time, &error));
@@ -67,20 +67,22 @@ fn failed_command(folder: &Path, kind: Kind) -> Option<(Micros, String)> {
     Some((Micros(time.parse().ok()?), error.to_owned()))
 }
 
-fn failed_run(folder: &Path, started: Micros) -> Option<(Micros, String)> {
+/// Returns the start and the error of the newest retention run that failed or was interrupted.
+fn failed_run(folder: &Path, console_started: Micros) -> Option<(Micros, String)> {
     let runs = match schedule::ScheduleState::read(folder) {
         Ok(state) => state.runs,
-        Err(error) => return Some((started, format!("{error:#}"))),
+        Err(error) => return Some((console_started, format!("{error:#}"))),
     };
 
     runs.into_iter().find_map(|run| {
-        let is_interrupted = !run.is_finished && run.started < started;
+        let is_interrupted = !run.is_finished && run.started < console_started;
         let interruption = is_interrupted.then(|| "the console stopped during the run".to_owned());
         Some((run.started, run.error.or(interruption)?))
     })
 }
 
-pub(super) fn facts(kind: Kind, origin: &str, time: Micros, error: &str) -> Facts {
+/// Describes a failure. Each `reporter`, `command` or `serve`, has a finding of its own.
+pub(super) fn facts(kind: Kind, reporter: &str, time: Micros, error: &str) -> Facts {
     let at = format_time(time);
     let summary = match kind {
         Kind::CheckFailed => format!("A check of the ledger or its replica failed at {at}."),
@@ -90,6 +92,6 @@ pub(super) fn facts(kind: Kind, origin: &str, time: Micros, error: &str) -> Fact
     Facts {
         details: vec![error.chars().take(ERROR_CHARS_MAX).collect()],
         basis: format!("t{}", time.0),
-        ..Facts::new(kind, &[origin], summary)
+        ..Facts::new(kind, &[reporter], summary)
     }
 }

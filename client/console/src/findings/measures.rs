@@ -80,6 +80,7 @@ pub(crate) fn drift_id(row: &drift::DriftRow) -> String {
     drift_facts(row).id
 }
 
+/// Tests each field of the selected model versions for drift, by month.
 pub(super) fn drift(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<TestResult>> {
     let rows = drift::compare(snapshot, selection)?;
     let results = rows.iter().map(|row| TestResult {
@@ -216,6 +217,7 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
             ..Facts::new(Kind::Gap, &[&source], summary)
         };
 
+        // A gap may have been pruned, or filled by another actor.
         let is_proved = snapshot.first == Seq(0) && sums.other_actors == 0;
         let passed = if missing + unknown > 0 {
             Some(false)

@@ -131,6 +131,7 @@ impl MessageBuilder<'_> {
         format!("{}/finding?id={}", self.address, finding.facts.id)
     }
 
+    /// Derives the ID from the findings and their causes, so that a receiver can drop duplicates.
     fn message_id(&self, findings: &[&StoredFinding]) -> String {
         let names = findings.iter().map(|finding| {
             let basis = &finding.announcement.basis;

@@ -65,7 +65,8 @@ pub(crate) struct Monitor {
     store: Mutex<FindingStore>,
     /// Serializes the searches of cases.
     search: tokio::sync::Mutex<SearchState>,
-    /// Of the processes that share a directory, only the one with this lock stores and sends.
+    /// Of the processes that share a directory, only the one with this lock stores and sends. It
+    /// holds `None` if the lock file could not be used.
     lock: OnceLock<Option<File>>,
     last_write: Mutex<Instant>,
     /// Whether the steps have been read, or cannot be.
@@ -150,7 +151,8 @@ impl Monitor {
         Arc::clone(&self.settings.lock())
     }
 
-    fn address(&self) -> String {
+    /// Returns the URL that messages link to: the configured one, or else the listener's.
+    fn console_url(&self) -> String {
         self.settings()
             .address
             .clone()
@@ -208,6 +210,7 @@ impl Monitor {
         let directory = self.folder.join(DIRECTORY);
         let lock =
             std::fs::create_dir_all(&directory).and_then(|()| file::lock(&directory.join("lock")));
+        // Another process holds the lock.
         if matches!(lock, Ok(None)) {
             return Ok(());
         }
@@ -223,6 +226,8 @@ impl Monitor {
         Ok(())
     }
 
+    /// Reads new steps and judges the changed cases, unless the inputs are those of the last
+    /// search.
     async fn search_cases(
         &self,
         search: &mut SearchState,
@@ -270,18 +275,18 @@ impl Monitor {
         Ok(())
     }
 
-    /// Raises failed checks and retention runs. `check` is the error of the console's own checks.
+    /// Raises failed checks and retention runs. `check_error` is from the console's own checks.
     /// It needs no replica, which may be what has failed.
-    pub(crate) fn raise_failures(&self, check: Option<&str>) {
+    pub(crate) fn raise_failures(&self, check_error: Option<&str>) {
         let mut failed = block_in_place(|| failures::stored(&self.folder, self.started));
-        if let Some(error) = check {
+        if let Some(error) = check_error {
             let since = *self.failing_since.lock().get_or_insert_with(now);
             failed.push(failures::facts(Kind::CheckFailed, "serve", since, error));
         } else {
             *self.failing_since.lock() = None;
         }
 
-        self.apply(
+        self.raise_or_clear(
             failed
                 .into_iter()
                 .map(|facts| TestResult {
@@ -297,12 +302,12 @@ impl Monitor {
         let gaps = replica
             .snapshot()
             .and_then(|snapshot| measures::gaps(&snapshot));
-        self.report("gaps", gaps.map(|results| self.apply(results)));
+        self.report("gaps", gaps.map(|results| self.raise_or_clear(results)));
 
         let drift = replica
             .snapshot()
             .and_then(|snapshot| measures::drift(&snapshot, &Selection::default()));
-        self.report("drift", drift.map(|results| self.apply(results)));
+        self.report("drift", drift.map(|results| self.raise_or_clear(results)));
     }
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.
@@ -336,7 +341,7 @@ impl Monitor {
         };
         let Some(stored) = stored else { return Ok(()) };
 
-        self.apply(measures::without_repetition(measures::fairness(
+        self.raise_or_clear(measures::without_repetition(measures::fairness(
             saved, &stored,
         )));
         match stored.error {
@@ -345,7 +350,8 @@ impl Monitor {
         }
     }
 
-    fn apply(&self, results: Vec<TestResult>) {
+    /// Raises the findings of failed tests, clears those of passed ones, and stores the result.
+    fn raise_or_clear(&self, results: Vec<TestResult>) {
         let mut store = self.store();
         for TestResult { facts, passed } in results {
             match passed {

@@ -120,7 +120,7 @@ impl AlertSettings {
             );
             webhooks.push(
                 table
-                    .check(folder)
+                    .into_webhook(folder)
                     .with_context(|| format!("the webhook `{name}`"))?,
             );
         }
@@ -152,7 +152,8 @@ fn parse_address(text: &str) -> anyhow::Result<String> {
 }
 
 impl WebhookTable {
-    fn check(self, folder: &Path) -> anyhow::Result<Webhook> {
+    /// Validates the table, and reads the files with its URL and its secrets.
+    fn into_webhook(self, folder: &Path) -> anyhow::Result<Webhook> {
         let url = match (self.url, self.url_file) {
             (Some(url), None) => url,
             (None, Some(file)) => read_text(&folder.join(file))?,

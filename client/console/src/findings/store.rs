@@ -298,6 +298,7 @@ impl FindingStore {
     }
 }
 
+/// Returns the next announcement's number: the current time, or more than `last` in any case.
 fn next_number(last: &mut u64) -> u64 {
     *last = now().0.max(*last + 1);
     *last

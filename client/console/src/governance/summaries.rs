@@ -32,8 +32,8 @@ pub(crate) use changed_cases::{ChangedCases, ScanCursor};
 #[derive(Default)]
 pub(crate) struct Summaries {
     basis: VerdictInputs,
-    heads: BTreeMap<u64, SegmentHeader>,
-    /// The ID and the rows of the head that was extended last. That is usually the tail's.
+    headers: BTreeMap<u64, SegmentHeader>,
+    /// The ID and the rows of the header that was extended last. That is usually the tail's.
     latest: Option<(u64, Vec<VerdictRow>)>,
 }
 
@@ -55,7 +55,7 @@ struct VerdictInputs {
 /// The digest of a segment's rows.
 #[derive(Clone, Default, Deserialize, Serialize)]
 struct SegmentHeader {
-    /// Binds the file of the rows to this head.
+    /// Binds the file of the rows to this header.
     id: u64,
     /// The first entry that is not covered, and the leaf hash of the one before.
     end: u64,
@@ -74,6 +74,7 @@ struct SegmentHeader {
 /// The answers about a case with the entries up to one of them.
 #[derive(Clone, Copy, Deserialize, Serialize)]
 struct VerdictRow {
+    /// Whether the row takes back the case's earlier answers. It is not about a retracted import.
     is_retracted: bool,
     last_entry: u64,
     /// The newest judged record.
@@ -111,10 +112,10 @@ impl Summaries {
         }
 
         for part in snapshot.parts() {
-            let head = self.heads.get(&part.seqs.start);
-            if !head
-                .is_some_and(|head| head.end == part.seqs.end && head.events == judge.events_seen())
-            {
+            let header = self.headers.get(&part.seqs.start);
+            if !header.is_some_and(|header| {
+                header.end == part.seqs.end && header.events == judge.events_seen()
+            }) {
                 block_in_place(|| self.update_part(judge, snapshot, part))?;
                 // The process may be stopping.
                 yield_now().await;
@@ -128,6 +129,7 @@ impl Summaries {
         })
     }
 
+    /// Brings one segment's header and rows up to date, reusing the stored ones if they still hold.
     fn update_part(
         &mut self,
         judge: &Judge,
@@ -138,35 +140,37 @@ impl Summaries {
         let end = part.seqs.end;
         let name = segment_file_name(first, "tally");
 
-        let head = self
-            .heads
+        let header = self
+            .headers
             .remove(&first)
             .or_else(|| snapshot.derived.read(&name, &self.basis));
-        let mut head = match head {
-            Some(head) if head.fits(part)? && !head.is_outdated(judge) => head,
+        let mut header = match header {
+            Some(header) if header.is_prefix_of(part)? && !header.is_outdated(judge) => header,
             _ => SegmentHeader::empty_at(first),
         };
-        head.events = judge.events_seen();
+        header.events = judge.events_seen();
 
-        if head.end < end {
+        if header.end < end {
             // Without the stored rows, the segment is judged again from its start.
-            let mut rows = self.stored_rows(snapshot, first, &head).unwrap_or_else(|| {
-                head = SegmentHeader {
-                    events: head.events,
-                    ..SegmentHeader::empty_at(first)
-                };
-                Vec::new()
-            });
-            rows.extend(head.extend(judge, snapshot, part, end)?);
-            head.id = rand::random();
-            head.leaf = part.leaf_at(end - 1)?.0;
+            let mut rows = self
+                .stored_rows(snapshot, first, &header)
+                .unwrap_or_else(|| {
+                    header = SegmentHeader {
+                        events: header.events,
+                        ..SegmentHeader::empty_at(first)
+                    };
+                    Vec::new()
+                });
+            rows.extend(header.extend(judge, snapshot, part, end)?);
+            header.id = rand::random();
+            header.leaf = part.leaf_at(end - 1)?.0;
 
-            self.store_rows(snapshot, first, &head, &rows);
-            snapshot.derived.write(&name, &self.basis, &head);
-            self.latest = Some((head.id, rows));
+            self.store_rows(snapshot, first, &header, &rows);
+            snapshot.derived.write(&name, &self.basis, &header);
+            self.latest = Some((header.id, rows));
         }
 
-        self.heads.insert(first, head);
+        self.headers.insert(first, header);
         Ok(())
     }
 
@@ -174,13 +178,13 @@ impl Summaries {
         &self,
         snapshot: &Snapshot,
         first: u64,
-        head: &SegmentHeader,
+        header: &SegmentHeader,
     ) -> Option<Vec<VerdictRow>> {
         match &self.latest {
-            Some((id, rows)) if *id == head.id => Some(rows.clone()),
+            Some((id, rows)) if *id == header.id => Some(rows.clone()),
             _ => {
                 let name = segment_file_name(first, "verdicts");
-                snapshot.derived.read(&name, &(&self.basis, head.id))
+                snapshot.derived.read(&name, &(&self.basis, header.id))
             }
         }
     }
@@ -189,11 +193,11 @@ impl Summaries {
         &self,
         snapshot: &Snapshot,
         first: u64,
-        head: &SegmentHeader,
+        header: &SegmentHeader,
         rows: &[VerdictRow],
     ) {
         let name = segment_file_name(first, "verdicts");
-        let basis = (&self.basis, head.id);
+        let basis = (&self.basis, header.id);
         snapshot.derived.write(&name, &basis, &rows);
     }
 }
@@ -207,7 +211,7 @@ impl SegmentHeader {
     }
 
     /// Returns whether this covers the first entries of a segment, and not those of another ledger.
-    fn fits(&self, part: &Segment) -> anyhow::Result<bool> {
+    fn is_prefix_of(&self, part: &Segment) -> anyhow::Result<bool> {
         let last = self
             .end
             .checked_sub(1)
@@ -261,16 +265,17 @@ impl SegmentHeader {
                 // Retract the answers that the case had before these entries, then add its new
                 // ones.
                 let earlier = entries.partition_point(|entry| entry.seq.0 < new.start);
-                self.add(judge, entries.split_at(earlier).0, true, &mut rows);
-                self.add(judge, &entries, false, &mut rows);
+                self.add_case_rows(judge, entries.split_at(earlier).0, true, &mut rows);
+                self.add_case_rows(judge, &entries, false, &mut rows);
             }
         }
         self.end = end;
         Ok(rows)
     }
 
-    /// Adds the rows of a case: one for the time before each deadline, and one for ever after.
-    fn add(
+    /// Adds the rows of a case: one for the time before each deadline, and one for ever after. With
+    /// `is_retracted`, they take these answers back.
+    fn add_case_rows(
         &mut self,
         judge: &Judge,
         case: &[&Entry],
@@ -294,9 +299,9 @@ impl SegmentHeader {
         }
 
         let mut is_approved = true;
-        let mut next = Some(0);
-        while let Some(since) = next
-            && let Some(judgement) = judge.case(case, Micros(since))
+        let mut next_since = Some(0);
+        while let Some(since) = next_since
+            && let Some(judgement) = judge.judge_case(case, Micros(since))
         {
             let summary = Summary::from_judgement(&judgement);
             let row = VerdictRow {
@@ -309,8 +314,8 @@ impl SegmentHeader {
                 occurred,
             };
             is_approved &= row.answers.has(Some(Question::Approved), Rating::Yes);
-            next = row.deadline.map(|deadline| deadline.max(since) + 1);
-            self.count(row);
+            next_since = row.deadline.map(|deadline| deadline.max(since) + 1);
+            self.include_row(row);
             rows.push(row);
         }
 
@@ -331,7 +336,8 @@ impl SegmentHeader {
         }
     }
 
-    fn count(&mut self, row: VerdictRow) {
+    /// Adds a row to the header's sums and bounds.
+    fn include_row(&mut self, row: VerdictRow) {
         let change = self.changes.entry(row.answers).or_default();
         if row.deadline.is_none() {
             *change += row.change();
@@ -349,6 +355,7 @@ impl SegmentHeader {
 }
 
 impl VerdictRow {
+    /// Returns what the row adds to the number of cases with its answers.
     fn change(self) -> i64 {
         if self.is_retracted { -1 } else { 1 }
     }
@@ -372,15 +379,15 @@ impl Verdicts<'_> {
         let mut changes = BTreeMap::new();
         let mut add =
             |answers: AnswerSet, change: i64| *changes.entry(answers).or_insert(0) += change;
-        for (part, head) in self.newest_first(period) {
+        for (part, header) in self.newest_first(period) {
             // The header's sums suffice if no deadline is pending and the period covers all rows.
-            let is_final = head.last_deadline < Some(self.judge.as_of.0);
-            if is_final && head.occurred.is_none_or(|span| period.contains(span)) {
-                for (answers, change) in &head.changes {
+            let is_final = header.last_deadline < Some(self.judge.as_of.0);
+            if is_final && header.occurred.is_none_or(|span| period.contains(span)) {
+                for (answers, change) in &header.changes {
                     add(*answers, *change);
                 }
             } else {
-                for row in self.rows(part, head, period)? {
+                for row in self.rows(part, header, period)? {
                     add(row.answers, row.change());
                 }
             }
@@ -407,11 +414,11 @@ impl Verdicts<'_> {
         let period = period.unwrap_or(ALL_TIME);
         let mut records = BTreeSet::new();
         let mut retracted = HashSet::new();
-        for (part, head) in self.newest_first(period) {
+        for (part, header) in self.newest_first(period) {
             if records.len() == max && records.first() >= Some(&part.seqs.end) {
                 break;
             }
-            if !head
+            if !header
                 .changes
                 .keys()
                 .any(|answers| answers.has(question, answer))
@@ -419,7 +426,7 @@ impl Verdicts<'_> {
                 continue;
             }
 
-            let mut rows = self.rows(part, head, period)?;
+            let mut rows = self.rows(part, header, period)?;
             rows.retain(|row| row.answers.has(question, answer));
             let retractions = rows.iter().filter(|row| row.is_retracted);
             retracted.extend(retractions.map(|row| row.last_entry));
@@ -447,29 +454,39 @@ impl Verdicts<'_> {
         ))
     }
 
+    /// Returns the segments that may have rows in a period, each with its header.
     fn newest_first(&self, period: Span) -> impl Iterator<Item = (&Segment, &SegmentHeader)> {
         let parts = self.snapshot.parts().rev().map(|part| {
-            let head = self.summaries.heads.get(&part.seqs.start);
-            (&**part, head.expect("invariant: `update` made each head"))
+            let header = self.summaries.headers.get(&part.seqs.start);
+            (
+                &**part,
+                header.expect("invariant: `update` made each header"),
+            )
         });
-        parts.filter(move |(_, head)| head.may_overlap(period))
+        parts.filter(move |(_, header)| header.may_overlap(period))
     }
 
     /// Returns the rows that apply now and overlap a period. A damaged file is rebuilt.
     fn rows(
         &self,
         part: &Segment,
-        head: &SegmentHeader,
+        header: &SegmentHeader,
         period: Span,
     ) -> anyhow::Result<Vec<VerdictRow>> {
         let first = part.seqs.start;
         let as_of = self.judge.as_of.0;
-        let mut rows = if let Some(rows) = self.summaries.stored_rows(self.snapshot, first, head) {
+        let mut rows = if let Some(rows) = self.summaries.stored_rows(self.snapshot, first, header)
+        {
             rows
         } else {
-            let rows =
-                SegmentHeader::empty_at(first).extend(self.judge, self.snapshot, part, head.end)?;
-            self.summaries.store_rows(self.snapshot, first, head, &rows);
+            let rows = SegmentHeader::empty_at(first).extend(
+                self.judge,
+                self.snapshot,
+                part,
+                header.end,
+            )?;
+            self.summaries
+                .store_rows(self.snapshot, first, header, &rows);
             rows
         };
 

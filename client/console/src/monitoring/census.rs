@@ -65,6 +65,7 @@ pub(super) struct Census<'g> {
 }
 
 impl<'g> Census<'g> {
+    /// Counts the decisions that `filter` accepts.
     pub(super) async fn take(
         tables: &Tables,
         filter: &RecordFilter<'_>,
@@ -101,7 +102,7 @@ impl<'g> Census<'g> {
         for part in tables.snapshot.parts().rev() {
             let is_needed = filter.may_accept(part) || !census.unrecorded.is_empty();
             if is_needed && part.outline.may_have_kind(&["decision"]) {
-                block_in_place(|| census.add(part, filter, grouping))?;
+                block_in_place(|| census.count_segment(part, filter, grouping))?;
                 yield_now().await;
             }
         }
@@ -113,7 +114,8 @@ impl<'g> Census<'g> {
         Ok(census)
     }
 
-    fn add(
+    /// Counts a segment's decisions, except those that a later one has replaced.
+    fn count_segment(
         &mut self,
         part: &Segment,
         filter: &RecordFilter<'_>,
@@ -156,11 +158,11 @@ impl<'g> Census<'g> {
             match grouping {
                 Grouping::None => {}
                 Grouping::File(groups) => {
-                    class.group = groups.get(id).and_then(|name| self.group(name));
+                    class.group = groups.get(id).and_then(|name| self.intern_group(name));
                 }
                 Grouping::Field(name) => {
                     match lines.and_then(|lines| field(lines.get(row)?, name)) {
-                        Some(group) => class.group = self.group(&group),
+                        Some(group) => class.group = self.intern_group(&group),
                         None => self.add_unread(Seq(*seq), class, contents.get(row)),
                     }
                 }
@@ -171,6 +173,7 @@ impl<'g> Census<'g> {
         Ok(())
     }
 
+    /// Notes a decision whose group can only be in its contents, unless it has none left.
     fn add_unread(&mut self, seq: Seq, class: DecisionClass, content: Option<&str>) {
         if content.is_some_and(|content| !self.erased.contains(&hash(&[content]))) {
             self.unread += 1;
@@ -180,7 +183,8 @@ impl<'g> Census<'g> {
         }
     }
 
-    fn group(&mut self, name: &str) -> Option<u32> {
+    /// Returns the number of a group's name. A blank name is no group.
+    fn intern_group(&mut self, name: &str) -> Option<u32> {
         let name = name.trim();
         if name.is_empty() {
             return None;
@@ -190,7 +194,7 @@ impl<'g> Census<'g> {
 
     /// Moves one decision of a class to the group that its contents name.
     pub(super) fn regroup(&mut self, class: DecisionClass, group: &str) {
-        let group = self.group(group);
+        let group = self.intern_group(group);
         *self
             .classes
             .entry(DecisionClass { group, ..class })

@@ -72,14 +72,16 @@ pub(crate) struct Share {
     pub(crate) found: f64,
 }
 
+/// Returns the rows of [`compare`] as a table.
 pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<RecordBatch> {
     to_table(&compare(snapshot, selection)?)
 }
 
+/// Compares the selected records with their references: one row for each [`DriftSeries`].
 pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<DriftRow>> {
     let filter = selection.filter(snapshot)?;
     let models = Models::load(snapshot)?;
-    block_in_place(|| rows(snapshot, &models, &filter))
+    block_in_place(|| compare_series(snapshot, &models, &filter))
 }
 
 pub(crate) fn to_table(rows: &[DriftRow]) -> anyhow::Result<RecordBatch> {
@@ -103,7 +105,8 @@ pub(crate) fn to_table(rows: &[DriftRow]) -> anyhow::Result<RecordBatch> {
     ])?)
 }
 
-fn rows(
+/// Sums the segments' observations by series and month, and compares each with its reference.
+fn compare_series(
     snapshot: &Snapshot,
     models: &Models,
     filter: &RecordFilter<'_>,
@@ -224,6 +227,7 @@ impl DriftRow {
     }
 }
 
+/// Returns each bin's share, and one more for any values that fit no bin.
 fn shares(reference: &Histogram, bins: &Bins) -> Vec<Share> {
     let percent = |count: u32, total: f64| 100.0 * f64::from(count) / total.max(1.0);
     let expected_total = reference.counts().iter().copied().map(f64::from).sum();
@@ -273,6 +277,7 @@ fn bin_names(reference: &Histogram) -> Vec<String> {
 }
 
 impl SeriesSamples {
+    /// Merges each month's samples of decisions and of calls.
     fn by_month(self) -> BTreeMap<u32, Sample> {
         let mut months: BTreeMap<u32, Sample> = BTreeMap::new();
         for ((month, is_call), sample) in self.samples {
@@ -307,7 +312,7 @@ impl Sample {
     fn drifted(&self, reference: &Histogram) -> (Rating, Option<&'static str>) {
         let (rating, reason) = if self.bins.values().sum::<u32>() < RECORDS_MIN {
             (Rating::NotEvidenced, "too few records have the field")
-        } else if reference.psi(&self.closest(reference)) >= THRESHOLD {
+        } else if reference.psi(&self.closest_bins(reference)) >= THRESHOLD {
             return (Rating::Yes, None);
         } else if self.highest_psi(reference) >= THRESHOLD {
             let reason = "the records without the field could change the answer";
@@ -334,7 +339,7 @@ impl Sample {
 
     /// Returns the counts with the lowest index: each missing value goes to the bin that is
     /// furthest below its share in the reference.
-    fn closest(&self, reference: &Histogram) -> Bins {
+    fn closest_bins(&self, reference: &Histogram) -> Bins {
         let mut bins = self.bins.clone();
         for _ in 0..self.missing {
             let fill_ratio = |(bin, expected): &(usize, &u32)| {

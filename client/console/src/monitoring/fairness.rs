@@ -99,7 +99,7 @@ impl Analysis {
         client: &Client,
     ) -> anyhow::Result<Vec<FairnessRow>> {
         let filter = self.selection.filter(&tables.snapshot)?;
-        let file = self.file()?;
+        let file = self.read_groups_file()?;
         let grouping = match (&file, &self.attribute) {
             (Some(groups), _) => Grouping::File(groups),
             (None, Some(attribute)) => Grouping::Field(attribute),
@@ -108,14 +108,16 @@ impl Analysis {
 
         let mut census = Census::take(tables, &filter, grouping).await?;
         let positives = self.positives(&census)?;
-        self.read_groups(&mut census, client).await?;
+        self.read_groups_from_contents(&mut census, client).await?;
 
-        let sums = sums(&census, &positives);
-        let unrecorded = unrecorded(&census);
+        let sums = count_by_slice(&census, &positives);
+        let unrecorded = count_unrecorded(&census);
         let mut rows = Vec::new();
         for (slice, groups) in &sums {
-            let mut parity =
-                Parity::compare(&results(groups), &unplaced(slice, &sums, &unrecorded));
+            let mut parity = Parity::compare(
+                &results_by_group(groups),
+                &unplaced(slice, &sums, &unrecorded),
+            );
             if filter.is_pruned(slice.month.as_deref()) {
                 parity.is_met = Err(NoVerdict::Pruned);
             }
@@ -125,7 +127,7 @@ impl Analysis {
     }
 
     /// Returns the groups by decision ID, if they come from a file.
-    fn file(&self) -> anyhow::Result<Option<HashMap<String, String>>> {
+    fn read_groups_file(&self) -> anyhow::Result<Option<HashMap<String, String>>> {
         let id_column = self.id_column.as_deref().unwrap_or("decision");
         self.groups
             .as_ref()
@@ -134,6 +136,7 @@ impl Analysis {
             .transpose()
     }
 
+    /// Finds the recorded predictions and true results that count as positive.
     fn positives(&self, census: &Census<'_>) -> anyhow::Result<Positives> {
         let predictions = || census.classes.keys().filter_map(|class| class.prediction);
         ensure!(
@@ -155,7 +158,11 @@ impl Analysis {
     }
 
     /// Sets the groups that are only in the decisions' contents.
-    async fn read_groups(&self, census: &mut Census<'_>, client: &Client) -> anyhow::Result<()> {
+    async fn read_groups_from_contents(
+        &self,
+        census: &mut Census<'_>,
+        client: &Client,
+    ) -> anyhow::Result<()> {
         let Some(attribute) = &self.attribute else {
             return Ok(());
         };
@@ -221,7 +228,7 @@ fn positive_labels(
 }
 
 /// Counts the decisions that a file of groups has and the ledger lacks.
-fn unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
+fn count_unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
     let mut groups = ByGroup::new();
     for group in census.unrecorded.values() {
         groups.entry(Some(group.trim())).or_default().unknown += 1;
@@ -230,7 +237,10 @@ fn unrecorded<'f>(census: &Census<'f>) -> ByGroup<'f> {
 }
 
 /// Counts the decisions by month, and in all months.
-fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, CountsByGroup<'n>> {
+fn count_by_slice<'n>(
+    census: &'n Census<'_>,
+    positives: &Positives,
+) -> BTreeMap<Slice, CountsByGroup<'n>> {
     let names = &census.names;
     let mut sums = BTreeMap::<Slice, CountsByGroup<'n>>::new();
     for (class, decisions) in census.classes.iter().filter(|(_, count)| **count > 0) {
@@ -258,7 +268,8 @@ fn sums<'n>(census: &'n Census<'_>, positives: &Positives) -> BTreeMap<Slice, Co
     sums
 }
 
-fn results<'g>(groups: &CountsByGroup<'g>) -> ByGroup<'g> {
+/// Reduces each group's counts to those that the four-fifths rule needs.
+fn results_by_group<'g>(groups: &CountsByGroup<'g>) -> ByGroup<'g> {
     let results = |counts: &Counts| Results {
         selected: counts.selected,
         rejected: counts.decisions - counts.selected,
@@ -285,7 +296,7 @@ fn unplaced<'g>(
     if unversioned != *slice
         && let Some(groups) = sums.get(&unversioned)
     {
-        for (group, results) in results(groups) {
+        for (group, results) in results_by_group(groups) {
             unplaced.entry(group).or_default().unknown += results.all();
         }
     }
@@ -376,6 +387,7 @@ impl Counts {
         self.rate(self.false_negatives, self.positives)
     }
 
+    /// Returns `None` if the rates are withheld, or if `whole` is too small to be shown.
     fn rate(self, part: u32, whole: u32) -> Option<f64> {
         (whole >= GROUP_MIN && !self.is_withheld).then(|| f64::from(part) / f64::from(whole))
     }

@@ -111,6 +111,7 @@ impl RecordFilter<'_> {
         is_model && self.period.contains(Span::at(occurred.0))
     }
 
+    /// Returns whether a segment's outline allows for a record that the filter accepts.
     fn may_accept(&self, segment: &Segment) -> bool {
         let outline = &segment.outline;
         let is_model =

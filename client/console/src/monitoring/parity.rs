@@ -108,7 +108,8 @@ impl Parity {
     }
 }
 
-/// The answer never depends on a hidden group's results, so it cannot disclose them.
+/// Returns whether the four-fifths rule is met, or why that is not evidenced. The answer never
+/// depends on a hidden group's results, so it cannot disclose them.
 fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdict> {
     let bounds = bounds(groups);
     // The rule fails for certain if one group's best case is too far below another's worst.
@@ -134,6 +135,7 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
     }
 }
 
+/// Returns whether the rule is met whatever the unknown groups and results are.
 fn is_always_met(groups: &ByGroup<'_>) -> bool {
     let mut bounds = bounds(groups);
     if let Some(ungrouped) = possible_group(groups) {
@@ -186,6 +188,7 @@ fn bounds(groups: &ByGroup<'_>) -> Vec<Bounds> {
     bounds.collect()
 }
 
+/// Returns the named groups that are large enough to be shown.
 fn visible_groups<'g>(groups: &'g ByGroup<'_>) -> impl Iterator<Item = (&'g str, Results)> {
     groups
         .iter()

@@ -75,10 +75,13 @@ pub(crate) struct AnalysisResult {
     pub(crate) since: String,
     /// The error of the last run.
     pub(crate) error: Option<String>,
+    /// When the last run started, in microseconds.
     ran: u64,
+    /// The pause after the last run, unless `every` sets one.
     default_pause: Duration,
     /// The first entry that the last run did not see.
     end: u64,
+    /// The modification time that the file of groups had at the last run.
     groups_changed: Option<SystemTime>,
 }
 
@@ -135,10 +138,10 @@ impl SavedAnalysis {
                 .all(|file| !file.contains('/') && !file.starts_with('.')),
             "`groups` of the analysis `{name}` must name a file in the directory `{GROUPS_DIR}`"
         );
-        self.every().map(drop)
+        self.parse_every().map(drop)
     }
 
-    fn every(&self) -> anyhow::Result<Option<Duration>> {
+    fn parse_every(&self) -> anyhow::Result<Option<Duration>> {
         let every = self
             .every
             .as_deref()
@@ -197,15 +200,15 @@ impl SavedAnalysis {
         };
 
         // If the result cannot be stored, or the console stops, the reads must not repeat at once.
-        let may_read = self.groups.is_none();
+        let may_read_contents = self.groups.is_none();
         stored.ran = now().0;
         stored.groups_changed = changed;
-        stored.default_pause = if may_read {
+        stored.default_pause = if may_read_contents {
             PAUSE_AFTER_READS
         } else {
             PAUSE_MIN
         };
-        if may_read {
+        if may_read_contents {
             stored.error = Some("the last run has not finished".to_owned());
             self.store(snapshot, &stored)?;
         }
@@ -250,8 +253,9 @@ impl SavedAnalysis {
         Ok(())
     }
 
+    /// Returns whether the pause is over, and another run could have a different result.
     fn is_due(&self, stored: &AnalysisResult, snapshot: &Snapshot) -> anyhow::Result<bool> {
-        let pause = self.every()?.unwrap_or(stored.default_pause);
+        let pause = self.parse_every()?.unwrap_or(stored.default_pause);
         if Duration::from_micros(now().0.abs_diff(stored.ran)) < pause {
             return Ok(false);
         }
@@ -261,7 +265,8 @@ impl SavedAnalysis {
         block_in_place(|| has_new_records(snapshot, stored.end))
     }
 
-    /// A month that the period only cuts would change its verdict from day to day.
+    /// Returns the first day of the month in which the period starts. It is empty for all time. A
+    /// month that the period only cuts would change its verdict from day to day.
     fn first_day(&self, snapshot: &Snapshot) -> String {
         let Some(days) = self.days else {
             return String::new();

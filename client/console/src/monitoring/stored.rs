@@ -89,6 +89,8 @@ pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Re
     })
 }
 
+/// Returns one observation for each field of the reference in a record's mandate. A decision
+/// without a reference has a single one, without a value.
 fn observations(record: Record<'_>, models: &Models) -> Vec<(SeriesKey, Observation)> {
     let text = |name| record.field(name).and_then(as_text).unwrap_or_default();
     let series = |reference| SeriesKey {

@@ -40,6 +40,7 @@ pub(crate) enum CheckResult {
 /// Rechecks the replica in small steps, and goes on where the last process has stopped.
 pub(crate) struct Rechecker {
     progress: RecheckPosition,
+    /// When the last window was audited, or else when this process started rechecking.
     audited: Instant,
     /// The result of the last window, if it failed. That window is repeated.
     violation: Option<String>,
@@ -64,7 +65,7 @@ impl Replica {
     pub(crate) async fn check(&self) -> anyhow::Result<CheckResult> {
         let (snapshot, tree) = loop {
             let snapshot = self.unchecked_snapshot()?;
-            match at_low_priority(|| self.read_tree(snapshot.tail.seqs.start)) {
+            match at_low_priority(|| self.verify_segments_until(snapshot.tail.seqs.start)) {
                 Ok(tree) => break (snapshot, tree),
                 // Another process pruned old segments in the meantime.
                 Err(_) if self.store.start() != snapshot.first => {}
@@ -76,11 +77,12 @@ impl Replica {
         Ok(if is_prefix {
             valid_result(&snapshot)
         } else {
-            CheckResult::Invalid(self.mismatch().0)
+            CheckResult::Invalid(self.mismatch_error().0)
         })
     }
 
-    fn read_tree(&self, end: u64) -> anyhow::Result<Frontier> {
+    /// Verifies each file before the entry `end`, and returns the tree of their entries.
+    fn verify_segments_until(&self, end: u64) -> anyhow::Result<Frontier> {
         let mut tree = self.store.removed();
         while tree.size().0 < end {
             let nodes = self.store.verify(&tree)?.tree.into_iter().map(NodeHash);

@@ -76,6 +76,7 @@ impl Key {
         Ok(Self::new(&encode(&secrets)))
     }
 
+    /// Returns the name of the key's directory, which does not disclose the key.
     fn id(&self) -> String {
         let tag = self.0.clone().chain_update(encode(&"key ID")).finalize();
         hex::encode(tag.into_bytes())
@@ -86,6 +87,7 @@ impl Key {
 }
 
 impl Derived {
+    /// Opens a key's directory, and deletes those of other keys that are long unused.
     pub(super) fn open(replica: &Path, key: &Key, origin: &str, tenant: &str) -> Self {
         let derived = Self {
             folder: replica.join(DIRECTORY).join(key.id()),
@@ -95,7 +97,7 @@ impl Derived {
             has_warned: AtomicBool::new(false),
         };
 
-        for folder in derived.folders().filter(|path| *path != derived.folder) {
+        for folder in derived.key_folders().filter(|path| *path != derived.folder) {
             let modified = fs::metadata(&folder).and_then(|meta| meta.modified());
             if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > UNUSED_AFTER)) {
                 // The next start tries again.
@@ -134,13 +136,14 @@ impl Derived {
 
     /// Deletes the files of the segments before `until`, whatever their key.
     pub(super) fn remove_before(&self, until: u64) -> anyhow::Result<()> {
-        for folder in self.folders() {
+        for folder in self.key_folders() {
             super::files::remove_numbered(&folder, |first| first < until)?;
         }
         Ok(())
     }
 
-    fn folders(&self) -> impl Iterator<Item = PathBuf> + use<> {
+    /// Lists the directories of all keys, including this one.
+    fn key_folders(&self) -> impl Iterator<Item = PathBuf> + use<> {
         super::files::directories(file::parent(&self.folder))
     }
 

@@ -101,12 +101,12 @@ impl Replica {
         let latest = self
             .follower
             .latest(replicated_size, |warning| tracing::warn!("{warning}"));
-        let checkpoint = latest.await?.map_err(|_| self.mismatch())?;
+        let checkpoint = latest.await?.map_err(|_| self.mismatch_error())?;
         if tree != progress.proved {
             if !self.follower.is_prefix(&tree, &checkpoint).await? {
                 // The operator may replace the files.
                 progress.segments.clear();
-                return Err(self.mismatch().into());
+                return Err(self.mismatch_error().into());
             }
             progress.proved = tree;
         }
@@ -193,6 +193,7 @@ impl Replica {
         Ok(snapshot)
     }
 
+    /// Like [`Self::snapshot`], but also succeeds while a segment is known to be corrupt.
     fn unchecked_snapshot(&self) -> anyhow::Result<Snapshot> {
         let mut snapshot = self
             .published
@@ -215,7 +216,7 @@ impl Replica {
         Ok(snapshot)
     }
 
-    fn mismatch(&self) -> ReplicaMismatch {
+    fn mismatch_error(&self) -> ReplicaMismatch {
         let folder = self.store.folder().display();
         ReplicaMismatch(format!(
             "the files in `{folder}` do not match the ledger: delete them to fetch them again"

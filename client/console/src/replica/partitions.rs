@@ -58,7 +58,7 @@ impl Partitions {
     /// Makes a file appear in its partition. The console does not read it there, so a file system
     /// without hard links only causes a warning.
     pub(super) fn link(&self, file: &Path, recorded: Option<Span>) {
-        if let Err(error) = link(file, &self.link_path(file, recorded))
+        if let Err(error) = replace_hard_link(file, &self.link_path(file, recorded))
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
             let folder = self.folder.display();
@@ -89,7 +89,8 @@ impl Partitions {
     }
 }
 
-fn link(original: &Path, link: &Path) -> io::Result<()> {
+/// Makes `link` a hard link to `original`, atomically, unless it is one already.
+fn replace_hard_link(original: &Path, link: &Path) -> io::Result<()> {
     let inode = fs::metadata(original)?.ino();
     if fs::symlink_metadata(link).is_ok_and(|meta| meta.ino() == inode) {
         return Ok(());

@@ -53,6 +53,7 @@ impl Retractions {
         Ok(())
     }
 
+    /// Returns the part with its retracted records marked.
     fn mark_retracted(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
         let position = |seq| self.seqs.partition_point(|other| *other < seq);
         let retracted = self
@@ -88,16 +89,17 @@ fn retracted_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Resul
         listed_count += Retraction::of(&entry).map_or(0, |retraction| retraction.listed().count());
         batch.push(entry);
         if listed_count >= BATCH_ENTRIES {
-            retracted.extend(covered(&std::mem::take(&mut batch), snapshot)?);
+            retracted.extend(covered_records(&std::mem::take(&mut batch), snapshot)?);
             listed_count = 0;
         }
     }
-    retracted.extend(covered(&batch, snapshot)?);
+    retracted.extend(covered_records(&batch, snapshot)?);
     Ok(retracted)
 }
 
-/// Reads the entries that retractions list, because a list may name anything.
-fn covered(entries: &[Entry], snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
+/// Returns the listed records that these retractions really cover. Reads the entries that
+/// retractions list, because a list may name anything.
+fn covered_records(entries: &[Entry], snapshot: &Snapshot) -> anyhow::Result<Vec<u64>> {
     let listed = || {
         let retractions = entries.iter().filter_map(Retraction::of);
         retractions

@@ -141,6 +141,7 @@ impl Segment {
         }
     }
 
+    /// Returns `None` for the tail, which has no file.
     pub(crate) fn path(&self) -> Option<&Path> {
         Some(&self.as_file()?.path)
     }
@@ -170,6 +171,8 @@ impl Segment {
         self.check_file(false)
     }
 
+    /// Compares the file with its digest, and remembers the result. With `trusts_stamp`, a file
+    /// whose stamp is unchanged is not read.
     fn check_file(&self, trusts_stamp: bool) -> anyhow::Result<()> {
         let Some(file) = self.as_file() else {
             return Ok(());
@@ -190,7 +193,7 @@ impl Segment {
             Ok(())
         };
 
-        let result = check().with_context(|| corrupt(&file.path));
+        let result = check().with_context(|| corruption_message(&file.path));
         file.is_corrupt.store(result.is_err(), Ordering::Relaxed);
         result
     }
@@ -293,6 +296,7 @@ impl Segment {
         Ok(row.context("the segment lacks an entry")?.leaf())
     }
 
+    /// Reads some columns of the entries `seqs`, or of all if it is `None`, whatever their tenant.
     fn read_rows(&self, columns: &[&str], seqs: Option<&[u64]>) -> anyhow::Result<Columns> {
         let position = |seq: u64| usize::try_from(seq - self.seqs.start).unwrap_or(usize::MAX);
         let len = position(self.seqs.end);
@@ -387,6 +391,7 @@ impl FileStamp {
     }
 }
 
+/// Picks columns and rows from a batch in memory. Without a `selection`, it keeps all rows.
 fn select(
     rows: &RecordBatch,
     columns: &[&str],
@@ -413,7 +418,7 @@ pub(super) fn open_parquet(path: &Path) -> anyhow::Result<ParquetRecordBatchRead
     Ok(ParquetRecordBatchReaderBuilder::try_new(File::open(path)?)?)
 }
 
-pub(super) fn corrupt(path: &Path) -> String {
+pub(super) fn corruption_message(path: &Path) -> String {
     let path = path.display();
     format!("`{path}` is corrupt: delete it and all later segments to fetch them again")
 }

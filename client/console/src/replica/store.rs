@@ -32,7 +32,7 @@ use super::files::{remove_if_present, remove_numbered};
 use super::outline::Outline;
 use super::partitions::Partitions;
 use super::rows::{RawEntry, raw_entries, schema, table};
-use super::segment::{Segment, VerifiedFile, corrupt, open_parquet};
+use super::segment::{Segment, VerifiedFile, corruption_message, open_parquet};
 
 const TAIL_FILE: &str = "tail.parquet";
 const ZSTD_LEVEL: i32 = 3;
@@ -93,7 +93,7 @@ impl SegmentStore {
         let start = store.start().0;
         let first = store.path(start, "parquet");
         if first.is_file() {
-            let file = open_parquet(&first).with_context(|| corrupt(&first))?;
+            let file = open_parquet(&first).with_context(|| corruption_message(&first))?;
             let rows = file.metadata().file_metadata().num_rows();
             store.entries = u64::try_from(rows)?.max(1);
         }
@@ -129,13 +129,13 @@ impl SegmentStore {
         segments.retain(|segment| segment.seqs.start >= start);
 
         let is_gone = |segment: &Arc<Segment>| !segment.path().is_some_and(Path::is_file);
-        let is_deleted = |segment: &Arc<Segment>| segment.is_corrupt() && is_gone(segment);
+        let is_corrupt_and_gone = |segment: &Arc<Segment>| segment.is_corrupt() && is_gone(segment);
         if segments
             .first()
             .is_some_and(|segment| segment.seqs.start != start)
         {
             segments.clear();
-        } else if segments.last().is_some_and(is_gone) || segments.iter().any(is_deleted) {
+        } else if segments.last().is_some_and(is_gone) || segments.iter().any(is_corrupt_and_gone) {
             segments.truncate(segments.iter().position(is_gone).unwrap_or(segments.len()));
         }
 
@@ -218,7 +218,8 @@ impl SegmentStore {
         Segment::file(path, seqs, verified, &self.derived)
     }
 
-    /// Chains the segments, so that the last tree vouches for all of them.
+    /// Returns the basis of the derived file that marks the segment after a tree as verified. It
+    /// chains the segments, so that the last tree vouches for all of them.
     fn basis(&self, before: &Frontier) -> ([u8; 32], u64, Vec<[u8; 32]>) {
         (self.layout, self.entries, frontier_nodes(before))
     }
@@ -253,9 +254,11 @@ impl SegmentStore {
             ensure!(is_full, "it does not have {entries} entries");
             self.describe(before, &batch, digest)
         };
-        verify().map_err(|error| ReplicaMismatch(format!("{}: {error:#}", corrupt(&path))))
+        verify()
+            .map_err(|error| ReplicaMismatch(format!("{}: {error:#}", corruption_message(&path))))
     }
 
+    /// Computes the tree and the outline of the rows that follow a tree.
     fn describe(
         &self,
         before: &Frontier,
@@ -378,6 +381,7 @@ fn column_names(schema: &Schema) -> Vec<&str> {
         .collect()
 }
 
+/// Encodes rows as a Parquet file.
 pub(crate) fn encode(rows: &RecordBatch) -> anyhow::Result<Vec<u8>> {
     let properties = WriterProperties::builder()
         .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))

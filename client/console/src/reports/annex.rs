@@ -27,6 +27,7 @@ pub(super) struct Annexes<'a> {
 }
 
 impl Annexes<'_> {
+    /// Adds the tables and the laws to the bundle's unverified part.
     pub(super) async fn add_to(
         mut self,
         bundle: &mut Bundle,
@@ -81,7 +82,7 @@ impl Annexes<'_> {
 
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {
             interventions.extend(programs.interventions(case, &judgement));
-            restrict(&mut judgement, &filter.withheld(case));
+            drop_withheld_findings(&mut judgement, &filter.withheld(case));
             if judgement.findings.is_empty() {
                 return;
             }
@@ -129,7 +130,7 @@ fn seq_table(seqs: impl IntoIterator<Item = Seq>) -> anyhow::Result<RecordBatch>
 }
 
 /// Removes the findings that could rest on withheld records. Their questions become "not evidenced".
-fn restrict(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
+fn drop_withheld_findings(judgement: &mut Judgement, withheld: &BTreeSet<Seq>) {
     if !withheld.is_empty() {
         let is_unaffected = |finding: &Finding| {
             finding.question == Question::Approved && !withheld.contains(&finding.entry)

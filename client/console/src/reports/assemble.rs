@@ -45,7 +45,7 @@ impl Assembler<'_> {
         bundle.events_after = basis.events_after.map(|seq| seq.0);
         bundle.set_register(&basis.register);
 
-        let mut wanted = self.replicated(basis.last).await?;
+        let mut wanted = self.replicated_entries(basis.last).await?;
         wanted.extend(&basis.entries);
         let mut included = BTreeSet::new();
         let mut read_cases = BTreeSet::new();
@@ -61,9 +61,9 @@ impl Assembler<'_> {
                 return Ok(None);
             }
 
-            let spans = ranges(&wanted)
+            let spans = group_into_ranges(&wanted)
                 .into_iter()
-                .map(|range| self.span(range, &wanted, &basis))
+                .map(|range| self.prove_span(range, &wanted, &basis))
                 .collect();
             bundle.spans.append(&mut concurrently(spans).await?);
             let outline = bundle
@@ -87,13 +87,14 @@ impl Assembler<'_> {
 
         let first = *included.first().unwrap_or(&basis.last);
         let last = *included.last().unwrap_or(&basis.last);
-        self.anchor(&mut bundle, &basis, first..=last).await?;
+        self.attach_outside_proofs(&mut bundle, &basis, first..=last)
+            .await?;
         Ok(Some((bundle, outline)))
     }
 
     /// Returns the replica's entries about the cases. For a person it returns only cached results,
     /// because a pruned replica may not show that a case is shared.
-    async fn replicated(&self, last: Seq) -> anyhow::Result<BTreeSet<Seq>> {
+    async fn replicated_entries(&self, last: Seq) -> anyhow::Result<BTreeSet<Seq>> {
         let ids: BTreeSet<_> = self.ids.iter().map(String::as_str).collect();
         let mut seqs = BTreeSet::new();
         if self.scope.person.is_some() {
@@ -119,6 +120,7 @@ impl Assembler<'_> {
         Ok(seqs)
     }
 
+    /// Returns the cases' entries that may be disclosed, and notes in the bundle which have others.
     async fn case_entries(
         &self,
         ids: &[String],
@@ -216,7 +218,7 @@ impl Assembler<'_> {
     }
 
     /// Proves a range, and replaces every entry that is not wanted by its hash.
-    async fn span(
+    async fn prove_span(
         &self,
         range: RangeInclusive<Seq>,
         wanted: &BTreeSet<Seq>,
@@ -247,7 +249,7 @@ impl Assembler<'_> {
     }
 
     /// Attaches heads and time stamps. A proof from the index counts only with a checker's head.
-    async fn anchor(
+    async fn attach_outside_proofs(
         &self,
         bundle: &mut Bundle,
         ProofBasis { checkpoint, .. }: &ProofBasis,
@@ -259,7 +261,7 @@ impl Assembler<'_> {
         if matches!(bundle.completeness, Completeness::Index { .. })
             && !client.stored_heads(1).await?.is_empty()
         {
-            options.wait = Some(self.args.wait());
+            options.wait = Some(self.args.cosignature_timeout());
         }
 
         let request = client.outside_proofs(checkpoint, &changes, included.clone(), &options);
@@ -283,7 +285,8 @@ impl Assembler<'_> {
     }
 }
 
-fn ranges(seqs: &BTreeSet<Seq>) -> Vec<RangeInclusive<Seq>> {
+/// Groups entries into the ranges that share one proof.
+fn group_into_ranges(seqs: &BTreeSet<Seq>) -> Vec<RangeInclusive<Seq>> {
     let seqs: Vec<_> = seqs.iter().copied().collect();
     seqs.chunk_by(|previous, next| next.0 - previous.0 <= SPAN_GAP_MAX)
         .filter_map(|chunk| Some(*chunk.first()?..=*chunk.last()?))

@@ -4,7 +4,7 @@ use candor_ledger::entry::Entry;
 use candor_records::mandate::{Judgement, Rating};
 
 use super::CaseFilter;
-use crate::governance::{Judge, Summary, Tally};
+use crate::governance::{GOVERNED, Judge, Summary, Tally};
 use crate::sql::Tables;
 
 impl CaseFilter {
@@ -39,10 +39,10 @@ impl CaseFilter {
 /// Describes the result of [`CaseFilter::backdated`], if it has any case.
 pub(crate) fn warning(tally: &Tally) -> Option<String> {
     let cases: u64 = Rating::ALL
-        .map(|rating| tally.count(None, rating))
+        .map(|rating| tally.count(GOVERNED, rating))
         .iter()
         .sum();
-    let violations = tally.count(None, Rating::No);
+    let violations = tally.count(GOVERNED, Rating::No);
     (cases > 0).then(|| {
         format!(
             "cases that were recorded in the period, but are left out because they state an earlier \

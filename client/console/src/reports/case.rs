@@ -28,7 +28,7 @@ pub(super) async fn fetch(
     id: &str,
     is_detailed: bool,
 ) -> anyhow::Result<Option<CaseDetails>> {
-    let (story, evidence) = read(client, args, id, args.contents && is_detailed)
+    let (story, evidence) = read_story_and_evidence(client, args, id, args.contents && is_detailed)
         .await
         .with_context(|| format!("case `{id}`"))?;
     if let Some(folder) = &args.evidence {
@@ -53,7 +53,8 @@ pub(super) async fn fetch(
     }))
 }
 
-async fn read(
+/// Returns a case without its withheld entries, and the text of its evidence file.
+async fn read_story_and_evidence(
     client: &Client,
     args: &ReportArgs,
     id: &str,

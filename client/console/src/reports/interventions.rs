@@ -68,6 +68,7 @@ impl ProgramNames {
             .collect()
     }
 
+    /// Returns whether a review's reviewer, role or actor names a program.
     fn is_automated(&self, review: Record<'_>) -> bool {
         let stated = ["reviewer", "role"].map(|name| review.text(name));
         stated
@@ -82,6 +83,7 @@ impl ProgramNames {
     }
 }
 
+/// Returns whether a review was recorded after a model's use, and did not occur before it.
 fn follows(review: Record<'_>, model_use: Record<'_>) -> bool {
     // Many systems report whole seconds.
     review.entry.seq > model_use.entry.seq

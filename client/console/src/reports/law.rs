@@ -121,6 +121,7 @@ impl Law {
         Ok((table, self.summary(&answers)))
     }
 
+    /// Returns a remark that lists the duties by their coverage, worst first.
     fn summary(&self, answers: &[(&str, Coverage)]) -> Remark {
         let labels = [
             (Coverage::Absent, "Not evidenced"),
@@ -165,7 +166,7 @@ impl Duty {
         };
         let lacking = number("lacking")?;
 
-        let answer = match (found > 0, stated > 0) {
+        let caveat = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
             _ if lacking > 0 || tables.is_pruned() => Some("Not evidenced for all."),
             (false, true) => Some("As stated afterwards."),
@@ -178,7 +179,7 @@ impl Duty {
             (stated, self.stated.as_ref()),
             (lacking, self.lacking.as_ref()),
         ];
-        let mut evidence = Vec::from_iter(answer.map(str::to_owned));
+        let mut evidence = Vec::from_iter(caveat.map(str::to_owned));
         for (count, text) in counts {
             if count > 0
                 && let Some(text) = text
@@ -192,7 +193,7 @@ impl Duty {
             Some(since) => format!("{}, applicable from {since}", self.section),
             None => self.section.clone(),
         };
-        let coverage = match answer {
+        let coverage = match caveat {
             None => Coverage::Full,
             Some(_) if found > 0 || stated > 0 => Coverage::Partial,
             Some(_) => Coverage::Absent,

@@ -210,7 +210,8 @@ impl CaseFilter {
             .unwrap_or_default()
     }
 
-    fn scope(&self) -> anyhow::Result<Scope> {
+    /// Returns the condition that restricts a report's tables to what it may disclose.
+    fn sql_scope(&self) -> anyhow::Result<Scope> {
         let (cases, params) = self.query()?;
         let disclosed = if self.person.is_some() {
             person::DISCLOSED_SQL
@@ -221,6 +222,7 @@ impl CaseFilter {
         Ok(Scope { condition, params })
     }
 
+    /// Returns the scope that the report itself states.
     fn report_scope(&self) -> candor_report::Scope {
         let text = |value: &Option<String>| {
             value
@@ -272,7 +274,7 @@ impl ReportArgs {
             .collect::<anyhow::Result<Vec<_>>>()?;
 
         let tenant = Some(client.tenant());
-        let condition = Some(self.filter.scope()?);
+        let condition = Some(self.filter.sql_scope()?);
         let tables = sources.engine.tables(snapshot, tenant, condition).await?;
         let judge = Judge::load(snapshot, sources.folder)?;
         let scope = self.filter.report_scope();
@@ -291,7 +293,7 @@ impl ReportArgs {
             ids: &ids,
             approvers: &judge.approvers,
         };
-        let (mut bundle, outline) = self.bundle(sources, assembler).await?;
+        let (mut bundle, outline) = self.assemble_what_fits(sources, assembler).await?;
 
         let annexes = Annexes {
             tables: &tables,
@@ -317,17 +319,17 @@ impl ReportArgs {
 
         warnings.extend(backdated::warning(&backdated));
         Ok(Report {
-            html: tokio::task::block_in_place(|| render(&bundle, client))?,
+            html: tokio::task::block_in_place(|| render_and_verify(&bundle, client))?,
             warnings,
         })
     }
 
-    fn wait(&self) -> Duration {
+    fn cosignature_timeout(&self) -> Duration {
         self.wait.unwrap_or(DEFAULT_WAIT)
     }
 
     /// Assembles the most that fits: everything, all cases without the proof, or the newest cases.
-    async fn bundle(
+    async fn assemble_what_fits(
         &self,
         sources: &Sources<'_>,
         mut assembler: Assembler<'_>,
@@ -407,7 +409,8 @@ async fn case_ids(tables: &Tables) -> anyhow::Result<Vec<String>> {
     Ok(ids)
 }
 
-fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
+/// Returns the report's HTML. Fails if it is too large, or does not verify.
+fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
     let html = bundle.render().map_err(|finding| anyhow!("{finding}"))?;
     ensure!(
         html.len() <= REPORT_LEN_MAX,
@@ -434,6 +437,7 @@ fn render(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
     }
 }
 
+/// Tells the sender what the report lacks, and what it has beyond its scope.
 fn warnings(bundle: &Bundle, outline: &Outline) -> Vec<String> {
     let mut warnings = Vec::new();
     if let Completeness::Missing(gap) = bundle.completeness {

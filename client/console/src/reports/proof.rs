@@ -109,6 +109,7 @@ impl ProofBasis {
     }
 }
 
+/// Requests the proofs for a scope: by time if the index lists events, else by names and groups.
 async fn request_proofs(
     client: &Client,
     scope: &Scope,

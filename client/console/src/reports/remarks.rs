@@ -9,7 +9,7 @@ use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
 use crate::findings::collect_measurements;
-use crate::governance::Tally;
+use crate::governance::{GOVERNED, Tally};
 use crate::monitoring::Selection;
 
 /// Returns the results on fairness and drift for the model versions that a period's cases use.
@@ -61,13 +61,13 @@ pub(super) fn tests(
 /// Counts the cases that only a stated time keeps out of a period, if there are any.
 pub(super) fn backdated(tally: &Tally) -> Option<Remark> {
     let cases: u64 = Rating::ALL
-        .map(|rating| tally.count(None, rating))
+        .map(|rating| tally.count(GOVERNED, rating))
         .iter()
         .sum();
     let text = format!(
         "Cases that were logged in this period, but state an earlier date and are therefore not in \
          this report: {cases}, of which {} with a violation.",
-        tally.count(None, Rating::No)
+        tally.count(GOVERNED, Rating::No)
     );
     (cases > 0).then(|| Remark::new(Topic::Omission, String::new(), text, None))
 }

@@ -22,7 +22,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
         ..CaseFilter::default()
     };
     let engine = Engine::new(crate::REPORT_LIMITS);
-    let scope = filter.scope();
+    let scope = filter.sql_scope();
     let engine = engine.unwrap();
     let scope = Some(scope.unwrap());
     let tables = engine.tables(&snapshot, Some(TENANT), scope).await.unwrap();

@@ -2,7 +2,7 @@
 
 use candor_records::mandate::Rating;
 
-use crate::governance::Tally;
+use crate::governance::{GOVERNED, Tally};
 
 /// A yes-or-no question about the records, with its answer and reasons.
 pub(crate) struct Verdict {
@@ -21,7 +21,7 @@ pub(crate) struct Reason {
 /// Summarizes the judgements of many cases. It is "yes" only if it is for every case, and none
 /// can have been pruned.
 pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
-    let counts = Rating::ALL.map(|answer| (answer, tally.count(None, answer)));
+    let counts = Rating::ALL.map(|answer| (answer, tally.count(GOVERNED, answer)));
     let Some((answer, _)) = counts.into_iter().rfind(|(_, count)| *count > 0) else {
         let mut verdict = Verdict::new("Governed?", None, "Not evidenced.");
         verdict.add_reason("No decisions or model calls are recorded.".to_owned(), None);

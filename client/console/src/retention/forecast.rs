@@ -41,7 +41,8 @@ pub(crate) struct DueCounts {
     pub(crate) soon: u64,
 }
 
-async fn unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
+/// Counts the records with unerased contents that no rule matches.
+async fn count_unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
     let sql = format!(
         "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({ERASED}) AS e ON e.content = r.content
          WHERE e.content IS NULL AND r.rule IS NULL",
@@ -90,7 +91,7 @@ impl Forecast {
         let params = vec![("by".to_owned(), by.to_string())];
         tables.each_row(&sql, params, add).await?;
 
-        forecast.unmatched = unmatched(rules, tables).await?;
+        forecast.unmatched = count_unmatched(rules, tables).await?;
         if !forecast.by_rule.is_empty() {
             forecast.records = rules.due(tables, by, Some(LISTED_MAX)).await?;
         }

@@ -207,10 +207,11 @@ impl Rules {
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
             CASE WHEN h.subject IS NOT NULL THEN COALESCE(h.approver, h.actor) END AS held_by";
-        self.query(tables, columns, by, max_rows).await
+        self.query_due(tables, columns, by, max_rows).await
     }
 
-    async fn query(
+    /// Selects `columns` of the records that are due by the time `by`, earliest first.
+    async fn query_due(
         &self,
         tables: &Tables,
         columns: &str,
@@ -250,7 +251,7 @@ impl Rules {
         progress: impl Fn(usize, usize) + Send,
     ) -> anyhow::Result<EraseOutcome> {
         let columns = "r.subject, r.seq, r.rule";
-        let due = parse_due(&self.query(tables, columns, now(), None).await?)?;
+        let due = parse_due(&self.query_due(tables, columns, now(), None).await?)?;
         let total = due.len();
         if total > 0 {
             // The response also raises the client's minimum ledger position, so no lagging node can
@@ -281,7 +282,8 @@ impl Rules {
     }
 
     /// Removes expired segments from the replica, after recording the removal in the ledger. Keeps
-    /// cases with unerased contents, and the lifecycle of models with remaining decisions.
+    /// cases with unerased contents, and the lifecycle of models with remaining decisions. Returns
+    /// the replica's new first entry, or `None` if nothing was removed.
     pub(crate) async fn prune_replica(
         &self,
         replica: &Replica,
@@ -295,8 +297,13 @@ impl Rules {
 
         let before = Micros(now().0.saturating_sub(u64::from(days) * DAY_MICROS));
         let params = vec![("before".to_owned(), before.to_string())];
-        let mut end =
-            number(&tables.query(&needed_from(), params, None).await?, "seq")?.unwrap_or(0);
+        let mut end = number(
+            &tables
+                .query(&first_needed_entry_sql(), params, None)
+                .await?,
+            "seq",
+        )?
+        .unwrap_or(0);
 
         // Keep the lifecycle records of every model that a remaining decision uses, and all later
         // entries.
@@ -329,7 +336,7 @@ impl Rules {
 
 /// Selects the first entry that is too recent to prune, or whose case has unerased contents. Rules
 /// match on the entire case.
-fn needed_from() -> String {
+fn first_needed_entry_sql() -> String {
     format!(
         "SELECT MIN(seq) AS seq FROM (
            SELECT COALESCE(MAX(seq) + 1, 0) AS seq FROM entries WHERE time <= CAST($before AS TIMESTAMPTZ)
@@ -360,6 +367,7 @@ async fn record_removal(
 }
 
 impl Rule {
+    /// Looks up the rule's preset, if it names one. Fails if that is unknown.
     fn preset(&self) -> anyhow::Result<Option<&'static Preset>> {
         let Some(name) = &self.preset else {
             return Ok(None);

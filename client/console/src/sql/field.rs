@@ -32,6 +32,7 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(values)))
 }
 
+/// Returns a field of the record in an entry's line as text, by its dotted path.
 pub(crate) fn field(line: &str, path: &str) -> Option<String> {
     // Searching is much faster than parsing. A name that is not plain may be escaped in the line.
     let name = path.split('.').next()?;

@@ -65,6 +65,7 @@ fn evaluate(arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     Ok(ColumnarValue::Array(Arc::new(matches)))
 }
 
+/// Returns whether a line is a record that names one of the comma-separated pseudonyms.
 fn concerns(line: &str, pseudonyms: &str) -> bool {
     let wanted = || {
         pseudonyms

@@ -53,7 +53,7 @@ impl fmt::Debug for Segments {
 
 impl Segments {
     /// Returns the files that may have a match, after checking each.
-    fn files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
+    fn matching_files(&self, filters: &[Expr]) -> anyhow::Result<Vec<ListingTableUrl>> {
         let test =
             SegmentPredicate::All(filters.iter().map(SegmentPredicate::from_filter).collect());
         let mut files = Vec::new();
@@ -93,7 +93,7 @@ impl TableProvider for Segments {
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let files = tokio::task::block_in_place(|| self.files(filters))
+        let files = tokio::task::block_in_place(|| self.matching_files(filters))
             .map_err(|error| DataFusionError::Execution(format!("{error:#}")))?;
         if files.is_empty() {
             let schema = project_schema(&self.schema, projection.map(<[_]>::to_vec).as_ref())?;
@@ -118,6 +118,7 @@ impl<'e> SegmentPredicate<'e> {
         Self::recognize(filter).unwrap_or(Self::All(Vec::new()))
     }
 
+    /// Returns `None` for a filter that cannot rule out any segment.
     fn recognize(filter: &'e Expr) -> Option<Self> {
         match filter {
             Expr::Column(flag) => Some(Self::OneOf(&flag.name, vec!["true"])),
@@ -149,11 +150,12 @@ impl<'e> SegmentPredicate<'e> {
         }
     }
 
+    /// Returns the test for `left op value`. A column without known bounds need only have a value.
     fn comparison(left: &'e Expr, op: Operator, value: &'e ScalarValue) -> Option<Self> {
-        let bounded = |span: fn(u64) -> (u64, u64)| match ordered(left, value) {
-            Some((ordered, value)) => {
+        let bounded = |span: fn(u64) -> (u64, u64)| match as_range_value(left, value) {
+            Some((range_column, value)) => {
                 let (first, last) = span(value);
-                Some(Self::Within(ordered, Span { first, last }))
+                Some(Self::Within(range_column, Span { first, last }))
             }
             None => Some(Self::NotNull(column(left)?)),
         };
@@ -167,12 +169,13 @@ impl<'e> SegmentPredicate<'e> {
         }
     }
 
+    /// Returns the test for `left IN (values)`.
     fn one_of(left: &'e Expr, values: &[&'e ScalarValue]) -> Option<Self> {
         let texts = values.iter().map(|value| value.try_as_str().flatten());
         let Some(texts) = texts.collect::<Option<Vec<_>>>() else {
             let equals = |value: &&ScalarValue| {
-                let (ordered, value) = ordered(left, value)?;
-                Some(Self::Within(ordered, Span::at(value)))
+                let (range_column, value) = as_range_value(left, value)?;
+                Some(Self::Within(range_column, Span::at(value)))
             };
             return Some(Self::Any(values.iter().map(equals).collect::<Option<_>>()?));
         };
@@ -208,10 +211,10 @@ impl<'e> SegmentPredicate<'e> {
             Self::OneOf(name, values) => outline.may_have(name, |actual| values.contains(&actual)),
             Self::OtherThan(name, value) => outline.may_have(name, |actual| actual != *value),
             Self::Key(key_column, values) => segment.may_have(*key_column, values)?,
-            Self::Within(ordered, span) => {
+            Self::Within(range_column, span) => {
                 let first = segment.seqs.start;
                 let last = segment.seqs.end - 1;
-                let bounds = match ordered {
+                let bounds = match range_column {
                     RangeColumn::Seq => Some(Span { first, last }),
                     RangeColumn::Recorded => outline.recorded,
                     RangeColumn::Occurred => outline.occurred,
@@ -228,7 +231,7 @@ fn column(expression: &Expr) -> Option<&str> {
 
 /// Recognises `seq`, `time` and `LEAST(occurred, time)`, and converts a value to their unit.
 /// Rounding down is safe, because no comparison is taken as strict.
-fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(RangeColumn, u64)> {
+fn as_range_value(expression: &Expr, value: &ScalarValue) -> Option<(RangeColumn, u64)> {
     let micros = match value {
         ScalarValue::UInt64(seq) if column(expression)? == "seq" => {
             return Some((RangeColumn::Seq, (*seq)?));
@@ -238,7 +241,7 @@ fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(RangeColumn, u64)>
         _ => return None,
     };
 
-    let ordered = match without_cast(expression) {
+    let range_column = match without_cast(expression) {
         Expr::ScalarFunction(call) if call.name() == "least" => {
             let names: Vec<_> = call.args.iter().map(column).collect();
             if names != [Some("occurred"), Some("time")] {
@@ -249,7 +252,7 @@ fn ordered(expression: &Expr, value: &ScalarValue) -> Option<(RangeColumn, u64)>
         other if column(other)? == "time" => RangeColumn::Recorded,
         _ => return None,
     };
-    Some((ordered, micros.try_into().ok()?))
+    Some((range_column, micros.try_into().ok()?))
 }
 
 /// Removes one cast. Between timestamps of the two units above, it keeps the instant.

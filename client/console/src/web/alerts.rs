@@ -85,6 +85,7 @@ impl Console {
     async fn watch_drift_and_gaps(self: Arc<Self>) {
         self.update_findings().await;
 
+        // The replica's end at the last measurement, and when that started.
         let mut last: Option<(Option<u64>, Instant)> = None;
         loop {
             let end = self
@@ -143,6 +144,7 @@ impl Console {
             Ok(Ok(caller)) => caller.is_some_and(|caller| {
                 caller.may("metrics") || (caller.may("audit") && caller.tenant == client.tenant())
             }),
+            // While no node responds, a token that was allowed stays so.
             Ok(Err(error)) => checked_at.is_some() && !is_token_refused(&error.into()),
             Err(_) => checked_at.is_some(),
         };

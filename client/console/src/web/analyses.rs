@@ -17,15 +17,15 @@ use super::tasks::record_task;
 use super::{Console, Shared};
 use crate::monitoring::saved::SavedAnalysis;
 
-/// It needs the right `write`, because a saved analysis reads contents with the console's token,
-/// and removing one ends its alerts.
+/// Saves or removes an analysis. It needs the right `write`, because a saved analysis reads
+/// contents with the console's token, and removing one ends its alerts.
 pub(super) async fn change(
     State(console): Shared,
     submission: Submission,
 ) -> Result<Redirect, PageError> {
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let saved = definition(&form)?;
+    let saved = parse_definition(&form)?;
     let page = url("/fairness", &[("saved", &saved.name)]);
 
     let shared = Arc::clone(&console);
@@ -40,7 +40,7 @@ pub(super) async fn change(
     submission.once(&console, &page, change).await
 }
 
-fn definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {
+fn parse_definition(form: &Fields) -> anyhow::Result<SavedAnalysis> {
     let list = |name| {
         form.get(name)
             .split(',')

@@ -42,7 +42,9 @@ impl BasePath {
         }
     }
 
-    fn in_header(&self, name: &HeaderName, value: &HeaderValue) -> Option<HeaderValue> {
+    /// Adds the prefix to a redirect or to a cookie's path. Returns `None` if the header stays as
+    /// is.
+    fn prefix_header(&self, name: &HeaderName, value: &HeaderValue) -> Option<HeaderValue> {
         let base = &self.0;
         let value = value.to_str().ok()?;
         let value = if name == header::LOCATION && value.starts_with('/') {
@@ -58,7 +60,8 @@ impl BasePath {
         value.parse().ok()
     }
 
-    fn in_page(&self, page: &[u8]) -> String {
+    /// Adds the prefix to each link and form of a page that starts at the root.
+    fn prefix_links(&self, page: &[u8]) -> String {
         let prefix = |page: String, before: &str| {
             page.replace(&format!("{before}/"), &format!("{before}{}/", self.0))
         };
@@ -94,7 +97,7 @@ pub(super) async fn apply(
 
     let (mut parts, mut body) = response.into_parts();
     for (name, value) in &mut parts.headers {
-        if let Some(prefixed) = base.in_header(name, value) {
+        if let Some(prefixed) = base.prefix_header(name, value) {
             *value = prefixed;
         }
     }
@@ -108,7 +111,7 @@ pub(super) async fn apply(
             return StatusCode::INTERNAL_SERVER_ERROR.into_response();
         };
         parts.headers.remove(header::CONTENT_LENGTH);
-        body = Body::from(base.in_page(&page));
+        body = Body::from(base.prefix_links(&page));
     }
     Response::from_parts(parts, body)
 }

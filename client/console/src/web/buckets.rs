@@ -66,6 +66,7 @@ impl Buckets {
         [DAY, HOUR].into_iter().find(fits).unwrap_or(MINUTE)
     }
 
+    /// Returns `count` periods of `width` microseconds each. `name` is that width in words.
     fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
         let period = |index: u64| {
             let time = Micros(start + index * width);

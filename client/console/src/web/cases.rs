@@ -24,7 +24,7 @@ use super::session::User;
 use super::unit::format_thousands;
 use super::view::View;
 use super::{Console, Shared, internal};
-use crate::governance::{Judge, Verdicts};
+use crate::governance::{GOVERNED, Judge, Verdicts};
 use crate::replica::outline::Span;
 use crate::reports::table::{Cell, Table};
 use crate::sql::number;
@@ -188,6 +188,7 @@ impl CaseSelection {
         }
     }
 
+    /// Selects the newest cases in the time range that have this verdict.
     async fn with_verdict(
         console: &Console,
         frame: &Frame,
@@ -198,8 +199,8 @@ impl CaseSelection {
             last: frame.range.until.map_or(u64::MAX, |until| until.0),
         });
         let select = |verdicts: &Verdicts<'_>| {
-            let newest = verdicts.newest(period, None, verdict, WITH_VERDICT_MAX)?;
-            Ok((verdicts.tally(period)?.count(None, verdict), newest))
+            let newest = verdicts.newest(period, GOVERNED, verdict, WITH_VERDICT_MAX)?;
+            Ok((verdicts.tally(period)?.count(GOVERNED, verdict), newest))
         };
         let (view, judge, (total, newest)) = console.query_verdicts(select).await?;
 
@@ -222,6 +223,7 @@ impl CaseSelection {
     }
 
     /// Returns a query for one row of each case: that of its latest decision, or else of a call.
+    /// With `is_limited`, it reads only the newest records, and counts them in a last column.
     fn sql(&self, is_limited: bool) -> String {
         let (count, limit) = if is_limited {
             let limit = format!("ORDER BY 2 DESC, seq DESC LIMIT {RECORDS_MAX}");
@@ -263,6 +265,7 @@ impl CaseSelection {
         Ok(rows)
     }
 
+    /// Returns the requested page of the list, with each case's verdict and review.
     async fn table(&mut self, frame: &Frame) -> anyhow::Result<Table> {
         let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();

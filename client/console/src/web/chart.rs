@@ -105,6 +105,7 @@ impl Series {
 }
 
 impl Chart {
+    /// Returns whether there is nothing to draw: no known value, or only counts of zero.
     fn is_empty(&self) -> bool {
         let mut values = self
             .series
@@ -144,6 +145,7 @@ impl Chart {
         (step, (max / step - 1e-9).ceil() * step)
     }
 
+    /// Returns the position and the label of each grid line.
     fn ticks(&self) -> Vec<(f64, String)> {
         let (step, top) = self.scale();
         (0..=GRID_INTERVALS)
@@ -167,6 +169,7 @@ impl Chart {
         Some(y(limit, top))
     }
 
+    /// Returns the width of one period.
     fn width(&self) -> f64 {
         100.0 / float(self.periods.len())
     }
@@ -175,6 +178,7 @@ impl Chart {
         (float(period) + 0.5) * self.width()
     }
 
+    /// Returns the position and the text of each label on the horizontal axis.
     fn labels(&self) -> Vec<(f64, &str)> {
         let step = self.periods.len().div_ceil(LABELS_MAX).max(1);
         self.periods
@@ -186,6 +190,7 @@ impl Chart {
             .collect()
     }
 
+    /// Returns the bars, or the lines and dots, of each series.
     fn marks(&self) -> Vec<SeriesShapes> {
         let (_, top) = self.scale();
         let count = self.periods.len();

@@ -73,7 +73,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let distributions = distributions(&console.monitor.store(), &compared);
 
     let rows = drift::to_table(&compared)?;
-    let columns = indexes(&rows).zip(answers(&rows));
+    let columns = psi_by_series(&rows).zip(count_answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
         columns.context("the drift table lacks a column")?;
     let table = view.list(Listing {
@@ -173,7 +173,7 @@ impl Distribution {
 }
 
 /// Counts the rows with each of [`Rating::ALL`].
-fn answers(rows: &RecordBatch) -> Option<[usize; 4]> {
+fn count_answers(rows: &RecordBatch) -> Option<[usize; 4]> {
     let answers = rows.column_by_name("drifted")?.as_string_opt::<i32>()?;
     let count = |rating: Rating| {
         answers
@@ -185,7 +185,7 @@ fn answers(rows: &RecordBatch) -> Option<[usize; 4]> {
 }
 
 /// Returns the known indexes by series.
-fn indexes(rows: &RecordBatch) -> Option<Indexes> {
+fn psi_by_series(rows: &RecordBatch) -> Option<Indexes> {
     let text = |name, row| {
         Some(
             rows.column_by_name(name)?
@@ -211,6 +211,7 @@ fn indexes(rows: &RecordBatch) -> Option<Indexes> {
     Some(indexes)
 }
 
+/// Charts the PSI by month, of the series in which it is highest.
 fn chart(indexes: Indexes) -> Chart {
     let periods = every_month(
         indexes

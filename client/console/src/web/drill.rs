@@ -32,6 +32,7 @@ struct Retrieval {
 }
 
 impl Drill {
+    /// Runs the drill if the URL has a date, and otherwise proposes one.
     pub(super) async fn run(console: &Console, user: &User) -> Self {
         let until = Frame::current().param("until").trim().to_owned();
         if until.is_empty() {

@@ -155,7 +155,7 @@ pub(super) async fn page(
         .analyses
         .find(|run| run.id == id && run.form.token == user.form_token);
     if let Some(run) = run {
-        page.show(&run, &view).await?;
+        page.show_run(&run, &view).await?;
     } else {
         page.form.groups = page.files.first().cloned().unwrap_or_default();
         page.form.token = user.form_token;
@@ -275,7 +275,8 @@ impl FairnessForm {
 }
 
 impl FairnessPage {
-    async fn show(&mut self, run: &AnalysisRun, view: &View) -> anyhow::Result<()> {
+    /// Fills the page with a run's progress, its error or its result.
+    async fn show_run(&mut self, run: &AnalysisRun, view: &View) -> anyhow::Result<()> {
         self.form = run.form.clone();
         self.as_of.clone_from(&run.as_of);
         match run.result.get() {
@@ -339,7 +340,9 @@ impl FairnessPage {
         };
         self.as_of.clone_from(&stored.as_of);
         self.covered = (!frame.range.key.is_empty()).then(|| label.clone());
-        self.show_rows(view, &stored.rows, true, &label).await
+        // A saved analysis always has an attribute.
+        let has_groups = true;
+        self.show_rows(view, &stored.rows, has_groups, &label).await
     }
 
     async fn show_rows(
@@ -375,12 +378,12 @@ impl SavedItem {
                 .count()
         };
         let failed = count(Some(false));
-        let open = count(None);
+        let unevidenced = count(None);
         let met = count(Some(true));
         let (class, verdict) = match &stored.error {
             _ if failed > 0 => ("bad", "Failed"),
-            None if open + met == 0 => ("neutral", "No result yet"),
-            None if open == 0 => ("ok", "Met"),
+            None if unevidenced + met == 0 => ("neutral", "No result yet"),
+            None if unevidenced == 0 => ("ok", "Met"),
             _ => ("warn", "Not evidenced"),
         };
 
@@ -389,7 +392,7 @@ impl SavedItem {
         if !stored.rows.is_empty() {
             parts.push(format!(
                 "Comparisons by model version and month that fail the four-fifths rule: {failed}. \
-                 Not evidenced: {open}. Met: {met}."
+                 Not evidenced: {unevidenced}. Met: {met}."
             ));
         }
 
@@ -450,12 +453,14 @@ fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
         parts.push(format!("Months that fail: {}.", months.join(", ")));
     }
 
-    let is_open = |row: &&&FairnessRow| {
+    let is_month_without_verdict = |row: &&&FairnessRow| {
         row.slice.month.is_some() && row.parity.is_some_and(|parity| parity.is_met.is_err())
     };
-    let open = rows.iter().filter(is_open).count();
-    if open > 0 {
-        parts.push(format!("Months without a verdict of their own: {open}."));
+    let unevidenced = rows.iter().filter(is_month_without_verdict).count();
+    if unevidenced > 0 {
+        parts.push(format!(
+            "Months without a verdict of their own: {unevidenced}."
+        ));
     }
 
     let (class, answer) = match is_met {
@@ -471,6 +476,7 @@ fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
     })
 }
 
+/// Lists the names of the files that assign decisions to groups.
 fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
     let folder = folder.join(GROUPS_DIR);
     let files = match std::fs::read_dir(&folder) {
@@ -546,6 +552,7 @@ fn by_version(
     versions
 }
 
+/// Charts the rates of the largest groups, for each of the most used model versions.
 fn comparisons(rows: &[FairnessRow]) -> Vec<Comparison> {
     let versions = by_version(rows, |row| row.slice.month.is_none() && row.group.is_some());
     let compare = |(note, mut rows): (String, Vec<&FairnessRow>)| {

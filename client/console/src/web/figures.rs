@@ -49,6 +49,7 @@ impl Figures {
         Ok(figures)
     }
 
+    /// Computes the figures of one range, without those of the period before.
     async fn within(view: &View, range: &Range) -> anyhow::Result<Self> {
         let span = extent(&view.snapshot, range);
         let mut figures = Self {
@@ -75,6 +76,7 @@ impl Figures {
             figures.add_percentiles(["p50", "p95"], period, &latencies);
         }
         let overall = std::mem::take(&mut figures.overall);
+        // These cover the whole range. Stored in one period only, they are their own total.
         figures.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
 
         let mut outlines = view.snapshot.parts().map(|part| &part.outline);
@@ -167,6 +169,7 @@ impl Figures {
         add_to(values, &self.buckets, period, value);
     }
 
+    /// Returns a figure by period. It is `None` where it is unknown or not finite.
     pub(super) fn values(&self, name: &str) -> Values {
         let mut values: Values = self
             .columns
@@ -187,6 +190,7 @@ impl Figures {
             .collect()
     }
 
+    /// Sums a figure over all periods. Returns `None` if no period has it.
     pub(super) fn total(&self, name: &str) -> Option<f64> {
         self.values(name)
             .into_iter()

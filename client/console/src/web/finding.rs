@@ -130,6 +130,7 @@ pub(super) async fn page(
     })
 }
 
+/// Returns the URL and the text of the link to what was found.
 fn cause_link(facts: &Facts) -> (String, &'static str) {
     let model = [("model", facts.model.as_deref().unwrap_or_default())];
     match (&facts.case, facts.kind) {
@@ -192,7 +193,7 @@ pub(super) async fn change(
     console.update_findings_briefly().await;
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
-    let drafts = drafts(&form)?;
+    let drafts = parse_steps(&form)?;
     if drafts.iter().any(|draft| draft.action.closes())
         && !console.monitor.store().may_close(Frame::current().actor())
     {
@@ -242,7 +243,8 @@ fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Fac
     Ok(findings)
 }
 
-fn drafts(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
+/// Validates a form, and returns its steps: an assignment, another action, or both.
+fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
     let owner = form.optional("owner");
     let note = form.optional("note");
     let choice = form.get("step");
@@ -272,6 +274,7 @@ fn drafts(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
         "accept" => Some(Action::Accept),
         "reopen" => Some(Action::Reopen),
         "" if note.is_some() => Some(Action::Note),
+        // The form only assigns an owner.
         "" if owner.is_some() => None,
         _ => {
             return Err(invalid(

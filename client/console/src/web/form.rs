@@ -148,7 +148,7 @@ impl<'r> FormState<'r> {
 
     /// Returns the attributes that name a control, and mark it if it has the error.
     pub(crate) fn named(self, name: impl AsRef<str>) -> String {
-        let mark = if self.message(name.as_ref()).is_some() {
+        let mark = if self.error_message(name.as_ref()).is_some() {
             r#" aria-invalid="true" autofocus"#
         } else {
             ""
@@ -169,23 +169,25 @@ impl<'r> FormState<'r> {
 
     /// Returns the attribute of the option that was chosen.
     pub(crate) fn selected(self, name: impl AsRef<str>, value: impl AsRef<str>) -> &'static str {
-        let is_chosen = self.has(name.as_ref(), value.as_ref());
+        let is_chosen = self.was_sent(name.as_ref(), value.as_ref());
         if is_chosen { " selected" } else { "" }
     }
 
     /// Returns the attribute of a checkbox that was ticked.
     pub(crate) fn checked(self, name: impl AsRef<str>, value: impl AsRef<str>) -> &'static str {
-        let is_ticked = self.has(name.as_ref(), value.as_ref());
+        let is_ticked = self.was_sent(name.as_ref(), value.as_ref());
         if is_ticked { " checked" } else { "" }
     }
 
     /// Returns the element with a field's error, if it has one.
     pub(crate) fn error(self, name: impl AsRef<str>) -> String {
         let element = |text| format!(r#"<span class="field-error">{}</span>"#, escape_html(text));
-        self.message(name.as_ref()).map(element).unwrap_or_default()
+        self.error_message(name.as_ref())
+            .map(element)
+            .unwrap_or_default()
     }
 
-    fn has(self, name: &str, value: &str) -> bool {
+    fn was_sent(self, name: &str, value: &str) -> bool {
         self.0
             .map(|refused| refused.fields.all(name))
             .unwrap_or_default()
@@ -193,7 +195,7 @@ impl<'r> FormState<'r> {
             .any(|sent| sent == value)
     }
 
-    fn message(self, name: &str) -> Option<&'r str> {
+    fn error_message(self, name: &str) -> Option<&'r str> {
         let invalid = &self.0?.invalid;
         (invalid.field == name).then_some(&invalid.message)
     }

@@ -88,7 +88,7 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
     let status = StatusCode::UNPROCESSABLE_ENTITY;
 
     frame.refused = if is_page {
-        Some(frame.refused_range(&error))
+        Some(frame.refuse_range(&error))
     } else {
         None
     };
@@ -129,6 +129,7 @@ impl Frame {
         is_timed && self.identity.is_some()
     }
 
+    /// Returns whether this page belongs to the navigation item with this path.
     pub(crate) fn is_at(&self, item: &str) -> bool {
         navigation::item_path(&self.path) == item
     }
@@ -181,7 +182,8 @@ impl Frame {
         Some(&self.refused.as_ref()?.invalid.message)
     }
 
-    fn refused_range(&mut self, error: &anyhow::Error) -> RejectedForm {
+    /// Drops an invalid range from the parameters, and returns it as a refused form.
+    fn refuse_range(&mut self, error: &anyhow::Error) -> RejectedForm {
         let fields = self.params.iter().cloned().collect();
         self.params
             .retain(|(name, _)| !RANGE_PARAMS.contains(&name.as_str()));

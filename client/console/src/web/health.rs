@@ -35,6 +35,7 @@ async fn ready(State(console): Shared) -> (StatusCode, String) {
     respond(&problems)
 }
 
+/// Returns the problems that only an operator can fix.
 fn lasting_problems(console: &Console) -> Vec<&'static str> {
     let mut problems = Vec::new();
     if console.health().is_token_refused {

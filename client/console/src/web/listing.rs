@@ -41,9 +41,9 @@ impl View {
                 .map(|cell| cell.text.clone())
                 .unwrap_or_default();
             for (cell, column) in row.iter_mut().zip(&names) {
-                cell.link = link(column, cell, &version).map(|url| frame.link(&url));
+                cell.link = cell_link(column, cell, &version).map(|url| frame.link(&url));
                 cell.badge = cell.badge.or_else(|| badge(column, &cell.text));
-                format(column, cell, &self.currency);
+                format_cell(column, cell, &self.currency);
             }
         }
 
@@ -192,7 +192,8 @@ impl<'s> TableState<'s> {
     }
 }
 
-fn link(column: &str, cell: &Cell, version: &str) -> Option<String> {
+/// Returns the URL of the page about a cell's value. `version` is the model version in its row.
+fn cell_link(column: &str, cell: &Cell, version: &str) -> Option<String> {
     let (path, name) = match column {
         _ if cell.text.is_empty() => return None,
         "decision" => return Some(url("/case", &[("id", cell.case.as_deref()?)])),
@@ -225,7 +226,8 @@ pub(super) fn badge(column: &str, text: &str) -> Option<&'static str> {
     })
 }
 
-fn format(column: &str, cell: &mut Cell, currency: &str) {
+/// Rewrites a cell for display, by the name of its column.
+fn format_cell(column: &str, cell: &mut Cell, currency: &str) {
     let is_rate = column.ends_with("_rate") || column == "accuracy";
     if column == "four_fifths" {
         *cell = Cell::answer(&cell.text, "no");

@@ -159,10 +159,10 @@ pub(crate) struct ServerOptions {
 pub(crate) async fn serve(
     mut options: ServerOptions,
     listener: Listener,
-    link: bool,
+    with_sign_in_link: bool,
 ) -> anyhow::Result<()> {
     let bucket = options.bucket.take();
-    let console = Arc::new(Console::new(options, link)?);
+    let console = Arc::new(Console::new(options, with_sign_in_link)?);
     let mut stop = std::pin::pin!(candor_runtime::stop_signal()?);
 
     // The first refresh can take hours. It writes files atomically, so it can stop at any point.
@@ -196,7 +196,7 @@ fn start_background(console: &Arc<Console>, bucket: Option<Uploader>) -> JoinSet
 
     let preparing = Arc::clone(console);
     background.spawn(async move { preparing.prepare().await });
-    background.spawn(Arc::clone(console).check());
+    background.spawn(Arc::clone(console).recheck_forever());
     alerts::start(console, &mut background);
     background
 }
@@ -222,7 +222,7 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/cases", get(cases::page).post(queries::submit))
         .route("/case", get(case::timeline).post(case::review::record))
         .route("/case/evidence", get(case::evidence))
-        .route("/case/page", get(case::page))
+        .route("/case/page", get(case::download_page))
         .route("/findings", get(findings::page).post(finding::change))
         .route("/finding", get(finding::page))
         .route("/fairness/saved", post(analyses::change))
@@ -284,7 +284,7 @@ async fn add_security_headers(mut response: Response) -> Response {
 }
 
 impl Console {
-    fn new(options: ServerOptions, link: bool) -> anyhow::Result<Self> {
+    fn new(options: ServerOptions, with_sign_in_link: bool) -> anyhow::Result<Self> {
         Ok(Self {
             tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
             monitor: Arc::new(Monitor::open(&options.replica, &options.folder)?),
@@ -292,7 +292,7 @@ impl Console {
             engine: Engine::new(LIMITS)?,
             folder: options.folder,
             config: options.config,
-            sessions: Sessions::new(link),
+            sessions: Sessions::new(with_sign_in_link),
             provider: options.provider,
             health: Mutex::default(),
             summaries: tokio::sync::Mutex::default(),
@@ -316,6 +316,7 @@ impl Console {
         }
     }
 
+    /// Refreshes the replica, and records the result in [`Health`].
     async fn refresh(&self) -> anyhow::Result<()> {
         let result = self.replica.refresh().await;
 
@@ -339,7 +340,7 @@ impl Console {
         }
     }
 
-    async fn check(self: Arc<Self>) {
+    async fn recheck_forever(self: Arc<Self>) {
         let mut rechecker = Rechecker::new(&self.replica);
         loop {
             if let Ok(result) = rechecker.step(&self.replica).await {

@@ -182,8 +182,8 @@ pub(super) async fn callback(
         .filter(|pending| pending.since.elapsed() < SIGN_IN_TIMEOUT)
         .context("the sign-in expired or was not started in this browser: try again")?;
 
-    let person = provider.person(params, &pending).await?;
-    let token = provider.token(&person)?;
+    let person = provider.authenticate(params, &pending).await?;
+    let token = provider.read_cluster_token(&person)?;
     let secure = secure_attribute_at(&provider.settings.address);
     let client = client(&console, token.trim()).await?;
     let caller = caller(&client).await;
@@ -243,7 +243,7 @@ impl Provider {
     }
 
     /// Exchanges the authorization code, verifies the ID token, and returns the user's identity.
-    async fn person(
+    async fn authenticate(
         &self,
         params: CallbackParams,
         pending: &PendingSignIn,
@@ -289,7 +289,7 @@ impl Provider {
         let keys: JwkSet = fetch_json(self.http.get(discovery.jwks_uri))
             .await
             .context("cannot fetch the identity provider's keys")?;
-        let mut claims = self.verify(&tokens.id_token, &keys)?;
+        let mut claims = self.verify_id_token(&tokens.id_token, &keys)?;
         ensure!(
             string_claim(&claims, "nonce") == Some(&pending.nonce),
             "the ID token's nonce does not match this sign-in"
@@ -322,7 +322,8 @@ impl Provider {
         Ok(person.to_lowercase())
     }
 
-    fn verify(&self, token: &str, keys: &JwkSet) -> anyhow::Result<Value> {
+    /// Verifies an ID token's signature, audience, issuer and expiry, and returns its claims.
+    fn verify_id_token(&self, token: &str, keys: &JwkSet) -> anyhow::Result<Value> {
         let header = decode_header(token)?;
         ensure!(
             ALGORITHMS.contains(&header.alg),
@@ -345,7 +346,7 @@ impl Provider {
     }
 
     /// Reads the cluster token issued to a user.
-    fn token(&self, person: &str) -> anyhow::Result<String> {
+    fn read_cluster_token(&self, person: &str) -> anyhow::Result<String> {
         let is_allowed = |char: char| char.is_ascii_alphanumeric() || "@._+-".contains(char);
         ensure!(
             person.chars().all(is_allowed) && !person.starts_with('.'),

@@ -28,13 +28,17 @@ pub(super) fn reads_contents(uri: &Uri) -> bool {
     query.is_ok_and(|query| query.iter().any(|(name, _)| name == "contents"))
 }
 
+/// Returns whether the browser states that a page of another origin made the request.
 fn is_foreign(headers: &HeaderMap) -> bool {
-    match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
+    match (
+        header_text(headers, "sec-fetch-site"),
+        header_text(headers, "origin"),
+    ) {
         (Some(site), _) => !matches!(site, "same-origin" | "none"),
         // An older browser.
         (None, Some(origin)) => {
             let host = origin.split_once("://").map(|(_, host)| host);
-            host.is_none() || host != text(headers, "host")
+            host.is_none() || host != header_text(headers, "host")
         }
         (None, None) => false,
     }
@@ -43,9 +47,10 @@ fn is_foreign(headers: &HeaderMap) -> bool {
 /// Returns `Secure` as a cookie attribute, unless the browser uses plain HTTP on loopback. Some
 /// clients would never send the cookie back there.
 pub(super) fn secure_attribute(headers: &HeaderMap) -> &'static str {
-    let host = text(headers, "host").map(|host| format!("http://{host}"));
-    let address = text(headers, "origin").or(host.as_deref());
-    let is_proxied = text(headers, "x-forwarded-proto").is_some_and(|scheme| scheme != "http");
+    let host = header_text(headers, "host").map(|host| format!("http://{host}"));
+    let address = header_text(headers, "origin").or(host.as_deref());
+    let is_proxied =
+        header_text(headers, "x-forwarded-proto").is_some_and(|scheme| scheme != "http");
     if is_proxied {
         return "; Secure";
     }
@@ -61,7 +66,8 @@ pub(super) fn secure_attribute_at(address: &str) -> &'static str {
     if is_local { "" } else { "; Secure" }
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+/// Returns a header's value, which is empty if it is not ASCII.
+fn header_text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     Some(headers.get(name)?.to_str().unwrap_or_default())
 }
 

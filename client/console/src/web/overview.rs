@@ -85,6 +85,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     })
 }
 
+/// Answers "Unaltered?" from the last check, the last refresh and the nodes' responses.
 pub(super) fn unaltered(console: &Console) -> Verdict {
     let health = console.health();
     let mut verdict = match health.checked {
@@ -162,6 +163,7 @@ fn verified_verdict(console: &Console, time: candor_ledger::time::Micros) -> Ver
     verdict
 }
 
+/// Answers "Complete?" from the numbers that sources gave their records.
 pub(super) fn completeness(view: &View) -> anyhow::Result<Verdict> {
     let parts = view.snapshot.parts();
     let unnumbered = parts.map(|part| part.outline.unnumbered).sum();

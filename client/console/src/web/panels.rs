@@ -47,6 +47,7 @@ impl Figures {
         Unit::Count.format(self.count(name))
     }
 
+    /// Builds the tile of the figure that `value` computes, and compares it with the period before.
     fn tile(
         &self,
         (label, path): (&'static str, &'static str),

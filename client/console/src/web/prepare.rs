@@ -17,24 +17,26 @@ impl Console {
     /// Prepares new entries forever, and says when it has first caught up. It is the page that
     /// reports an error.
     pub(super) async fn prepare(&self) {
-        let mut prepared = None;
+        let mut prepared_size = None;
         let mut next = 0;
         loop {
             let snapshot = self.replica.snapshot().ok();
             let size = snapshot.map(|snapshot| snapshot.checkpoint.size());
-            if let Some(size) = size.filter(|size| prepared != Some(*size))
+            if let Some(size) = size.filter(|size| prepared_size != Some(*size))
                 && self.prepare_from(&mut next).await.is_ok()
             {
-                if prepared.is_none() {
+                if prepared_size.is_none() {
                     eprintln!("console     ready, with {size} entries");
                 }
-                prepared = Some(size);
+                prepared_size = Some(size);
             }
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
+    /// Stores what pages need of each segment from the entry `next` on, and advances `next`.
     async fn prepare_from(&self, next: &mut u64) -> anyhow::Result<()> {
+        // The query selects nothing, but brings the stored verdicts up to date.
         let (view, judge, ()) = self.query_verdicts(|_| Ok(())).await?;
         let snapshot = &view.snapshot;
         let basis = (env!("CARGO_PKG_VERSION"), snapshot.first.0);

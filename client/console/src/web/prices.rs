@@ -79,7 +79,7 @@ impl Prices {
                 continue;
             }
 
-            let price = |field: &str| parse(form.get(field), model).in_field(field);
+            let price = |field: &str| parse_price(form.get(field), model).in_field(field);
             let input = price(&input)?;
             let output = price(&output)?;
             self.model.insert(model.to_owned(), Price { input, output });
@@ -95,7 +95,7 @@ impl Price {
     }
 }
 
-fn parse(text: &str, model: &str) -> anyhow::Result<f64> {
+fn parse_price(text: &str, model: &str) -> anyhow::Result<f64> {
     ensure!(
         !text.is_empty(),
         "Enter both prices of `{}`, or neither. A price can be 0.",

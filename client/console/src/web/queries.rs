@@ -86,6 +86,7 @@ pub(super) async fn submit(
     Ok(Redirect::to(&url(&Frame::current().path, &params)))
 }
 
+/// Shows a saved query's page, or downloads its rows if the URL has a `format`.
 pub(super) async fn run_saved(
     State(console): Shared,
     user: User,
@@ -230,6 +231,7 @@ impl QueryPage {
         }
     }
 
+    /// Returns whether an error is shown beside an input: the SQL, or a parameter.
     fn has_field_error(&self) -> bool {
         self.is_editable
             || self

@@ -134,7 +134,7 @@ pub(super) async fn sign_in(
 }
 
 pub(super) async fn sign_out(State(console): Shared, headers: HeaderMap) -> Redirect {
-    if let Some(secret) = secret(&headers) {
+    if let Some(secret) = session_secret(&headers) {
         console.sessions.open.lock().remove(&secret);
     }
     Redirect::to("/sign-in")
@@ -233,11 +233,11 @@ impl Sessions {
 
     /// Returns the name and the rights of the user whose session cookie a request has.
     pub(super) fn holder(&self, headers: &HeaderMap) -> Option<(String, Option<Caller>)> {
-        let session = self.session(&secret(headers)?)?;
+        let session = self.find_unexpired(&session_secret(headers)?)?;
         Some((session.name, session.caller))
     }
 
-    fn session(&self, secret: &str) -> Option<Session> {
+    fn find_unexpired(&self, secret: &str) -> Option<Session> {
         let session = self.open.lock().get(secret).cloned();
         session.filter(|session| session.since.elapsed() < SESSION_LIFETIME)
     }
@@ -252,7 +252,9 @@ impl Sessions {
         }
     }
 
-    fn set_allowed(&self, secret: &str, is_allowed: bool, caller: Option<Caller>) {
+    /// Ends a session that is no longer allowed, or else notes the check. Without a `caller`, the
+    /// session keeps its known rights.
+    fn record_access_check(&self, secret: &str, is_allowed: bool, caller: Option<Caller>) {
         let mut open = self.open.lock();
         if !is_allowed {
             open.remove(secret);
@@ -282,15 +284,16 @@ impl FromRequestParts<Arc<Console>> for User {
         parts: &mut Parts,
         console: &Arc<Console>,
     ) -> Result<Self, PageError> {
-        let secret = secret(&parts.headers).ok_or(PageError::SignIn)?;
+        let secret = session_secret(&parts.headers).ok_or(PageError::SignIn)?;
         let sessions = &console.sessions;
         let Session {
             client,
             form_token,
             checked_at,
             ..
-        } = sessions.session(&secret).ok_or(PageError::SignIn)?;
+        } = sessions.find_unexpired(&secret).ok_or(PageError::SignIn)?;
 
+        // Access cannot be tested until the tenant has an entry, so no result is kept until then.
         if checked_at.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {
             let (is_allowed, caller) = match console.replica.is_readable_by(&client).await {
                 Ok(is_allowed) => (is_allowed, caller(&client).await),
@@ -298,7 +301,7 @@ impl FromRequestParts<Arc<Console>> for User {
                 // reports the outage.
                 Err(error) => (!is_token_refused(&error), None),
             };
-            sessions.set_allowed(&secret, is_allowed, caller);
+            sessions.record_access_check(&secret, is_allowed, caller);
             if !is_allowed {
                 return Err(PageError::SignIn);
             }
@@ -307,7 +310,7 @@ impl FromRequestParts<Arc<Console>> for User {
     }
 }
 
-fn secret(headers: &HeaderMap) -> Option<String> {
+fn session_secret(headers: &HeaderMap) -> Option<String> {
     cookie(headers, COOKIE)
 }
 

@@ -132,13 +132,13 @@ impl Submission {
         page: &str,
         change: impl Future<Output = anyhow::Result<Outcome>> + Send + 'static,
     ) -> Result<Redirect, PageError> {
-        let submitted = console.submissions.open(self);
+        let submitted = console.submissions.find_or_add(self);
         let console = Arc::clone(console);
         let client = self.user.client.clone();
         let task = tokio::spawn(async move {
             submitted.outcome.get_or_try_init(|| change).await?;
             // The change is made. If the replica lags, pages say which checkpoint they show.
-            drop(tokio::time::timeout(REPLICATION_WAIT, replicate(console, client)).await);
+            drop(tokio::time::timeout(REPLICATION_WAIT, wait_for_replica(console, client)).await);
             anyhow::Ok(())
         });
         task.await?.map_err(explain)?;
@@ -150,7 +150,7 @@ impl Submission {
 }
 
 /// Waits until the replica has every entry that the client has seen sealed.
-pub(super) async fn replicate(console: Arc<Console>, client: Client) -> anyhow::Result<()> {
+pub(super) async fn wait_for_replica(console: Arc<Console>, client: Client) -> anyhow::Result<()> {
     let size = client.checkpoint(None).await?.size();
     loop {
         console.replica.refresh().await?;
@@ -238,6 +238,7 @@ impl Outcome {
 }
 
 impl OutcomeParams {
+    /// Returns the result that the URL names, if it belongs to this user's session.
     pub(super) fn outcome(&self, console: &Console, user: &User) -> Option<Outcome> {
         let submissions = console.submissions.0.lock();
         let submitted = submissions.get(&self.done)?;
@@ -249,7 +250,8 @@ impl OutcomeParams {
 }
 
 impl Submissions {
-    fn open(&self, submission: &Submission) -> Arc<SubmissionState> {
+    /// Returns the state that a submission shares with its duplicates, and drops expired ones.
+    fn find_or_add(&self, submission: &Submission) -> Arc<SubmissionState> {
         let mut submissions = self.0.lock();
         submissions.retain(|_, submitted| submitted.since.elapsed() < LIFETIME);
 

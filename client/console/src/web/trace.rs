@@ -112,9 +112,9 @@ impl Tree {
         records.truncate(SPANS_MAX);
         records.sort_by_key(|record| (record.occurred(), record.entry.seq));
 
-        let origin = records.first()?.occurred().as_millis();
+        let first_millis = records.first()?.occurred().as_millis();
         let start = |record: Record<'_>| {
-            let millis = u32::try_from(record.occurred().as_millis() - origin);
+            let millis = u32::try_from(record.occurred().as_millis() - first_millis);
             // In a coding agent's log, a tool has the time of its result.
             let is_logged =
                 record.text("capture") == Some("telemetry") && record.text("span_id").is_none();
@@ -168,6 +168,7 @@ fn latency(record: Record<'_>) -> Option<f64> {
     (millis.is_finite() && millis >= 0.0).then_some(millis)
 }
 
+/// Returns a step's status, and the class of its badge.
 fn status(record: Record<'_>) -> Option<(String, &'static str)> {
     // A permission is the agent's own statement, so it is never green.
     if record.is("tool_permission") {
@@ -184,6 +185,7 @@ fn status(record: Record<'_>) -> Option<(String, &'static str)> {
     badge("status", &status).map(|class| (status, class))
 }
 
+/// Returns the note beside a step: a caveat, or else its tokens, cost and MCP server.
 fn annotation(record: Record<'_>) -> String {
     if record.is("tool_permission") {
         return "not a human review".to_owned();

@@ -46,7 +46,7 @@ pub(super) async fn read(parts: &Parts, body: Body) -> anyhow::Result<(Fields, O
         let name = field.name().unwrap_or_default().to_owned();
         if name == FIELD {
             // Browsers send the field even if no file was chosen.
-            upload = Some(file(field).await?).filter(|file| !file.name.is_empty());
+            upload = Some(read_file(field).await?).filter(|file| !file.name.is_empty());
         } else {
             fields.add(name, field.text().await?);
         }
@@ -54,7 +54,8 @@ pub(super) async fn read(parts: &Parts, body: Body) -> anyhow::Result<(Fields, O
     anyhow::bail!("the form has more than {FIELDS_MAX} fields")
 }
 
-async fn file(mut field: Field<'_>) -> anyhow::Result<Upload> {
+/// Reads a file to its end, and drops its bytes if it is too large.
+async fn read_file(mut field: Field<'_>) -> anyhow::Result<Upload> {
     let name = field.file_name().unwrap_or_default().to_owned();
     let mut bytes = Some(Vec::new());
     while let Some(chunk) = field.chunk().await? {

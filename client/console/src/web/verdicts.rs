@@ -10,7 +10,7 @@ use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::unit::format_thousands;
 use super::view::View;
-use crate::governance::{Judge, Tally, Verdicts};
+use crate::governance::{GOVERNED, Judge, Tally, Verdicts};
 use crate::replica::outline::Span;
 use crate::reports::table::Table;
 use crate::sql::window::Source;
@@ -103,7 +103,8 @@ impl VerdictCounts {
     }
 }
 
-fn period() -> Option<Span> {
+/// Returns the page's time range, or `None` for all time.
+fn selected_period() -> Option<Span> {
     let range = &Frame::current().range;
     if range.key.is_empty() {
         return None;
@@ -117,8 +118,9 @@ fn period() -> Option<Span> {
 
 /// Counts the cases in the time range, and the violations outside it.
 fn tally_in_range(verdicts: &Verdicts<'_>) -> anyhow::Result<(Tally, u64)> {
-    let tally = verdicts.tally(period())?;
-    let hidden = verdicts.tally(None)?.count(None, Rating::No) - tally.count(None, Rating::No);
+    let tally = verdicts.tally(selected_period())?;
+    let hidden =
+        verdicts.tally(None)?.count(GOVERNED, Rating::No) - tally.count(GOVERNED, Rating::No);
     Ok((tally, hidden))
 }
 
@@ -136,7 +138,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
     let select = |verdicts: &Verdicts<'_>| {
         Ok((
             tally_in_range(verdicts)?,
-            verdicts.newest(period(), question, answer, CASES_MAX)?,
+            verdicts.newest(selected_period(), question, answer, CASES_MAX)?,
         ))
     };
     let (view, judge, ((tally, hidden), cases)) = console.query_verdicts(select).await?;
@@ -162,7 +164,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
         empty: "No case in this time range has this answer. Select a count above to see others.",
     });
     let mut findings = findings.await?;
-    mark_unusual(&mut findings, question);
+    soften_non_binding_badges(&mut findings, question);
 
     let total = tally.count(question, answer);
     let truncation = (total > CASES_MAX.try_into()?).then(|| {
@@ -180,7 +182,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
 }
 
 /// Keeps the badge of a violation for the questions whose "no" is one.
-fn mark_unusual(findings: &mut Table, question: Option<Question>) {
+fn soften_non_binding_badges(findings: &mut Table, question: Option<Question>) {
     if question.is_some_and(|question| !question.is_binding()) {
         let cells = findings.rows.iter_mut().flatten();
         for cell in cells.filter(|cell| cell.badge == Some("bad")) {

@@ -12,7 +12,7 @@ use candor_records::mandate::{Judgement, Rating};
 use serde::{Deserialize, Serialize};
 
 use super::{SegmentHeader, VerdictRow, Verdicts};
-use crate::governance::{Judge, next_batch, parse_entries};
+use crate::governance::{GOVERNED, Judge, next_batch, parse_entries};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 
@@ -28,6 +28,7 @@ pub(crate) struct ScanCursor {
 
 #[derive(Clone, Deserialize, Serialize)]
 struct SegmentCursor {
+    /// The ID of the segment's header at the last scan.
     head: u64,
     /// The number of rows with a violation or a deadline, and their digest.
     rows: usize,
@@ -59,32 +60,32 @@ impl Verdicts<'_> {
         let as_of = self.judge.as_of.0;
         let mut changed_cases = ChangedCases::default();
         for part in self.snapshot.parts() {
-            let Some(head) = self.summaries.heads.get(&part.seqs.start) else {
+            let Some(header) = self.summaries.headers.get(&part.seqs.start) else {
                 continue;
             };
 
             let segment_cursor = cursor.parts.get(&part.seqs.start);
             if segment_cursor.is_some_and(|previous| {
-                previous.head == head.id && previous.wake.is_none_or(|wake| as_of < wake)
+                previous.head == header.id && previous.wake.is_none_or(|wake| as_of < wake)
             }) {
                 continue;
             }
 
-            let rows = self.notable_rows(part, head)?;
+            let rows = self.notable_rows(part, header)?;
             let is_prefix = |previous: &&SegmentCursor| {
                 rows.get(..previous.rows)
                     .is_some_and(|prefix| digest(prefix) == previous.digest)
             };
-            let seen = segment_cursor
+            let seen_rows = segment_cursor
                 .filter(is_prefix)
                 .map(|previous| previous.rows);
-            if seen.is_none() {
+            if seen_rows.is_none() {
                 changed_cases.rejudged_segments.push(part.seqs.clone());
             }
 
             let mut wake = None;
             for (index, row) in rows.iter().enumerate() {
-                let is_new = index >= seen.unwrap_or(0);
+                let is_new = index >= seen_rows.unwrap_or(0);
                 for time in times_of_interest(*row, notice) {
                     if time <= as_of && (is_new || (time > cursor.as_of && !row.is_retracted)) {
                         changed_cases.entries.push(row.last_entry);
@@ -95,7 +96,7 @@ impl Verdicts<'_> {
             }
 
             let segment_cursor = SegmentCursor {
-                head: head.id,
+                head: header.id,
                 rows: rows.len(),
                 digest: digest(&rows),
                 wake,
@@ -120,23 +121,26 @@ impl Verdicts<'_> {
     fn notable_rows(
         &self,
         part: &Segment,
-        head: &SegmentHeader,
+        header: &SegmentHeader,
     ) -> anyhow::Result<Vec<VerdictRow>> {
-        if head.last_deadline.is_none()
-            && !head
+        if header.last_deadline.is_none()
+            && !header
                 .changes
                 .keys()
-                .any(|answers| answers.has(None, Rating::No))
+                .any(|answers| answers.has(GOVERNED, Rating::No))
         {
             return Ok(Vec::new());
         }
 
         let first = part.seqs.start;
-        let mut rows = match self.summaries.stored_rows(self.snapshot, first, head) {
+        let mut rows = match self.summaries.stored_rows(self.snapshot, first, header) {
             Some(rows) => rows,
-            None => {
-                SegmentHeader::empty_at(first).extend(self.judge, self.snapshot, part, head.end)?
-            }
+            None => SegmentHeader::empty_at(first).extend(
+                self.judge,
+                self.snapshot,
+                part,
+                header.end,
+            )?,
         };
         rows.retain(|row| times_of_interest(*row, 0).next().is_some());
         Ok(rows)
@@ -145,7 +149,7 @@ impl Verdicts<'_> {
 
 /// Returns when a row's violation begins, and when its deadline comes near.
 fn times_of_interest(row: VerdictRow, notice: u64) -> impl Iterator<Item = u64> {
-    let violation = row.answers.has(None, Rating::No).then_some(row.since);
+    let violation = row.answers.has(GOVERNED, Rating::No).then_some(row.since);
     let near = row
         .deadline
         .map(|time| time.saturating_sub(notice).max(row.since));
@@ -192,7 +196,7 @@ impl Judge {
                 visit(
                     id,
                     &entries,
-                    &self.case(&entries, self.as_of).unwrap_or_default(),
+                    &self.judge_case(&entries, self.as_of).unwrap_or_default(),
                 );
             }
         }

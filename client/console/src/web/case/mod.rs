@@ -55,7 +55,8 @@ pub(super) struct CaseParams {
     contents: Option<String>,
 }
 
-async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
+/// Fetches the case that the URL names, with its contents if they are requested.
+async fn fetch_story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     let error = if tenant::is_subject(&subject) {
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
@@ -70,13 +71,14 @@ async fn story(client: &Client, params: &CaseParams) -> Result<Story, PageError>
     Err(PageError::Status(StatusCode::NOT_FOUND, error))
 }
 
+/// Shows the case page, or redirects to the page of a subject that is no case.
 pub(super) async fn timeline(
     State(console): Shared,
     user: User,
     Query(params): Query<CaseParams>,
     Query(done): Query<OutcomeParams>,
 ) -> Result<Response, PageError> {
-    let story = story(&user.client, &params).await?;
+    let story = fetch_story(&user.client, &params).await?;
     if let Some(page) = redirect_target(&story) {
         return Ok(Redirect::to(&page).into_response());
     }
@@ -132,21 +134,23 @@ async fn anchored_evidence(client: &Client, story: &Story) -> anyhow::Result<Evi
     Ok(client.anchor_evidence(evidence, &options).await?)
 }
 
+/// Downloads the case's evidence file.
 pub(super) async fn evidence(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let story = story(&user.client, &params).await?;
+    let story = fetch_story(&user.client, &params).await?;
     let evidence = anchored_evidence(&user.client, &story).await?.render();
     let name = format!("{}.json", params.id);
     Ok(file(evidence.into(), "application/json", &name))
 }
 
-pub(super) async fn page(
+/// Downloads the case as one HTML file, with its evidence.
+pub(super) async fn download_page(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let story = story(&user.client, &params).await?;
+    let story = fetch_story(&user.client, &params).await?;
     let page = story.page_with(&anchored_evidence(&user.client, &story).await?)?;
     let name = format!("{}.html", params.id);
     Ok(file(page.into(), "text/html; charset=utf-8", &name))

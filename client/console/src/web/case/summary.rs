@@ -94,10 +94,11 @@ fn keep_last(mut sentences: Vec<String>) -> Vec<String> {
     sentences.split_off(sentences.len().saturating_sub(SENTENCES_MAX))
 }
 
-fn text(record: Record<'_>, field: &str) -> Option<String> {
+fn escaped_field(record: Record<'_>, field: &str) -> Option<String> {
     Some(escaped(&value_text(record.field(field)?)).to_string())
 }
 
+/// States the latest decision's result, and what a later review made of it.
 fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) -> String {
     let Some(decision) = decisions.last() else {
         return match calls {
@@ -107,8 +108,8 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
     };
 
     let review = review.filter(|review| review.entry.seq > decision.entry.seq);
-    let result = text(*decision, "prediction");
-    let replacement = review.and_then(|review| text(review, "prediction"));
+    let result = escaped_field(*decision, "prediction");
+    let replacement = review.and_then(|review| escaped_field(review, "prediction"));
     let change = match (review.and_then(ReviewAction::from_record), replacement) {
         (_, Some(replacement)) if Some(&replacement) != result.as_ref() => {
             format!(", changed to “{replacement}” by a reviewer")
@@ -125,7 +126,8 @@ fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) 
 
 fn describe_decision(decision: Record<'_>) -> String {
     let clause = |before: &str, field, after: &str| {
-        text(decision, field).map_or_else(String::new, |value| format!("{before}{value}{after}"))
+        escaped_field(decision, field)
+            .map_or_else(String::new, |value| format!("{before}{value}{after}"))
     };
     let who = match model(&decision) {
         Some((name, _)) => format!("The model {name}"),

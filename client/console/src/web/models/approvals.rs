@@ -26,7 +26,7 @@ pub(super) struct Approval {
 }
 
 /// Returns the latest approval for each category, newest first.
-pub(super) fn current(lifecycle: &[Entry], accepted: &[String]) -> Vec<Approval> {
+pub(super) fn current(lifecycle: &[Entry], approvers: &[String]) -> Vec<Approval> {
     let mut events = lifecycle.iter().filter_map(Record::of).collect::<Vec<_>>();
     events.sort_by_key(|event| (event.occurred(), event.entry.seq));
 
@@ -37,9 +37,10 @@ pub(super) fn current(lifecycle: &[Entry], accepted: &[String]) -> Vec<Approval>
         }
 
         let mut approval = Approval::from_event(*event);
+        // A later approval replaces this one if it has the same category, or none.
         let covers = |later: &Approval| [None, approval.category()].contains(&later.category());
         if !approvals.iter().any(covers) {
-            approval.find_problems(&events, index, accepted);
+            approval.find_problems(&events, index, approvers);
             approvals.push(approval);
         }
     }
@@ -91,7 +92,7 @@ impl Approval {
     }
 
     /// `events` are in the order in which they occurred, and this approval is the one at `index`.
-    fn find_problems(&mut self, events: &[Record<'_>], index: usize, accepted: &[String]) {
+    fn find_problems(&mut self, events: &[Record<'_>], index: usize, approvers: &[String]) {
         let mut problems = Vec::new();
         for event in events.iter().skip(index) {
             let name = match event.text("event") {
@@ -122,7 +123,7 @@ impl Approval {
             problems.push(("document missing", text));
         }
 
-        if !accepted.contains(&self.actor) {
+        if !approvers.contains(&self.actor) {
             let text = format!("{} is not in the console's list of approvers.", self.actor);
             problems.push(("approver not listed", text));
         }

@@ -40,7 +40,7 @@ pub(super) struct MandateDraft {
 
 impl MandateDraft {
     pub(super) fn read(folder: &Path, subject: &Subject) -> anyhow::Result<Option<Self>> {
-        let path = path(folder, subject);
+        let path = draft_path(folder, subject);
         let read = || match std::fs::read(&path) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             bytes => anyhow::Ok(Some(serde_json::from_slice(&bytes?)?)),
@@ -49,7 +49,11 @@ impl MandateDraft {
     }
 
     /// Returns the draft that the form's page showed, and fails if it has changed since.
-    fn as_shown(folder: &Path, subject: &Subject, form: &Fields) -> anyhow::Result<Option<Self>> {
+    fn read_unchanged(
+        folder: &Path,
+        subject: &Subject,
+        form: &Fields,
+    ) -> anyhow::Result<Option<Self>> {
         let draft = Self::read(folder, subject)?;
         let digest = draft.as_ref().map(|draft| digest(&draft.proposal));
         ensure!(
@@ -61,7 +65,7 @@ impl MandateDraft {
     }
 }
 
-fn path(folder: &Path, subject: &Subject) -> PathBuf {
+fn draft_path(folder: &Path, subject: &Subject) -> PathBuf {
     let name = hex::encode(sha256_parts(&[subject.to_string().as_bytes()]));
     folder.join(DIRECTORY).join(format!("{name:.32}.json"))
 }
@@ -85,7 +89,7 @@ pub(super) async fn save(
     let change = async move {
         let folder = &shared.folder;
         let _changing = shared.tasks.settings.lock().await;
-        MandateDraft::as_shown(folder, &subject, &form)?;
+        MandateDraft::read_unchanged(folder, &subject, &form)?;
 
         // The nodes check the user's right, which they would not for a file alone.
         let fields = json!({ "draft_sha256": digest(&proposal) });
@@ -97,7 +101,7 @@ pub(super) async fn save(
             drafted_by: entry.actor,
             drafted_at: format_time(entry.time),
         };
-        let path = path(folder, &subject);
+        let path = draft_path(folder, &subject);
         let bytes = serde_json::to_vec_pretty(&draft)?;
         let written = std::fs::create_dir_all(folder.join(DIRECTORY))
             .and_then(|()| file::replace(&path, bytes));
@@ -124,7 +128,7 @@ pub(super) async fn approve(
     let change = async move {
         let folder = &shared.folder;
         let _changing = shared.tasks.settings.lock().await;
-        let draft = MandateDraft::as_shown(folder, &subject, &form)?;
+        let draft = MandateDraft::read_unchanged(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
         require_approver(&client, &approvers(folder)?).await?;
 
@@ -134,7 +138,7 @@ pub(super) async fn approve(
         let seq = entry.seq();
         let actor = &entry.entry.actor;
         let text = format!("The mandate is approved in entry {seq}, under the actor {actor}.");
-        Ok(match std::fs::remove_file(path(folder, &subject)) {
+        Ok(match std::fs::remove_file(draft_path(folder, &subject)) {
             Ok(()) => Outcome::new(Status::Ok, text),
             Err(error) => {
                 let text = format!("{text} Its draft could not be removed: {error}.");
@@ -157,19 +161,20 @@ pub(super) async fn discard(
     let change = async move {
         let folder = &shared.folder;
         let _changing = shared.tasks.settings.lock().await;
-        let draft = MandateDraft::as_shown(folder, &subject, &form)?;
+        let draft = MandateDraft::read_unchanged(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
 
         let fields = json!({ "draft_sha256": digest(&draft.proposal) });
         record_task(&client, "mandate_draft_discarded", fields).await?;
-        std::fs::remove_file(path(folder, &subject))?;
+        std::fs::remove_file(draft_path(folder, &subject))?;
         let text = "The draft is discarded.".to_owned();
         Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, &page, change).await
 }
 
-/// Anybody else's approval would replace the one in force, and make each later decision a violation.
+/// Fails if the console lists approvers, and the client's actor is not among them. Anybody else's
+/// approval would replace the one in force, and make each later decision a violation.
 async fn require_approver(client: &Client, accepted: &[String]) -> anyhow::Result<()> {
     if let Some(caller) = client.caller().await? {
         ensure!(

@@ -84,7 +84,7 @@ async fn list(State(console): Shared, _: User) -> PageResult {
         .await?;
     let accepted = approvers(&console.folder)?;
     let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
-        versions(&view, &accepted),
+        versions_table(&view, &accepted),
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
         view.table("without-approval"),
@@ -100,7 +100,8 @@ async fn list(State(console): Shared, _: User) -> PageResult {
     })
 }
 
-async fn versions(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
+/// Lists each model version with the state of its approval and its uses in the time range.
+async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
     let lifecycles = lifecycles(&view.tables, &view.filter.model).await?;
     let mut uses = BTreeMap::new();
     if view.filter.environment.is_empty() {

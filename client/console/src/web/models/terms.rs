@@ -30,7 +30,7 @@ pub(super) struct Proposal {
 impl Proposal {
     /// Reads and validates a form.
     pub(super) fn from_form(form: &Fields) -> anyhow::Result<Self> {
-        let mut terms = other_terms(form.get("other")).in_field("other")?;
+        let mut terms = parse_other_terms(form.get("other")).in_field("other")?;
         if let Some(category) = form.optional("category") {
             terms.insert("category".to_owned(), category.into());
         }
@@ -40,13 +40,13 @@ impl Proposal {
             terms.insert("until".to_owned(), until.into());
         }
 
-        prepend(&mut terms, "bounds", bounds(form)?);
-        prepend(&mut terms, "authorities", authorities(form));
+        prepend(&mut terms, "bounds", parse_bounds(form)?);
+        prepend(&mut terms, "authorities", parse_authority(form));
 
-        let outcome = hours(form, "outcome-hours")?;
+        let outcome = parse_hours(form, "outcome-hours")?;
         let outcome = outcome.map(|hours| json!({"kind": "outcome", "within_hours": hours}));
         let mut requires = take_object(&mut terms, "requires");
-        prepend(&mut requires, "fields", list(form.get("fields")));
+        prepend(&mut requires, "fields", split_list(form.get("fields")));
         prepend(&mut requires, "records", outcome);
         prepend(&mut requires, "documents", form.all("document").to_vec());
         put_object(&mut terms, "requires", requires);
@@ -108,7 +108,8 @@ impl Proposal {
     }
 }
 
-fn other_terms(text: &str) -> Result<Object, String> {
+/// Parses the JSON with the terms that the form has no inputs for.
+fn parse_other_terms(text: &str) -> Result<Object, String> {
     if text.is_empty() {
         return Ok(Object::new());
     }
@@ -123,14 +124,14 @@ fn other_terms(text: &str) -> Result<Object, String> {
     Ok(json.as_object().cloned().unwrap_or_default())
 }
 
-fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
+fn parse_bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
     let mut bounds = Vec::new();
-    let results = list(form.get("results"));
+    let results = split_list(form.get("results"));
     if !results.is_empty() {
         bounds.push(json!({"field": "prediction", "one_of": results}));
     }
 
-    let review = hours(form, "review-hours")?;
+    let review = parse_hours(form, "review-hours")?;
     let Some(confidence) = form.optional("confidence") else {
         if review.is_some() {
             let message = "Enter the confidence below which a review is required.";
@@ -151,9 +152,10 @@ fn bounds(form: &Fields) -> anyhow::Result<Vec<Value>> {
     Ok(bounds)
 }
 
-fn authorities(form: &Fields) -> Option<Value> {
-    let decide = list(form.get("decide"));
-    let review = list(form.get("review"));
+/// Returns the form's authority, or `None` if all its inputs are empty.
+fn parse_authority(form: &Fields) -> Option<Value> {
+    let decide = split_list(form.get("decide"));
+    let review = split_list(form.get("review"));
     let name = form.optional("authority");
     if name.is_none() && decide.is_empty() && review.is_empty() {
         return None;
@@ -163,12 +165,12 @@ fn authorities(form: &Fields) -> Option<Value> {
     Some(json!({"name": name, "decide": decide, "review": review}))
 }
 
-fn hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
+fn parse_hours(form: &Fields, name: &str) -> anyhow::Result<Option<u32>> {
     let hours = form.optional(name).map(|text| text.parse()).transpose();
     hours.map_err(|_| invalid(name, "Enter a whole number of hours, such as 48."))
 }
 
-fn list(text: &str) -> Vec<String> {
+fn split_list(text: &str) -> Vec<String> {
     text.split(',')
         .map(str::trim)
         .filter(|text| !text.is_empty())
@@ -179,12 +181,14 @@ fn list(text: &str) -> Vec<String> {
 /// Inputs and their values.
 type Inputs = Vec<(&'static str, String)>;
 
+/// Returns the input for a bound that only lists the allowed predictions.
 fn results_inputs(bound: &Value) -> Option<Inputs> {
     let results = join_list(bound.get("one_of")?).filter(|text| !text.is_empty())?;
     let is_exact = has_only(bound, &["field", "one_of"]) && bound.get("field")? == "prediction";
     is_exact.then(|| vec![("results", results)])
 }
 
+/// Returns the inputs for a bound on the confidence, if they can express all of it.
 fn confidence_inputs(bound: &Value) -> Option<Inputs> {
     // The ledger stores a fraction as a string.
     let min = bound.get("min")?;
@@ -200,6 +204,7 @@ fn confidence_inputs(bound: &Value) -> Option<Inputs> {
     is_exact.then(|| vec![("confidence", min), ("review-hours", hours)])
 }
 
+/// Returns the inputs for an authority, if they give its names back unchanged.
 fn authority_inputs(authority: &Value) -> Option<Inputs> {
     let actors = |name: &str| authority.get(name).map_or(Some(String::new()), join_list);
     Some(vec![
@@ -209,6 +214,7 @@ fn authority_inputs(authority: &Value) -> Option<Inputs> {
     ])
 }
 
+/// Returns the input for a required record, if that is an outcome with a deadline.
 fn outcome_inputs(record: &Value) -> Option<Inputs> {
     let hours = record.get("within_hours")?.as_u64()?;
     (record.get("kind")? == "outcome").then(|| vec![("outcome-hours", hours.to_string())])
@@ -229,7 +235,7 @@ fn plain_text(value: &Value) -> Option<String> {
     is_plain.then(|| text.to_owned())
 }
 
-/// Joins a list with commas, if [`list`] gives it back unchanged.
+/// Joins a list with commas, if [`split_list`] gives it back unchanged.
 fn join_list(value: &Value) -> Option<String> {
     let item = |item| plain_text(item).filter(|text| !text.contains(','));
     let items: Option<Vec<_>> = value.as_array()?.iter().map(item).collect();
@@ -250,6 +256,7 @@ fn take<T>(object: &mut Object, name: &str, read: impl Fn(&Value) -> Option<T>) 
     Some(value)
 }
 
+/// Puts items at the start of the list `name`. An empty list is left out.
 fn prepend(object: &mut Object, name: &str, items: impl IntoIterator<Item = impl Into<Value>>) {
     let mut items: Vec<Value> = items.into_iter().map(Into::into).collect();
     if let Some(Value::Array(others)) = object.remove(name) {

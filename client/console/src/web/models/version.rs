@@ -168,6 +168,7 @@ async fn tables(view: &View, name: &str, version: &str) -> anyhow::Result<Vec<Ta
 }
 
 impl VersionPage {
+    /// Returns whether the name and the version make a valid subject.
     fn has_version(&self) -> bool {
         model_subject(&self.name, &self.version).is_ok()
     }
@@ -191,6 +192,7 @@ impl VersionPage {
             .unwrap_or_default()
     }
 
+    /// Returns whether the form's initial terms require this kind of document.
     fn requires(&self, kind: &str) -> bool {
         self.terms
             .all("document")
@@ -199,10 +201,12 @@ impl VersionPage {
     }
 }
 
+/// Returns the class of the badge for an approval's state.
 fn class(state: &str) -> &'static str {
     badge("approval", state).unwrap_or("neutral")
 }
 
+/// Describes a proposal in sentences, and as JSON.
 fn words(proposal: &Proposal) -> MandateText {
     let json = serde_json::Value::from(proposal.mandate.clone());
     let terms = Mandate::parse(&json)

@@ -189,6 +189,7 @@ fn access_record(submission: &Submission) -> anyhow::Result<NewRecord> {
     })
 }
 
+/// Lists the answered requests of one person, or of all.
 async fn closed_requests(
     client: &Client,
     person: Option<&str>,
@@ -228,7 +229,7 @@ impl PersonData {
             ("reason".to_owned(), REASON.to_owned()),
         ];
         tables
-            .each_row(CASES_SQL, params, |row| held.add(row))
+            .each_row(CASES_SQL, params, |row| held.add_case(row))
             .await?;
 
         let search = Search {
@@ -258,7 +259,8 @@ impl PersonData {
         Ok(held)
     }
 
-    fn add(&mut self, row: [Option<&str>; 9]) -> anyhow::Result<()> {
+    /// Adds a row of [`CASES_SQL`].
+    fn add_case(&mut self, row: [Option<&str>; 9]) -> anyhow::Result<()> {
         let [
             id,
             occurred,

@@ -128,7 +128,7 @@ impl CachedAnswers {
         let lookup = async {
             let condition = match query {
                 "" => "TRUE".to_owned(),
-                query => search(client, query).await?,
+                query => search_condition(client, query).await?,
             };
             CachedOutput::find(tables, client, &condition).await
         };
@@ -242,7 +242,7 @@ pub(super) async fn revoke(
 
 /// Returns an SQL condition for the answers that a text may mean. It contains only hex digits of
 /// that text.
-async fn search(client: &Client, query: &str) -> anyhow::Result<String> {
+async fn search_condition(client: &Client, query: &str) -> anyhow::Result<String> {
     ensure!(
         query.len() <= QUERY_BYTES_MAX,
         "The search is longer than {QUERY_BYTES_MAX} bytes."
@@ -297,7 +297,7 @@ fn entry_fingerprint(entry: &Entry) -> Option<Fingerprint> {
 }
 
 /// Reads entries from the nodes, which is quicker than scanning the replica's largest column.
-async fn entries(client: &Client, seqs: Vec<u64>) -> anyhow::Result<Vec<Entry>> {
+async fn fetch_entries(client: &Client, seqs: Vec<u64>) -> anyhow::Result<Vec<Entry>> {
     let responses = try_join_all(seqs.into_iter().map(|seq| client.entry(Seq(seq)))).await?;
     Ok(responses
         .into_iter()
@@ -305,6 +305,7 @@ async fn entries(client: &Client, seqs: Vec<u64>) -> anyhow::Result<Vec<Entry>> 
         .collect())
 }
 
+/// Returns the newest events of the answer that the SQL `condition` selects.
 async fn history(
     tables: &Tables,
     client: &Client,
@@ -329,6 +330,7 @@ async fn history(
             Body::Erase(body) => ("Erased", Some(body.reason.as_str())),
             Body::Supersede(_) => ("Superseded", None),
             Body::Expire(_) => ("Expired", None),
+            // The only other operation that the query selects is `cache.read_as_of`.
             _ => ("Looked up by an auditor", None),
         };
         AnswerEvent {
@@ -339,7 +341,7 @@ async fn history(
             actor: entry.actor,
         }
     };
-    Ok(entries(client, seqs)
+    Ok(fetch_entries(client, seqs)
         .await?
         .into_iter()
         .map(event)
@@ -387,7 +389,7 @@ impl CachedOutput {
         tables.each_row(&sql, Vec::new(), add).await?;
 
         let mut answers = Vec::new();
-        for (entry, usage) in entries(client, seqs).await?.iter().zip(rows) {
+        for (entry, usage) in fetch_entries(client, seqs).await?.iter().zip(rows) {
             let answer =
                 Self::from_entry(entry).context("the replica names a write that is none")?;
             answers.push(Self {
@@ -476,6 +478,7 @@ impl CachedOutput {
         }
     }
 
+    /// Returns the first digits of the fingerprint.
     fn short(&self) -> String {
         format!("{:.12}", self.fingerprint)
     }

@@ -51,7 +51,7 @@ impl<T: Send + Sync + 'static> Cached<T> {
         let mut task = tokio::spawn(async move {
             let _computing = slot.computing.lock().await;
             // Requests that waited together share one computation.
-            if let Some(shared) = slot.since(&task_key, requested_at, false) {
+            if let Some(shared) = slot.result_since(&task_key, requested_at, false) {
                 return Ok(shared);
             }
 
@@ -72,7 +72,7 @@ impl<T: Send + Sync + 'static> Cached<T> {
         }
 
         let oldest = Micros(requested_at.0.saturating_sub(AGE_MAX_MICROS));
-        match self.0.since(&key, oldest, true) {
+        match self.0.result_since(&key, oldest, true) {
             Some(earlier) => Ok(earlier),
             None => task.await?,
         }
@@ -80,7 +80,9 @@ impl<T: Send + Sync + 'static> Cached<T> {
 }
 
 impl<T> Slot<T> {
-    fn since(&self, key: &str, time: Micros, is_earlier: bool) -> Option<Dated<T>> {
+    /// Returns the last result if it has this key, and its computation started at `time` or later.
+    /// `is_earlier` becomes [`Dated::is_earlier`].
+    fn result_since(&self, key: &str, time: Micros, is_earlier: bool) -> Option<Dated<T>> {
         let last = self.last.lock();
         let (last_key, last) = last.as_ref()?;
         if last_key != key || last.time < time {

@@ -75,7 +75,7 @@ pub(super) async fn page(
         outcome: done.outcome(&console, &user),
         person: person.clone(),
         preview,
-        permanent: permanent(&user.client),
+        permanent: describe_permanent_data(&user.client),
         guard: HiddenFields::new(&user),
     })
 }
@@ -94,7 +94,7 @@ pub(super) async fn confirm(
 
     let change = async move {
         match client.erase_person(&person, &reason, &approver).await {
-            Ok(erasure) => Ok(outcome(&erasure, &client)),
+            Ok(erasure) => Ok(describe_erasure(&erasure, &client)),
             Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                 Err(error.into())
             }
@@ -107,7 +107,7 @@ pub(super) async fn confirm(
     submission.once(&console, "/erase", change).await
 }
 
-fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
+fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
     let erased = pluralize(erasure.erased.len(), "value");
     let lacks_key = Gap::ensure_no_missing_key(&erasure.not_covered).is_err();
     let (status, text) = match (erasure.erased.first(), erasure.remaining.is_empty()) {
@@ -139,12 +139,13 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
             .remaining
             .iter()
             .filter(|item| item.reason == reason);
-        let line = |item: &Remaining| format!("{}: {}", name(&item.subject), item.description);
+        let line =
+            |item: &Remaining| format!("{}: {}", display_name(&item.subject), item.description);
         truncate_list(items.map(line).collect())
     };
     let erased = erasure.erased.iter().map(|value| {
         let entry = &value.recorded.entry;
-        let name = name(&entry.subject);
+        let name = display_name(&entry.subject);
         let what = &value.description;
         let seq = entry.seq;
         format!("{name}: {what}, erased in entry {seq}")
@@ -163,7 +164,11 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
         ),
         (
             "What stays",
-            [permanent(client), remaining(RemainingReason::Permanent)].concat(),
+            [
+                describe_permanent_data(client),
+                remaining(RemainingReason::Permanent),
+            ]
+            .concat(),
         ),
     ];
 
@@ -178,7 +183,7 @@ fn outcome(erasure: &Erasure, client: &Client) -> Outcome {
 }
 
 /// Lists what no erasure removes.
-fn permanent(client: &Client) -> Vec<String> {
+fn describe_permanent_data(client: &Client) -> Vec<String> {
     let pseudonym = if client.key_ring().is_some() {
         "The person's pseudonym is permanent. Only holders of the tenant key can link it to the \
          person, unless it was recorded before the tenant had a key."
@@ -210,7 +215,7 @@ fn truncate_list(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
-fn name(subject: &Subject) -> String {
+fn display_name(subject: &Subject) -> String {
     match subject {
         Subject::Decision(id) => id.clone(),
         Subject::Fingerprint(fingerprint) => format!("Cached answer {:.12}", fingerprint.to_hex()),
@@ -255,7 +260,7 @@ impl Preview {
                     format!("/case?id={id}")
                 }
             };
-            let name = name(&subject);
+            let name = display_name(&subject);
             rows.push(PreviewRow { name, url, ..row });
         }
 

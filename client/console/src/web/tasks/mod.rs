@@ -63,6 +63,7 @@ pub(super) struct Tasks {
 }
 
 impl OutsideArgs {
+    /// Reads the auditors' trust policy. Without one, it returns the client's.
     fn policy(&self, client: &Client) -> anyhow::Result<Policy> {
         let Some(path) = &self.auditor_policy else {
             return Ok(client.policy().clone());

@@ -15,7 +15,7 @@ use super::cached::Dated;
 use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
-use crate::governance::{Judge, Tally, Verdicts, approvers};
+use crate::governance::{GOVERNED, Judge, Tally, Verdicts, approvers};
 use crate::replica::format_time;
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
@@ -73,7 +73,7 @@ struct ReadinessPage {
 type ChecklistGroups = [(&'static str, Vec<ChecklistItem>); 3];
 
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
-    let (groups, earlier) = Box::pin(groups(&console)).await;
+    let (groups, earlier) = Box::pin(build_checklist(&console)).await;
     let items = || groups.iter().flat_map(|(_, items)| items);
     let count = |status| items().filter(|item| item.status == status).count();
     let snapshot = console.replica.snapshot();
@@ -88,7 +88,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 }
 
 /// Returns the checklist, and the time of its oldest result if some are not current.
-async fn groups(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
+async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
     let rules = Rules::read(&console.folder);
     let forecast = async {
         let rules = rules
@@ -108,7 +108,7 @@ async fn groups(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
 
     let mut integrity = vec![
         replica_item(console).link("/integrity", "Integrity"),
-        pinned_policy(console),
+        pinned_policy_item(console),
     ];
     match outside {
         Ok(outside) => integrity.extend(outside.value.0.iter().map(|section| {
@@ -132,12 +132,12 @@ async fn groups(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
     };
 
     let has_rules = rules.is_ok_and(|rules| !rules.rule.is_empty());
-    let rules = forecast.map(|forecast| retention_rules(has_rules, &forecast.value));
+    let rules = forecast.map(|forecast| check_retention_rules(has_rules, &forecast.value));
     let privacy = vec![
-        ChecklistItem::from_result("A tenant key protects pseudonyms", tenant_key(console).await)
+        ChecklistItem::from_result("A tenant key protects pseudonyms", check_tenant_key(console).await)
             .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor keys tenant set --strict true`."),
         ChecklistItem::from_result("Retention rules are set and followed", rules).link("/retention", "Retention"),
-        ChecklistItem::from_result("Retention runs on a schedule", retention_schedule(console))
+        ChecklistItem::from_result("Retention runs on a schedule", check_retention_schedule(console))
             .link("/retention#schedule", "Schedule"),
     ];
 
@@ -170,32 +170,35 @@ pub(in crate::web) async fn record_items(
             "Record through the gateway or an SDK's buffered mode, which number their records.",
         )
         .link("/queries/completeness", "Gaps by source"),
-        ChecklistItem::from_result("Approvers are named", approver_list(&console)).next_step(
+        ChecklistItem::from_result("Approvers are named", check_approvers(&console)).next_step(
             "An operator lists their actors in `approvers`, in the console's directory.",
         ),
         ChecklistItem::from_result(
             "Deciding models have mandates",
-            mandates(tables, &judge).await,
+            check_mandates(tables, &judge).await,
         )
         .next_step("Draft and approve one on the model's page.")
         .link("/models", "Models"),
         ChecklistItem::new(
             "Cases are within what was approved",
-            findings(&tally, tables),
+            check_verdicts(&tally, tables),
         )
         .link("/findings", "Findings"),
         ChecklistItem::from_result(
             "No review is overdue",
-            reviews(tables, &judge, &beyond, &tally).await,
+            check_reviews(tables, &judge, &beyond, &tally).await,
         )
         .link("/dashboards/reviews", "Reviews"),
         ChecklistItem::from_result(
             "An old case can be retrieved",
-            drill(&console, tables).await,
+            check_retrieval(&console, tables).await,
         )
         .link("/integrity#drill", "Retrieval drill"),
-        ChecklistItem::from_result("A backup was started recently", backup(&console).await)
-            .next_step("Ask an operator for the result of the latest `candor backup verify`."),
+        ChecklistItem::from_result(
+            "A backup was started recently",
+            check_backup(&console).await,
+        )
+        .next_step("Ask an operator for the result of the latest `candor backup verify`."),
     ])
 }
 
@@ -215,8 +218,9 @@ fn verdict_check(verdict: &Verdict) -> Check {
     (status, parts.join(" "))
 }
 
-fn findings(tally: &Tally, tables: &Tables) -> Check {
-    let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(None, answer));
+/// Fails on any violation, and passes only if every case is governed and none was pruned.
+fn check_verdicts(tally: &Tally, tables: &Tables) -> Check {
+    let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(GOVERNED, answer));
     let status = if no > 0 {
         Status::Failed
     } else if yes > 0 && stated + unevidenced == 0 && !tables.is_pruned() {
@@ -242,7 +246,7 @@ fn findings(tally: &Tally, tables: &Tables) -> Check {
     (status, text)
 }
 
-fn pinned_policy(console: &Console) -> ChecklistItem {
+fn pinned_policy_item(console: &Console) -> ChecklistItem {
     let client = &console.replica.client;
     let check = match client.policy().genesis(client.origin()) {
         Some(leaf) => {
@@ -263,7 +267,8 @@ fn pinned_policy(console: &Console) -> ChecklistItem {
         .next_step("An operator gives the console a policy from `candor cluster policy`.")
 }
 
-async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
+/// Checks that the console has every registered key, and that no person is named without one.
+async fn check_tenant_key(console: &Console) -> anyhow::Result<Check> {
     let client = &console.replica.client;
     let Some(ring) = client.key_ring() else {
         let text = "The console has no tenant key. Without one, anyone who can read the ledger can \
@@ -304,7 +309,11 @@ async fn tenant_key(console: &Console) -> anyhow::Result<Check> {
     Ok((status, text.to_owned()))
 }
 
-fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forecast) -> Check {
+/// Checks that rules cover all contents, and that no erasure is overdue.
+fn check_retention_rules(
+    has_rules: bool,
+    forecast: &crate::retention::forecast::Forecast,
+) -> Check {
     let total = forecast.total;
     let counts = format!(
         "Due now: {}, of which {} for more than a week. Kept under a hold: {}.",
@@ -329,7 +338,8 @@ fn retention_rules(has_rules: bool, forecast: &crate::retention::forecast::Forec
     }
 }
 
-fn retention_schedule(console: &Console) -> anyhow::Result<Check> {
+/// Checks that the schedule is on, and that its last run succeeded.
+fn check_retention_schedule(console: &Console) -> anyhow::Result<Check> {
     let state = schedule::ScheduleState::read(&console.folder)?;
     let Some(schedule) = &state.schedule else {
         let text = "The console's schedule is off. It cannot see jobs that run elsewhere.";
@@ -354,7 +364,7 @@ fn retention_schedule(console: &Console) -> anyhow::Result<Check> {
     })
 }
 
-fn approver_list(console: &Console) -> anyhow::Result<Check> {
+fn check_approvers(console: &Console) -> anyhow::Result<Check> {
     let approvers = approvers(&console.folder)?;
     if approvers.is_empty() {
         let text = "None is listed, so no approval counts as authorised.";
@@ -364,7 +374,8 @@ fn approver_list(console: &Console) -> anyhow::Result<Check> {
     Ok((Status::Ok, format!("Approvals are accepted from {names}.")))
 }
 
-async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
+/// Checks that an approver gave each deciding model version its latest mandate.
+async fn check_mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     let mut versions = 0_usize;
     let mut without_mandate = Vec::new();
     let add = |[model, version, actor, mandate]: [Option<&str>; 4]| {
@@ -403,8 +414,9 @@ async fn mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     })
 }
 
-/// `beyond` selects the cases beyond their mandate's bounds. `tally` covers all cases.
-async fn reviews(
+/// Checks that no review is overdue. `beyond` selects the cases beyond their mandate's bounds.
+/// `tally` covers all cases.
+async fn check_reviews(
     tables: &Tables,
     judge: &Judge,
     beyond: &str,
@@ -468,10 +480,10 @@ async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<St
         ));
     }
 
-    let open = cases(Rating::NotEvidenced);
-    if open > 0 {
+    let unevidenced = cases(Rating::NotEvidenced);
+    if unevidenced > 0 {
         caveats.push(format!(
-            "Not known to be within bounds, so a review may be needed: {open}."
+            "Not known to be within bounds, so a review may be needed: {unevidenced}."
         ));
     }
 
@@ -503,7 +515,7 @@ fn first_decision(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
 }
 
 /// Retrieves and verifies the case of the decision that was recorded first.
-async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
+async fn check_retrieval(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
     let Some((id, recorded)) = first_decision(tables)? else {
         return Ok((Status::Unknown, "No decision is recorded.".to_owned()));
     };
@@ -530,7 +542,7 @@ async fn drill(console: &Console, tables: &Tables) -> anyhow::Result<Check> {
 }
 
 /// Looks for a backup in the access trail, which only a token with `audit-all` replicates.
-async fn backup(console: &Console) -> anyhow::Result<Check> {
+async fn check_backup(console: &Console) -> anyhow::Result<Check> {
     let snapshot = console.replica.snapshot()?;
     let trail = console
         .engine

@@ -169,6 +169,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     })
 }
 
+/// Returns the forecast for these rules, or a recent one if computing it takes long.
 pub(super) async fn forecast(
     console: &Arc<Console>,
     rules: &Rules,

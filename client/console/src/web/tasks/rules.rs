@@ -113,6 +113,7 @@ pub(super) async fn change(
     Ok((status, render(&page)?).into_response())
 }
 
+/// Records and stores the rules, unless their file no longer has the digest `base`.
 async fn save(
     console: Arc<Console>,
     client: Client,
@@ -216,6 +217,7 @@ impl RulesPage {
         replica_days: String,
         base: String,
     ) -> Self {
+        // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
         Self {
@@ -276,6 +278,7 @@ impl RuleInput {
             at_most: self.at_most,
             condition: optional(&self.condition),
         };
+        // This also validates the rule's name and its preset.
         rule.days()?;
         Ok(rule)
     }

@@ -20,7 +20,7 @@ use crate::sql::{Engine, Limits};
 use crate::web::error::PageError;
 use crate::web::form::Fields;
 use crate::web::status::Status;
-use crate::web::submission::{Outcome, Submission, replicate, require_erase_right};
+use crate::web::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
 use crate::web::{Console, Shared};
 
 /// The interval at which the schedule is compared with the clock.
@@ -163,7 +163,7 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
         entry: seq.0,
         next,
     };
-    update(console, |state| state.schedule = Some(schedule))?;
+    update_stored_state(console, |state| state.schedule = Some(schedule))?;
 
     let next = format_time(next);
     let text = format!("The schedule is on, and first runs at {next}. Recorded in entry {seq}.");
@@ -172,7 +172,7 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
 
 async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcome> {
     // Erasures must stop even if the record fails.
-    update(console, |state| state.schedule = None)?;
+    update_stored_state(console, |state| state.schedule = None)?;
     let entry = record_task(client, "retention_schedule_off", json!({}))
         .await
         .map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
@@ -232,7 +232,7 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn update(
+fn update_stored_state(
     console: &Console,
     change: impl FnOnce(&mut schedule::ScheduleState),
 ) -> anyhow::Result<()> {
@@ -251,15 +251,16 @@ impl Job {
             ..Run::default()
         };
         self.console.tasks.runs.set_progress(None);
-        update(&self.console, |state| state.start(&run))?;
+        update_stored_state(&self.console, |state| state.start(&run))?;
 
         let result = self.erase(&mut run).await;
         run.error = result.err().map(|error| format!("{error:#}"));
         run.is_finished = true;
-        update(&self.console, |state| state.finish(&run))?;
+        update_stored_state(&self.console, |state| state.finish(&run))?;
         Ok(run)
     }
 
+    /// Records the run, erases what is due and prunes the replica. `run` gets the actor and counts.
     async fn erase(&self, run: &mut Run) -> anyhow::Result<()> {
         let console = &self.console;
         let client = &self.client;
@@ -281,7 +282,7 @@ impl Job {
         run.actor = recorded.entry.actor;
 
         // A missing record could be the one that makes a longer rule apply.
-        let replicated = replicate(Arc::clone(console), client.clone());
+        let replicated = wait_for_replica(Arc::clone(console), client.clone());
         let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, replicated).await;
         replicated.context("the replica is behind the ledger")??;
 

@@ -52,6 +52,7 @@ pub(super) struct Savings {
     previous: Option<SavingsTotal>,
     /// The models of the price form, each with its two prices.
     prices: Vec<[String; 3]>,
+    /// The digest of the prices that the user starts from.
     base: String,
     guard: HiddenFields,
 }
@@ -86,7 +87,7 @@ impl Savings {
     pub(super) async fn load(console: &Console, view: &View, user: &User) -> anyhow::Result<Self> {
         let prices = Prices::read(&console.folder)?;
         let range = Frame::current().range.clone();
-        let mut rows = usage(view, &range, &prices).await?;
+        let mut rows = usage_by_model(view, &range, &prices).await?;
         let mut total = SavingsTotal::from_rows(&rows);
 
         let set_reads = |[reads, calls]: [Option<&str>; 2]| {
@@ -99,7 +100,7 @@ impl Savings {
         let mut previous = None;
         if let Some(range) = range.previous() {
             previous = Some(SavingsTotal::from_rows(
-                &usage(view, &range, &prices).await?,
+                &usage_by_model(view, &range, &prices).await?,
             ));
         }
 
@@ -162,7 +163,11 @@ impl Savings {
     }
 }
 
-async fn usage(view: &View, range: &Range, prices: &Prices) -> anyhow::Result<Vec<ModelUsage>> {
+async fn usage_by_model(
+    view: &View,
+    range: &Range,
+    prices: &Prices,
+) -> anyhow::Result<Vec<ModelUsage>> {
     let mut rows = Vec::new();
     let add = |row: [Option<&str>; 11]| {
         let [model, calls, hits, without_tokens, rest @ ..] = row;

@@ -56,6 +56,7 @@ struct Checker<'c> {
     policy: Policy,
 }
 
+/// Verifies all outside evidence, or returns a recent result if that takes long.
 pub(super) async fn check(console: &Arc<Console>) -> anyhow::Result<Dated<OutsideEvidence>> {
     let shared = Arc::clone(console);
     let compute = async move {
@@ -76,9 +77,9 @@ impl Checker<'_> {
         let mut stamps = Vec::new();
         let mut anchors = Vec::new();
         let (cosigned, stamped, anchored) = tokio::join!(
-            self.witnesses(&mut witnesses),
-            self.timestamps(&mut stamps),
-            self.anchors(&mut anchors),
+            self.check_witnesses(&mut witnesses),
+            self.check_timestamps(&mut stamps),
+            self.check_anchors(&mut anchors),
         );
 
         let mut sections = [
@@ -119,7 +120,7 @@ impl Checker<'_> {
     }
 
     /// Returns the ledger's tree. Call it after reading a claim, which may be of a very recent tree.
-    async fn newest(&self) -> anyhow::Result<Head> {
+    async fn fetch_newest_head(&self) -> anyhow::Result<Head> {
         Ok(Head::of(self.client.checkpoint(None).await?.checkpoint()))
     }
 
@@ -133,7 +134,8 @@ impl Checker<'_> {
         Ok(verify_consistency(tree.size, &tree.root, newest.size, &newest.root, &path).is_ok())
     }
 
-    async fn witnesses(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
+    /// Adds an item for each witness, and checks that enough of them have cosigned recently.
+    async fn check_witnesses(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let listed = self.policy.witnesses();
         let mut heads = Vec::new();
         for limit in HEAD_PAGES {
@@ -144,11 +146,14 @@ impl Checker<'_> {
             }
         }
 
-        let newest = self.newest().await?;
+        let newest = self.fetch_newest_head().await?;
         let mut recent = Observations::default();
         for witness in &listed {
             let check = match newest_cosigned(&heads, witness) {
-                Some(stored) => self.witness(witness, stored, &newest, &mut recent).await?,
+                Some(stored) => {
+                    self.check_witness(witness, stored, &newest, &mut recent)
+                        .await?
+                }
                 None => (
                     Status::Attention,
                     "None of the latest 1,000 stored heads has its cosignature.".to_owned(),
@@ -198,7 +203,7 @@ impl Checker<'_> {
     }
 
     /// Verifies a witness's newest cosignature, and adds it to `recent` if it is valid and recent.
-    async fn witness(
+    async fn check_witness(
         &self,
         witness: &Witness,
         stored: &StoredHead,
@@ -250,7 +255,8 @@ impl Checker<'_> {
         Ok((status, evidence))
     }
 
-    async fn timestamps(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
+    /// Adds an item for each authority of the newest time stamp, and returns the decisive result.
+    async fn check_timestamps(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let (_, Some(stamp)) = self.client.last_timestamp().await? else {
             let text = "No time stamp is stored. Only the operator's clock dates the entries.";
             return Ok((Status::Attention, text.to_owned()));
@@ -260,7 +266,7 @@ impl Checker<'_> {
         for name in names {
             items.push(ChecklistItem::new(
                 &escape_text(Some(name)),
-                self.token(&stamp, name).await?,
+                self.check_timestamp_token(&stamp, name).await?,
             ));
         }
 
@@ -278,7 +284,12 @@ impl Checker<'_> {
         })
     }
 
-    async fn token(&self, stamp: &StoredTimestamp, authority: &str) -> anyhow::Result<Check> {
+    /// Verifies one authority's token, and that the ledger extends the checkpoint that it stamps.
+    async fn check_timestamp_token(
+        &self,
+        stamp: &StoredTimestamp,
+        authority: &str,
+    ) -> anyhow::Result<Check> {
         let (note, token) = self.client.read_timestamp(stamp, authority).await?;
         let authorities = self.policy.timestamp_authorities();
         let verified = match candor_audit::timestamp::verify(&token, note.as_bytes(), authorities) {
@@ -291,7 +302,10 @@ impl Checker<'_> {
 
         let tree = Head::parse_prefix(&Note::parse(note.as_bytes())?.text)?;
         let entries = format_thousands(tree.size.0);
-        if !self.extends(&self.newest().await?, &tree).await? {
+        if !self
+            .extends(&self.fetch_newest_head().await?, &tree)
+            .await?
+        {
             let text = format!("Its checkpoint of {entries} entries {FORKED}.");
             return Ok((Status::Failed, text));
         }
@@ -322,7 +336,8 @@ impl Checker<'_> {
         })
     }
 
-    async fn anchors(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
+    /// Adds an item for each problem with the daily anchors, and returns a summary.
+    async fn check_anchors(&self, items: &mut Vec<ChecklistItem>) -> anyhow::Result<Check> {
         let Some(location) = self.console.tasks.outside_args.anchors.clone() else {
             let text = "The console was given no location, so it cannot tell whether any exist.";
             return Ok((Status::Unknown, text.to_owned()));
@@ -346,7 +361,7 @@ impl Checker<'_> {
             items.push(ChecklistItem::new(finding.code, (status, text)));
         }
 
-        let newest = &self.newest().await?;
+        let newest = &self.fetch_newest_head().await?;
         let trees: Vec<_> = anchors
             .checkpoints
             .iter()
