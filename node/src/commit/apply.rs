@@ -149,7 +149,7 @@ impl<E: Env> LedgerMachine<E> {
             appended: 0,
             checkpoints: 0,
         };
-        machine.publish()?;
+        machine.publish_status()?;
         Ok(machine)
     }
 
@@ -158,10 +158,12 @@ impl<E: Env> LedgerMachine<E> {
         Self { keyring, ..self }
     }
 
-    async fn step(&mut self, at: LogPos, payload: Payload) -> Result<Applied, ApplyError> {
+    /// Applies one Raft entry, publishes the new status, and drafts a marker if one is due.
+    async fn apply_payload(&mut self, at: LogPos, payload: Payload) -> Result<Applied, ApplyError> {
         let failed = self.state.read().failed();
         if let Some(error) = failed {
-            self.rebuild_state(rules::ViewError(error.0).into()).await?;
+            self.rebuild_if_store_failed(rules::ViewError(error.0).into())
+                .await?;
         }
 
         let needs_flush = self.state.read().needs_flush();
@@ -195,9 +197,9 @@ impl<E: Env> LedgerMachine<E> {
             self.pending_snapshot = self.snapshot_at(at, *size);
         }
 
-        if let Err(error) = self.publish() {
-            self.rebuild_state(error).await?;
-            self.publish()?;
+        if let Err(error) = self.publish_status() {
+            self.rebuild_if_store_failed(error).await?;
+            self.publish_status()?;
         }
 
         if draft_due || self.since_draft >= DRAFT_EVERY {
@@ -249,7 +251,7 @@ impl<E: Env> LedgerMachine<E> {
         let decision = match decide(&self.state) {
             Ok(decision) => decision,
             Err(error) => {
-                self.rebuild_state(error).await?;
+                self.rebuild_if_store_failed(error).await?;
                 decide(&self.state)?
             }
         };
@@ -277,7 +279,7 @@ impl<E: Env> LedgerMachine<E> {
         self.appended = self.appended.saturating_add(count);
         if let Err(error) = self.state.apply(&changes) {
             // The entries are already in the ledger, so the rebuilt state includes them.
-            self.rebuild_state(error.into()).await?;
+            self.rebuild_if_store_failed(error.into()).await?;
         }
 
         let ledger_time =
@@ -297,7 +299,7 @@ impl<E: Env> LedgerMachine<E> {
     }
 
     /// Rebuilds the state from the ledger if the state store has failed; otherwise returns `error`.
-    async fn rebuild_state(&mut self, error: ApplyError) -> Result<(), ApplyError> {
+    async fn rebuild_if_store_failed(&mut self, error: ApplyError) -> Result<(), ApplyError> {
         let Some(why) = self.state.read().failed() else {
             return Err(error);
         };
@@ -400,7 +402,7 @@ impl<E: Env> LedgerMachine<E> {
             return Ok(());
         }
 
-        self.compare(&verified.checkpoint)?;
+        self.check_for_divergence(&verified.checkpoint)?;
         self.ledger.put_checkpoint(&verified.checkpoint, text)?;
         self.ledger.thin_checkpoints(thin_ages(&log));
 
@@ -439,7 +441,7 @@ impl<E: Env> LedgerMachine<E> {
     /// A node with damaged files cannot compute it. Such a node stores the majority's note anyway,
     /// so that its stored checkpoints remain a function of the Raft log. It has already stopped
     /// leading and cosigning.
-    fn compare(&self, sealed: &Checkpoint) -> Result<(), ApplyError> {
+    fn check_for_divergence(&self, sealed: &Checkpoint) -> Result<(), ApplyError> {
         let reader = self.ledger.reader();
         let own = match checkpoint_at(&reader, sealed.size) {
             Ok(own) => own,
@@ -523,7 +525,7 @@ impl<E: Env> LedgerMachine<E> {
         agreed.keys.key_set(&agreed.origin).ok()
     }
 
-    fn publish(&self) -> Result<(), ApplyError> {
+    fn publish_status(&self) -> Result<(), ApplyError> {
         let view = self.state.read();
         let log = rules::log(&*view)?;
         let status = ApplyStatus {
@@ -564,9 +566,11 @@ impl<E: Env> Machine for LedgerMachine<E> {
     }
 
     async fn apply(&mut self, at: LogPos, payload: Payload) -> Result<Applied, MachineError> {
-        self.step(at, payload).await.map_err(|error| MachineError {
-            reason: error.to_string(),
-        })
+        self.apply_payload(at, payload)
+            .await
+            .map_err(|error| MachineError {
+                reason: error.to_string(),
+            })
     }
 }
 
@@ -640,6 +644,7 @@ fn decode(at: LogPos, bytes: &Bytes) -> Result<Command, ApplyError> {
     })
 }
 
+/// Returns the entry that an outcome created, among the `lines` appended from `first` on.
 fn created_entry(outcome: &Outcome, first: Option<Seq>, lines: &[Bytes]) -> Option<(Seq, Bytes)> {
     let seq = outcome::created_by(outcome)?;
     let position = usize::try_from(seq.0.checked_sub(first?.0)?).ok()?;

@@ -35,6 +35,7 @@ impl Reading {
         }
     }
 
+    /// Returns the time since `earlier`, by uptime if known, because that includes a suspension.
     fn since(&self, earlier: &Self) -> Duration {
         match (self.uptime, earlier.uptime) {
             (Some(now), Some(then)) => now.saturating_sub(then),
@@ -81,6 +82,7 @@ impl StepGuard {
         step
     }
 
+    /// Returns how far the wall clock has stepped since the baseline; `None` within the limit.
     fn step_ms(&self, now: Reading) -> Option<i64> {
         let elapsed = i128::try_from(now.since(&self.baseline).as_micros()).unwrap_or(i128::MAX);
         let moved = i128::from(now.wall.0) - i128::from(self.baseline.wall.0);

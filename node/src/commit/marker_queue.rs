@@ -63,10 +63,12 @@ impl MarkerQueue {
         self.newest().is_some()
     }
 
+    /// Waits for a call of [`MarkerQueue::offer`].
     pub(super) async fn offered(&self) {
         self.0.offered.notified().await;
     }
 
+    /// Waits for a call of [`MarkerQueue::hurry`].
     pub(super) async fn hurried(&self) {
         self.0.hurry.notified().await;
     }

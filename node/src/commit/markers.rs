@@ -124,6 +124,7 @@ impl<E: Env> MarkerTask<E> {
         }
     }
 
+    /// Writes the queued draft once the Raft log is durable up to it, and then flushes the state.
     async fn write_newest(&mut self) {
         let Some((draft, batches)) = self.offers.take() else {
             return;

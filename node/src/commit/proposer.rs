@@ -295,7 +295,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             let can_propose =
                 self.term.is_some() && in_flight.len() < self.limits.commands_in_flight;
             if can_propose && let Some(command) = self.due_internal_batch(now) {
-                in_flight.push(self.send(command, Vec::new()));
+                in_flight.push(self.propose_batch(command, Vec::new()));
                 continue;
             }
 
@@ -307,7 +307,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             tokio::select! {
                 biased;
                 Some(done) = in_flight.next(), if !in_flight.is_empty() => {
-                    self.finish(done);
+                    self.finish_command(done);
                     if in_flight.is_empty() {
                         self.reset_empty_group();
                     }
@@ -324,7 +324,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
                 }
                 Some(first) = next_operation(&mut self.carried_over, &mut self.queue), if may_dequeue => {
                     if let Some((command, replies)) = self.build_batch(first, in_flight.is_empty()) {
-                        in_flight.push(self.send(command, replies));
+                        in_flight.push(self.propose_batch(command, replies));
                     }
                 }
                 () = tokio::time::sleep_until(wake), if self.term.is_some() => {}
@@ -334,7 +334,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         // Let in-flight commands finish, and reject queued operations, which have had no effect.
         self.queue.close();
         while let Some(done) = in_flight.next().await {
-            self.finish(done);
+            self.finish_command(done);
         }
 
         while let Some(operation) = next_operation(&mut self.carried_over, &mut self.queue).await {
@@ -366,6 +366,8 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         }
     }
 
+    /// Tells the group whether a call waits for it, and whether the pending seal has its
+    /// checkpoint.
     fn follow_seals(&mut self) {
         let applying = *self.inputs.applying.borrow_and_update();
         let wanted = *self.wanted.borrow_and_update();
@@ -417,7 +419,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
     fn clock_error(&self) -> SubmitError {
         let clock = self.inputs.readiness.clock.borrow().clone();
         if clock.lacks_majority {
-            self.no_majority()
+            self.no_majority_error()
         } else if clock.step_ms.is_some() {
             SubmitError::ClockStepped
         } else {
@@ -425,11 +427,12 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         }
     }
 
-    fn no_majority(&self) -> SubmitError {
+    fn no_majority_error(&self) -> SubmitError {
         let silent = self.inputs.readiness.clock.borrow().silent.clone();
         SubmitError::NoMajority { silent }
     }
 
+    /// Reads the wall clock for the next stamp, and returns whether that reading may be used.
     fn check_clock(&mut self) -> bool {
         let now = self.env.monotonic();
         let wall = self.env.wall();
@@ -453,6 +456,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             }
 
             let item = Item::Genesis(Box::new(Genesis::clone(&genesis)));
+            // The genesis closes its seal group.
             return Some(self.stamp_batch(vec![BatchItem::without_value(item)], true));
         }
 
@@ -476,6 +480,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         Some(self.stamp_batch(vec![BatchItem::without_value(Item::Tick)], closes))
     }
 
+    /// Returns whether the group is full and cannot close, because the previous seal is pending.
     fn is_group_full(&self) -> bool {
         self.closing.is_some() && self.group.remaining() == 0
     }
@@ -505,7 +510,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
     fn refusal(&mut self) -> Option<SubmitError> {
         if self.term.is_none() {
             return Some(SubmitError::NotLeader {
-                leader: leader(&self.inputs.leadership.borrow()),
+                leader: other_leader(&self.inputs.leadership.borrow()),
             });
         }
 
@@ -600,6 +605,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             .min(usize::try_from(remaining).unwrap_or(usize::MAX))
     }
 
+    /// Stamps the items with the checked time. With `closes`, the batch ends the seal group.
     fn stamp_batch(&mut self, items: Vec<BatchItem>, closes: bool) -> Batch {
         if closes {
             self.closing = Some(PendingSeal::Proposed);
@@ -609,7 +615,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         let mut seed = [0; 32];
         self.env.fill_random(&mut seed);
         let time = self.checked_wall.min(Micros::MAX);
-        let rules = self.rules();
+        let rules = self.rules_version();
         Batch {
             stamp: Stamp { time, seed, rules },
             closes,
@@ -618,7 +624,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
     }
 
     /// Returns the rules version in force or, before genesis, the version in the genesis.
-    fn rules(&self) -> u32 {
+    fn rules_version(&self) -> u32 {
         match self.inputs.applying.borrow().rules {
             0 => {
                 let genesis = self.inputs.genesis.borrow();
@@ -628,7 +634,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         }
     }
 
-    fn send(
+    fn propose_batch(
         &self,
         batch: Batch,
         replies: Replies,
@@ -648,7 +654,8 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
         }
     }
 
-    fn finish(&mut self, done: CompletedCommand) {
+    /// Updates the pending seal, and sends each operation its result or the command's error.
+    fn finish_command(&mut self, done: CompletedCommand) {
         if done.closes && self.term == Some(done.term) {
             self.closing = match &done.result {
                 Ok(Applied::Batch(batch)) => batch.seal.map(PendingSeal::AwaitsCheckpoint),
@@ -675,7 +682,7 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
             Err(ProposeError::NotLeader { leader }) => SubmitError::NotLeader {
                 leader: leader.map(|(id, _)| id),
             },
-            Err(ProposeError::NoQuorum) => self.no_majority(),
+            Err(ProposeError::NoQuorum) => self.no_majority_error(),
             Err(ProposeError::TooLong(_)) => SubmitError::QueueFull,
             Err(ProposeError::Shutdown | ProposeError::Fatal(_)) => SubmitError::Stopping,
         };
@@ -702,7 +709,7 @@ impl WaitsFor {
     }
 }
 
-fn leader(leadership: &Leadership) -> Option<u64> {
+fn other_leader(leadership: &Leadership) -> Option<u64> {
     match leadership {
         Leadership::Follower { leader, .. } => Some(*leader),
         Leadership::Leader { .. } | Leadership::None => None,

@@ -178,7 +178,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     async fn seal(&self, term: u64, size: TreeSize) -> Result<(), SealError> {
         // A later checkpoint can stand in for any seal except a handover, which is the only link
         // from the old keys to the new.
-        let handover = self.ledger.reader.pending_handover(&self.log()?)?;
+        let handover = self.ledger.reader.pending_handover(&self.log_state()?)?;
         let size = handover.map_or(size, |handover| handover.size);
 
         // 1. Compute the checkpoint text from this node's files.
@@ -304,7 +304,7 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     /// can cosign, so this omits a membership with too few remaining, such as two members of which
     /// one left.
     fn former_members(&self) -> Result<Vec<BTreeSet<NodeId>>, SealError> {
-        let log = self.log()?;
+        let log = self.log_state()?;
         let sealed = Seq(self.ledger.applying.borrow().sealed.0);
         let present: BTreeSet<_> = log.members.iter().map(|member| member.node).collect();
 
@@ -368,10 +368,10 @@ impl<E: Env, P: Propose, A: CosignClient> Sealer<E, P, A> {
     }
 
     fn members(&self) -> Result<Vec<CosignerPublic>, SealError> {
-        Ok(cosigners(&self.log()?))
+        Ok(cosigners(&self.log_state()?))
     }
 
-    fn log(&self) -> Result<LogState, SealError> {
+    fn log_state(&self) -> Result<LogState, SealError> {
         rules::log(&*self.ledger.state.read())?.ok_or(SealError::NoGenesis)
     }
 }
@@ -434,6 +434,7 @@ impl Signer {
         Self(sender)
     }
 
+    /// Returns the three log signatures; `None` if the keys are missing or signing fails.
     async fn sign(&self, checkpoint: Checkpoint) -> Option<[NoteSignature; 3]> {
         let (reply, response) = oneshot::channel();
         self.0.send((checkpoint, reply)).await.ok()?;

@@ -235,7 +235,7 @@ impl SnapshotRegistry {
 
     /// Stores an offer if it is newer than the current one. Both are of the same ledger, so the
     /// data already fetched counts for both.
-    fn take_offer(&self, from: u64, manifest: Manifest) {
+    fn store_offer(&self, from: u64, manifest: Manifest) {
         self.0.offer.send_if_modified(|current| {
             let is_newer = current
                 .as_ref()
@@ -266,7 +266,7 @@ impl Snapshots for SnapshotRegistry {
         if let Some(manifest) = manifest {
             let decoded = Manifest::decode(&manifest).filter(|manifest| manifest.at == at);
             if let Some(manifest) = decoded {
-                self.take_offer(from, manifest);
+                self.store_offer(from, manifest);
             } else {
                 tracing::warn!(from, %at, "ignoring a malformed snapshot offer");
             }

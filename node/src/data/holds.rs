@@ -69,6 +69,7 @@ impl HoldIndex {
 
         // A new hold also protects the values of the subject's earlier entries.
         if !was_held && self.holds.is_held(&fact.tenant, &fact.subject) {
+            // A scan without a position starts at the newest entry.
             unread.push(match &fact.subject {
                 Subject::Decision(id) => EntryScan::Indexed(Index::Decision, id.clone(), None),
                 other => EntryScan::Lifecycle(other.clone(), None),

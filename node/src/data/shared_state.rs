@@ -133,10 +133,10 @@ impl SharedState {
         }
     }
 
-    /// Writes the held batches, records that nothing more will be flushed, and wakes all waiters.
+    /// Writes the deferred batches, records that nothing more will be flushed, and wakes all waiters.
     pub(crate) fn end_flushing(&self) {
         let durable = TreeSize(self.0.durable.load(Ordering::Acquire));
-        let written = self.write_batches(&self.take_held(), durable);
+        let written = self.write_batches(&self.take_deferred(), durable);
         if let Err(error) = written.and_then(|()| self.read().prepare_to_close()) {
             tracing::warn!(problem = %error, "the state was not stored; the next start replays the ledger");
         }
@@ -151,7 +151,7 @@ impl SharedState {
     /// # Errors
     /// [`StateStoreError`], after which this state is unreadable and must be rebuilt.
     pub fn flush(&self, batch: &FlushBatch, durable: TreeSize) -> Result<(), StateStoreError> {
-        self.write_batches(&self.take_held(), durable)?;
+        self.write_batches(&self.take_deferred(), durable)?;
         self.write_batches(std::slice::from_ref(batch), durable)
     }
 
@@ -164,14 +164,14 @@ impl SharedState {
     ) -> Result<(), StateStoreError> {
         self.0.durable.fetch_max(durable.0, Ordering::AcqRel);
 
-        let mut held = self.take_held();
-        let first_new = held.len();
-        held.extend(batches);
-        if self.read().can_hold_more() && FlushBatch::should_wait(&held, first_new) {
-            *self.0.deferred_batches.lock() = held;
+        let mut deferred = self.take_deferred();
+        let first_new = deferred.len();
+        deferred.extend(batches);
+        if self.read().can_hold_more() && FlushBatch::should_wait(&deferred, first_new) {
+            *self.0.deferred_batches.lock() = deferred;
             return Ok(());
         }
-        self.write_batches(&held, durable)
+        self.write_batches(&deferred, durable)
     }
 
     /// Writes batches without holding a lock, and then releases their keys from the write buffer.
@@ -205,7 +205,7 @@ impl SharedState {
         written
     }
 
-    fn take_held(&self) -> Vec<FlushBatch> {
+    fn take_deferred(&self) -> Vec<FlushBatch> {
         std::mem::take(&mut self.0.deferred_batches.lock())
     }
 

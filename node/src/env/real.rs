@@ -171,7 +171,7 @@ impl RealDisk {
             }))
     }
 
-    fn file(&self, path: &str, options: &OpenOptions) -> io::Result<RealFile> {
+    fn open_with_options(&self, path: &str, options: &OpenOptions) -> io::Result<RealFile> {
         let file = options
             .open(self.resolve(path)?)
             .map_err(|error| with_path(path, &error))?;
@@ -215,7 +215,7 @@ impl Disk for RealDisk {
         options
             .create(mode == OpenMode::Create)
             .create_new(mode == OpenMode::CreateNew);
-        self.file(path, &options)
+        self.open_with_options(path, &options)
     }
 
     fn create_dir_all(&self, path: &str) -> io::Result<()> {
@@ -275,7 +275,7 @@ impl Disk for RealDisk {
 
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
-        let file = self.file(&temporary, &options)?;
+        let file = self.open_with_options(&temporary, &options)?;
         file.write_all_at(bytes, 0)?;
         file.sync_data()?;
 

@@ -150,6 +150,7 @@ pub enum HandleError {
     Stopped,
 }
 
+/// Returns the leader's id and peer address, if both are known.
 fn known_leader<R: Reply>(forward: ForwardToLeader<TypeConfig<R>>) -> Option<(u64, String)> {
     Some((forward.leader_id?, forward.leader_node?.address))
 }

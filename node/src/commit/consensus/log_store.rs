@@ -94,10 +94,10 @@ impl<D: Disk> LogStore<D> {
 
     /// Reads one entry, which must exist.
     pub(super) fn entry(&self, index: u64) -> io::Result<Entry> {
-        let next = index.checked_add(1).ok_or_else(|| gap(index))?;
+        let next = index.checked_add(1).ok_or_else(|| gap_error(index))?;
         self.read(index..next, u64::MAX)?
             .pop()
-            .ok_or_else(|| gap(index))
+            .ok_or_else(|| gap_error(index))
     }
 
     fn summary(&self) -> MutexGuard<'_, LogSummary> {
@@ -119,7 +119,7 @@ impl<D: Disk> LogStore<D> {
                 .last()
                 .is_none_or(|last| last.log_id.index + 1 == index);
             if entry.log_id.index != index || !follows {
-                return Err(gap(index));
+                return Err(gap_error(index));
             }
             entries.push(entry);
         }
@@ -247,7 +247,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         for entry in entries {
             // An empty log may begin at any index; after that, indexes are consecutive.
             if last.is_some_and(|last| last.index + 1 != entry.log_id.index) {
-                return Err(gap(entry.log_id.index));
+                return Err(gap_error(entry.log_id.index));
             }
             last = Some(entry.log_id);
             records.push((entry.log_id.index, codec::encode_entry(&entry)));
@@ -280,6 +280,7 @@ impl<R: Reply, D: Disk> RaftLogStorage<TypeConfig<R>> for LogStore<D> {
         .await?;
 
         if summary.last <= Some(upto) {
+            // No entry follows the purged ones, so the log is emptied.
             self.wal.truncate_after(None).await?;
             self.summary().last = Some(upto);
             return Ok(());
@@ -319,12 +320,12 @@ impl<D: Disk> EntryCursor<D> {
         let page = self.store.read(self.remaining.clone(), APPLY_BYTES_MAX)?;
         match page.first() {
             Some(entry) if entry.log_id.index == self.remaining.start => Ok(page.into()),
-            _ => Err(gap(self.remaining.start)),
+            _ => Err(gap_error(self.remaining.start)),
         }
     }
 }
 
-fn gap(index: u64) -> io::Error {
+fn gap_error(index: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("the raft log has a gap at `{index}`"),

@@ -71,6 +71,10 @@ const SILENT_ELECTIONS: u32 = 3;
 const SNAPSHOT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const SNAPSHOT_POLLS_MAX: u32 = 500;
 
+/// The values of openraft's `retain`, which decides what becomes of a node that loses its vote.
+const KEEP_AS_LEARNER: bool = true;
+const DROP_FROM_CLUSTER: bool = false;
+
 /// The identity and timing of one node's consensus.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
@@ -267,7 +271,7 @@ impl<M: Machine> Consensus<M> {
     ///
     /// [`ChangeError::AlreadyInitialized`] on a node that has a log or has voted.
     pub async fn initialize(&self, members: BTreeMap<u64, Peer>) -> Result<(), ChangeError> {
-        check_members(members.len(), members.values())?;
+        check_member_limits(members.len(), members.values())?;
         if members.is_empty() {
             return Err(ChangeError::NoVoters);
         }
@@ -302,7 +306,7 @@ impl<M: Machine> Consensus<M> {
         } else {
             known.len() + 1
         };
-        check_members(count, [&peer])?;
+        check_member_limits(count, [&peer])?;
         if let Some(old) = known.get(&id)
             && old.address != peer.address
         {
@@ -332,9 +336,10 @@ impl<M: Machine> Consensus<M> {
             return Err(ChangeError::UnknownMember(id));
         }
 
-        check_members(known.len(), [&peer])?;
+        check_member_limits(known.len(), [&peer])?;
         let moved = BTreeMap::from([(id, peer)]);
-        self.change(ChangeMembers::SetNodes(moved), true).await
+        self.change_membership(ChangeMembers::SetNodes(moved), KEEP_AS_LEARNER)
+            .await
     }
 
     /// Promotes learners to voters through joint consensus. Returns once the joint phase has ended.
@@ -343,7 +348,8 @@ impl<M: Machine> Consensus<M> {
     ///
     /// [`ChangeError::UnknownMember`] for a node that is not a member.
     pub async fn promote(&self, ids: BTreeSet<u64>) -> Result<LogPos, ChangeError> {
-        self.change(ChangeMembers::AddVoterIds(ids), true).await
+        self.change_membership(ChangeMembers::AddVoterIds(ids), KEEP_AS_LEARNER)
+            .await
     }
 
     /// Replaces the voters with `voters`, which must all be members. Other voters become learners.
@@ -355,7 +361,7 @@ impl<M: Machine> Consensus<M> {
         if voters.is_empty() {
             return Err(ChangeError::NoVoters);
         }
-        self.change(ChangeMembers::ReplaceAllVoters(voters), true)
+        self.change_membership(ChangeMembers::ReplaceAllVoters(voters), KEEP_AS_LEARNER)
             .await
     }
 
@@ -368,9 +374,12 @@ impl<M: Machine> Consensus<M> {
         let status = self.status();
         let ids = BTreeSet::from([id]);
         if status.voters.contains(&id) {
-            self.change(ChangeMembers::RemoveVoters(ids), false).await
+            self.change_membership(ChangeMembers::RemoveVoters(ids), DROP_FROM_CLUSTER)
+                .await
         } else if status.learners.contains(&id) {
-            self.change(ChangeMembers::RemoveNodes(ids), true).await
+            // The flag affects only voters, so the learner is removed.
+            self.change_membership(ChangeMembers::RemoveNodes(ids), KEEP_AS_LEARNER)
+                .await
         } else {
             Err(ChangeError::UnknownMember(id))
         }
@@ -592,7 +601,7 @@ impl<M: Machine> Consensus<M> {
     }
 
     /// Changes the membership. With `retain`, a removed voter stays as a learner.
-    async fn change(
+    async fn change_membership(
         &self,
         change: ChangeMembers<u64, Peer>,
         retain: bool,
@@ -793,7 +802,7 @@ fn check_log<D: Disk>(applied: Option<LogPos>, log: &LogStore<D>) -> Result<(), 
     Ok(())
 }
 
-fn check_members<'a>(
+fn check_member_limits<'a>(
     count: usize,
     peers: impl IntoIterator<Item = &'a Peer>,
 ) -> Result<(), ChangeError> {

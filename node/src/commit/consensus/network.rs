@@ -242,6 +242,7 @@ impl<T: PeerTransport> Link<T> {
                 }
                 // The member has never responded: openraft retries with backoff.
                 Err(error) if last_progress.is_none() => return Err(error.into()),
+                // A poll may fail while the member installs. The stall limit ends the wait.
                 Err(_) => {}
             }
 

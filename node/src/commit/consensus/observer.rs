@@ -138,6 +138,7 @@ pub(super) fn status<R: Reply>(metrics: &RaftMetrics<TypeConfig<R>>) -> Status {
     }
 }
 
+/// Returns why consensus stopped. A failure of the state machine takes precedence over `fatal`.
 pub(super) fn failure<R: Reply>(
     fatal: &Fatal<TypeConfig<R>>,
     machine: &watch::Receiver<Option<Failure>>,

@@ -114,7 +114,7 @@ impl<M: Machine> RaftMachine<M> {
     /// Returns the owner's newest snapshot. If the log is purged and the snapshot file was lost,
     /// returns an empty placeholder at the last applied entry: it cannot be sent, and the next real
     /// snapshot replaces it.
-    fn current(&self) -> io::Result<Option<Snapshot>> {
+    fn current_snapshot(&self) -> io::Result<Option<Snapshot>> {
         if let Some(newest) = self.snapshots.newest()
             && self.applied >= Some(LogId::from(newest.at))
         {
@@ -177,7 +177,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        SnapshotBuilder(self.current())
+        SnapshotBuilder(self.current_snapshot())
     }
 
     async fn install_snapshot(&mut self, _: &SnapshotMeta, _: SnapshotData) -> io::Result<()> {
@@ -186,7 +186,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig<M::Reply>> for RaftMachine<M> {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        self.current()
+        self.current_snapshot()
     }
 }
 

@@ -224,14 +224,18 @@ impl CachedStore {
         }
 
         if let Some(claim) = flushed.claim {
-            self.compare(claim, progress.digest)
+            self.verify_digest(claim, progress.digest)
                 .map_err(|error| ViewError(error.0))?;
         }
         Ok(None)
     }
 
     /// Compares the digest of all records, whose keys are in the filter by now, with their claim.
-    pub(super) fn compare(&self, claim: Claim, digest: StateDigest) -> Result<(), StateStoreError> {
+    pub(super) fn verify_digest(
+        &self,
+        claim: Claim,
+        digest: StateDigest,
+    ) -> Result<(), StateStoreError> {
         if claim.digest != digest {
             let actual = Claim { digest, ..claim };
             let problem = format!("the store claims {claim} but contains {actual}");

@@ -126,6 +126,7 @@ impl ReaderPool {
 }
 
 impl RangeReader<'_> {
+    /// Reads the range, and adds its digest or its error to the pool's result.
     fn read(mut self, store: &dyn StateStore, cached: &CachedStore) {
         let from = std::mem::take(&mut self.range.from);
         let mut visited = Ok(true);
@@ -169,13 +170,13 @@ impl RangeReader<'_> {
         if self.records == CHECK_RECORDS {
             cached.add_keys(&self.positions);
             self.positions.clear();
-            self.share();
+            self.share_range();
         }
         Ok(true)
     }
 
     /// Gives half of the remaining range to an idle reader, if there is one.
-    fn share(&mut self) {
+    fn share_range(&mut self) {
         let mut shared = self.readers.shared();
         let before = shared.records;
         shared.records += u64::try_from(std::mem::take(&mut self.records)).unwrap_or_default();

@@ -35,7 +35,8 @@ impl<D: Disk> StoreDir<D> {
     /// Returns the store's path, and removes everything else in `state/`, including other engines'
     /// stores.
     pub(super) fn current(&self) -> Result<PathBuf, StateStoreError> {
-        let path = self.prepare(false).map_err(unreadable)?;
+        let fresh = false;
+        let path = self.prepare(fresh).map_err(unreadable)?;
         self.disk
             .real_path(&path)
             .ok_or_else(|| unreadable("the state directory is not on a real file system"))
@@ -43,7 +44,8 @@ impl<D: Disk> StoreDir<D> {
 
     /// Deletes the store.
     pub(super) fn wipe(&self) -> Result<(), StateStoreError> {
-        self.prepare(true).map(drop).map_err(unreadable)
+        let fresh = true;
+        self.prepare(fresh).map(drop).map_err(unreadable)
     }
 
     /// Creates the store's directory if necessary, removes all others, and returns its relative

@@ -93,6 +93,7 @@ impl BloomFilter {
 }
 
 impl BitPositions {
+    /// Returns the word index and bit mask of each probe.
     fn words(self) -> impl Iterator<Item = (usize, u64)> {
         (0..PROBES).map(move |probe| {
             // Of a probe's nine bits, the upper three select the word, and the lower six its bit.

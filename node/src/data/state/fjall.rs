@@ -140,6 +140,7 @@ impl FjallStore {
         Ok(())
     }
 
+    /// Writes changes and their claim as one journal batch.
     fn commit(&self, changes: &[Change], claim: &[u8]) -> fjall::Result<()> {
         let mut batch = self.database.batch();
         for (key, record) in changes {

@@ -69,7 +69,7 @@ impl LiveState {
         state.store.start_from(claim).map_err(unreadable)?;
         if !store.is_atomic() || claim.size.0 <= limits.checked_entries_max {
             let digest = read_all(store.as_ref(), &state.store)?;
-            state.store.compare(claim, digest)?;
+            state.store.verify_digest(claim, digest)?;
         }
 
         let log = rules::log(&state).map_err(unreadable)?;

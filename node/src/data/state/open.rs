@@ -142,6 +142,7 @@ impl<D: Disk> Rebuild<D> {
         self.replay_page(&lines)
     }
 
+    /// Like [`Rebuild::step`], but blocks the thread for archived entries.
     fn step_blocking(&mut self) -> Result<bool, StateError> {
         self.replay_page(&self.ledger.blocking(|| self.next_page())?)
     }
@@ -151,6 +152,7 @@ impl<D: Disk> Rebuild<D> {
         self.ledger.entries(range, REPLAY_BYTES)
     }
 
+    /// Replays entries, and returns whether more remain.
     fn replay_page(&mut self, lines: &[Vec<u8>]) -> Result<bool, StateError> {
         let size_before = self.state.size.0;
         for lines in lines.chunks(REPLAY_BATCH_ENTRIES) {

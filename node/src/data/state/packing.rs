@@ -75,6 +75,7 @@ fn share_a_list(delta: &Delta, next: &Delta) -> bool {
     }
 }
 
+/// Packs index keys of one name, newest first, into one list. A single change stays unpacked.
 fn pack_list(changes: &[Delta]) -> Option<Change> {
     let (Delta { key, after, .. }, newer) = changes.split_last()?;
     if newer.is_empty() {

@@ -53,6 +53,7 @@ struct KeyOrder {
 }
 
 impl WriteBuffer {
+    /// Buffers a change, merging it with an earlier change of the same key in the same batch.
     pub(super) fn put(&mut self, delta: Delta) {
         self.pending_bytes += memory_bytes(&delta);
         let newest = LatestChange {
@@ -95,8 +96,8 @@ impl WriteBuffer {
         prefix: &'a [u8],
         after: Option<&[u8]>,
     ) -> impl Iterator<Item = Change> + use<'a> {
-        let first = self.next(prefix, after);
-        std::iter::successors(first, move |(key, _)| self.next(prefix, Some(key)))
+        let first = self.next_change(prefix, after);
+        std::iter::successors(first, move |(key, _)| self.next_change(prefix, Some(key)))
     }
 
     /// Returns the buffer's memory use in bytes.
@@ -150,7 +151,7 @@ impl WriteBuffer {
         order.unsorted.push(Arc::clone(key));
     }
 
-    fn next(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
+    fn next_change(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
         let mut orders = self.orders.lock();
         let sorted = orders.get_mut(Key::family(prefix))?.sorted();
         let mut keys = sorted.range::<[u8], _>((lower_bound(prefix, after), Bound::Unbounded));

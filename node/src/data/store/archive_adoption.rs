@@ -153,12 +153,12 @@ impl<D: Disk> LedgerReader<D> {
         frontier.extend(leaves.clone());
         if !rest.is_empty() || frontier.size() != self.end_of_file(first) || frontier.root() != root
         {
-            return Err(archived.damaged(&stem, first.0, "was changed"));
+            return Err(archived.report_damaged(&stem, first.0, "was changed"));
         }
 
         // The node that uploaded it may have crashed before it was durable.
         let remote = archived.remote()?;
-        archived.observe(remote, remote.objects.sync(&names::object(&stem)).await)?;
+        archived.track_availability(remote, remote.objects.sync(&names::object(&stem)).await)?;
 
         let file = AdoptedFile {
             first,
@@ -187,6 +187,7 @@ impl<D: Disk> OpenedLedger<D> {
         Ok(())
     }
 
+    /// Appends a file's new leaves, writes its index, and moves the ledger's tip to its end.
     fn append_adopted(
         &mut self,
         file: &AdoptedFile,

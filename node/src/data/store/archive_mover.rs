@@ -59,13 +59,13 @@ impl<D: Disk> Mover<D> {
             missing = if found.is_none() { first } else { None };
             let Some(first) = missing else { break };
             // Raises the alarm, even if the other object turns out to exist.
-            archived.damaged(&stem, first, "is missing");
+            archived.report_damaged(&stem, first, "is missing");
         }
 
         if let Some(first) = missing {
             let problem = "is missing, so nothing more is archived";
             let stem = archived.stem(first);
-            return Err(archived.damaged(&stem, first, problem).into());
+            return Err(archived.report_damaged(&stem, first, problem).into());
         }
 
         if archived.health.lock().locked.is_none() {
@@ -107,16 +107,16 @@ impl<D: Disk> Mover<D> {
         if archived.download(&stem, 0..1).await?.is_none() {
             let object = self.compress(first).await?;
             let created = remote.objects.create(&name, object.into()).await;
-            archived.observe(remote, created)?;
+            archived.track_availability(remote, created)?;
         }
 
         // Compression can add a little to the length.
         let local = self.reader.files.disk.stat(&names::lines(first))?;
         let len_max = local.map_or(0, |stat| stat.len) * 2 + 4_096;
         let index = self.read_back(&stem, first, &leaves, len_max).await?;
-        archived.observe(remote, remote.objects.sync(&name).await)?;
+        archived.track_availability(remote, remote.objects.sync(&name).await)?;
 
-        self.commit(stem, first, &index)?;
+        self.replace_with_index(stem, first, &index)?;
         Ok(name)
     }
 
@@ -191,7 +191,8 @@ impl<D: Disk> Mover<D> {
         len_max: u64,
     ) -> Result<Vec<u8>, StoreError> {
         let archived = self.archived();
-        let damaged = |problem: String| StoreError::from(archived.damaged(stem, first, problem));
+        let damaged =
+            |problem: String| StoreError::from(archived.report_damaged(stem, first, problem));
         let object = archived.download(stem, 0..len_max).await?;
         let object = object.ok_or_else(|| damaged("is missing".to_owned()))?;
 
@@ -226,7 +227,7 @@ impl<D: Disk> Mover<D> {
     }
 
     /// Replaces a local file with its index.
-    fn commit(&self, stem: String, first: u64, index: &[u8]) -> Result<(), StoreError> {
+    fn replace_with_index(&self, stem: String, first: u64, index: &[u8]) -> Result<(), StoreError> {
         let files = &*self.reader.files;
         let archived = self.archived();
         let disk = &files.disk;

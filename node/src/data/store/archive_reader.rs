@@ -200,7 +200,7 @@ impl<D: Disk> LedgerFiles<D> {
         let bytes = archived
             .download(&stem, wanted.bytes.start..last.bytes.end)
             .await?
-            .ok_or_else(|| archived.damaged(&stem, first, "is missing"))?;
+            .ok_or_else(|| archived.report_damaged(&stem, first, "is missing"))?;
 
         for block in &blocks {
             let start = to_usize(block.bytes.start - wanted.bytes.start);
@@ -214,7 +214,7 @@ impl<D: Disk> LedgerFiles<D> {
             let Some(entries) = entries else {
                 let Range { start, end } = block.bytes;
                 let problem = format!("was changed between bytes {start} and {end}");
-                let error = archived.damaged(&stem, first, problem);
+                let error = archived.report_damaged(&stem, first, problem);
                 // Damage in a block that was only read ahead does not fail this read.
                 if block.entries == wanted.entries {
                     return Err(error.into());

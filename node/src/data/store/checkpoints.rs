@@ -196,6 +196,7 @@ impl Checkpoints {
         }
     }
 
+    /// Returns the checksum of a note; `None` if it is not retained.
     pub(super) fn crc(&self, size: TreeSize) -> Option<u32> {
         let index = self.0.read();
         index.retained.by_size.get(&size.0).map(|meta| meta.crc)

@@ -33,11 +33,12 @@ impl<D: Disk> LedgerFiles<D> {
     /// Locates the damage when a node does not match its children: it is the lowest node that does
     /// not match.
     pub(super) fn diagnose_node(&self, level: u8, index: u64) -> StoreError {
-        self.find_node(level, index).unwrap_or_else(|error| error)
+        self.try_diagnose_node(level, index)
+            .unwrap_or_else(|error| error)
     }
 
     /// Returns the diagnosis as `Ok`, and a read that failed during the search as `Err`.
-    fn find_node(&self, level: u8, index: u64) -> Result<StoreError, StoreError> {
+    fn try_diagnose_node(&self, level: u8, index: u64) -> Result<StoreError, StoreError> {
         let stored = self.tree.read_node(level, index)?;
         let computed = self.recompute_node(level, index)?;
         let Some(below) = level.checked_sub(1) else {
@@ -55,7 +56,7 @@ impl<D: Disk> LedgerFiles<D> {
                     .damaged(below, child, quoted(&computed), quoted(&stored)));
             }
             if stored != computed {
-                return self.find_node(below, child);
+                return self.try_diagnose_node(below, child);
             }
         }
 
@@ -98,11 +99,11 @@ impl<D: Disk> LedgerFiles<D> {
     /// Locates the damage when the bytes at an entry's offsets are not one line. The leaf shows
     /// whether the offsets or the lines are damaged.
     pub(super) fn diagnose_line(&self, seq: u64) -> StoreError {
-        self.find_line(seq).unwrap_or_else(|error| error)
+        self.try_diagnose_line(seq).unwrap_or_else(|error| error)
     }
 
     /// Returns the diagnosis as `Ok`, and a read that failed during the search as `Err`.
-    fn find_line(&self, seq: u64) -> Result<StoreError, StoreError> {
+    fn try_diagnose_line(&self, seq: u64) -> Result<StoreError, StoreError> {
         let first = self.entries.file_start(seq);
         let damaged_offsets = |seq| {
             let expected = "the end of its line";

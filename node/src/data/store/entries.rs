@@ -111,7 +111,7 @@ impl<D: Disk> EntryWriter<D> {
         }
 
         let start = self.end;
-        let pair = self.pair(dirty)?;
+        let pair = self.open_pair(dirty)?;
         pair.lines.file.write_all_at(&lines, start)?;
         pair.offsets
             .file
@@ -124,7 +124,7 @@ impl<D: Disk> EntryWriter<D> {
         Ok(())
     }
 
-    fn pair(&mut self, dirty: &DirtyTracker<D>) -> Result<&FilePair<D::File>, StoreError> {
+    fn open_pair(&mut self, dirty: &DirtyTracker<D>) -> Result<&FilePair<D::File>, StoreError> {
         if self.current.is_none() {
             let first = self.size - self.size % self.per_file;
             let pair = FilePair::open(&self.disk, first, OpenMode::Create)?;
@@ -225,7 +225,7 @@ impl<D: Disk> EntryFiles<D> {
 
     /// Reads entries starting at `from`: at least one, then as many as are in the same file, below
     /// `until` and within `bytes_max`.
-    pub(super) fn run(
+    pub(super) fn read_run(
         &self,
         from: u64,
         until: u64,
@@ -240,7 +240,7 @@ impl<D: Disk> EntryFiles<D> {
 
         let fits = |span: &&Span| span.end - first.start <= bytes_max || span.start == first.start;
         let spans: Vec<Span> = spans.iter().take_while(fits).copied().collect();
-        self.lines(from, &spans)
+        self.read_lines(from, &spans)
     }
 
     /// Returns the byte range of one entry.
@@ -253,7 +253,7 @@ impl<D: Disk> EntryFiles<D> {
 
     /// Returns the byte ranges of up to `count` entries of one file; at least one.
     fn spans(&self, from: u64, count: u64) -> Result<Vec<Span>, StoreError> {
-        let pair = self.pair(from)?;
+        let pair = self.open_pair(from)?;
         let index_in_file = from % self.per_file;
 
         // A line starts where the previous one ends, so that offset is read too.
@@ -319,7 +319,7 @@ impl<D: Disk> EntryFiles<D> {
     }
 
     /// Reads the entries at consecutive spans. Each must be exactly one line.
-    fn lines(&self, from: u64, spans: &[Span]) -> Result<Vec<Vec<u8>>, ReadError> {
+    fn read_lines(&self, from: u64, spans: &[Span]) -> Result<Vec<Vec<u8>>, ReadError> {
         let (Some(first), Some(last)) = (spans.first(), spans.last()) else {
             return Ok(Vec::new());
         };
@@ -352,12 +352,16 @@ impl<D: Disk> EntryFiles<D> {
     /// Reads bytes from the lines file of `seq`; fewer than `len` if the file ends early.
     pub(super) fn bytes(&self, seq: u64, start: u64, len: u64) -> Result<Vec<u8>, StoreError> {
         let mut buffer = vec![0; to_usize(len)];
-        let read = self.pair(seq)?.lines.file.read_at(&mut buffer, start)?;
+        let read = self
+            .open_pair(seq)?
+            .lines
+            .file
+            .read_at(&mut buffer, start)?;
         buffer.truncate(read);
         Ok(buffer)
     }
 
-    fn pair(&self, seq: u64) -> Result<Arc<FilePair<D::File>>, StoreError> {
+    fn open_pair(&self, seq: u64) -> Result<Arc<FilePair<D::File>>, StoreError> {
         let first = self.file_start(seq);
         let open = || FilePair::open(&self.disk, first, OpenMode::Read);
         self.open

@@ -268,7 +268,7 @@ impl<D: Disk> LedgerReader<D> {
         let mut bytes = 0_u64;
         while from < until {
             let remaining = bytes_max.saturating_sub(bytes);
-            let run = match self.files.run(from, until, remaining) {
+            let run = match self.files.read_verified_run(from, until, remaining) {
                 // The caller asks again for the rest, and may then wait for the archive.
                 Err(StoreError::Archive(_)) if !entries.is_empty() => break,
                 run => run?,
@@ -298,6 +298,7 @@ impl<D: Disk> LedgerReader<D> {
 }
 
 impl<D: Disk> LedgerFiles<D> {
+    /// Fails if the ledger has fewer than `requested` entries.
     pub(super) fn check_size(&self, requested: u64) -> Result<(), StoreError> {
         let size = TreeSize(self.published.read().size);
         if requested > size.0 {
@@ -310,7 +311,7 @@ impl<D: Disk> LedgerFiles<D> {
     }
 
     /// Reads entries of one file, and verifies each against its leaf.
-    pub(super) fn run(
+    pub(super) fn read_verified_run(
         &self,
         from: u64,
         until: u64,
@@ -326,6 +327,8 @@ impl<D: Disk> LedgerFiles<D> {
         Ok(entries)
     }
 
+    /// Reads entries of one local or archived file, without comparing them with their leaves. It
+    /// returns the first entry even if `bytes_max` is 0.
     pub(super) fn unchecked_run(
         &self,
         from: u64,
@@ -335,7 +338,7 @@ impl<D: Disk> LedgerFiles<D> {
         if !self.archived.holds(from) {
             let run = self
                 .entries
-                .run(from, until, bytes_max)
+                .read_run(from, until, bytes_max)
                 .map_err(|error| match error {
                     ReadError::Store(error) => error,
                     ReadError::NoLine(seq) => self.diagnose_line(seq),

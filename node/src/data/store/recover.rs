@@ -102,13 +102,13 @@ impl<D: Disk> Ledger<D> {
             marker: &marker,
             layout,
         };
-        let lines_end = check.entries()?;
-        let frontier = check.tree()?;
-        check.tolerate_damage(check.genesis())?;
+        let lines_end = check.verify_entries()?;
+        let frontier = check.verify_tree()?;
+        check.tolerate_damage(check.verify_genesis())?;
 
         // An older marker may reference checkpoints that a newer, now unreadable marker dropped.
         if lost.is_none() {
-            check.checkpoints()?;
+            check.verify_checkpoints()?;
         }
 
         files.archived.recover(&disk)?;
@@ -218,7 +218,7 @@ impl<D: Disk> StartupCheck<'_, D> {
 
     /// Checks all local entry files, and the last entry against the chain head. Returns the end offset of
     /// the last line in the last file.
-    fn entries(&self) -> Result<u64, StoreError> {
+    fn verify_entries(&self) -> Result<u64, StoreError> {
         let size = self.marker.size.0;
         let per_file = self.layout.entries_per_file;
         let lengths = lengths(&self.files.disk, names::ENTRIES)?;
@@ -235,6 +235,7 @@ impl<D: Disk> StartupCheck<'_, D> {
                 count * OFFSET_BYTES,
                 full,
             )?;
+            // The lines file must not be empty. Its exact length is checked below, if it is recent.
             check_len(&lengths, &names::lines(first), last, 1, false)?;
             if (size - first) / per_file >= READ_FILES_MAX {
                 continue;
@@ -252,11 +253,11 @@ impl<D: Disk> StartupCheck<'_, D> {
             }
         }
 
-        self.tolerate_damage(self.last_entry())?;
+        self.tolerate_damage(self.verify_last_entry())?;
         self.lines_end()
     }
 
-    fn last_entry(&self) -> Result<(), StoreError> {
+    fn verify_last_entry(&self) -> Result<(), StoreError> {
         let Some(last) = self.marker.size.last() else {
             return Ok(());
         };
@@ -298,7 +299,7 @@ impl<D: Disk> StartupCheck<'_, D> {
     }
 
     /// Checks the files of all tree levels, and the frontier against the root.
-    fn tree(&self) -> Result<Frontier, StoreError> {
+    fn verify_tree(&self) -> Result<Frontier, StoreError> {
         let size = self.marker.size.0;
         let lengths = lengths(&self.files.disk, names::TREE)?;
         for file in tree::files(size, self.layout.entries_per_file) {
@@ -331,14 +332,14 @@ impl<D: Disk> StartupCheck<'_, D> {
 
     /// Verifies the first entry against the root. Every checkpoint takes its origin from that
     /// entry, and its path runs through full files, for which the marker has no tail.
-    fn genesis(&self) -> Result<(), StoreError> {
+    fn verify_genesis(&self) -> Result<(), StoreError> {
         let first = Seq(0);
         let size = self.marker.size;
         if !size.covers(first) {
             return Ok(());
         }
 
-        let entry = self.files.run(0, 1, 0)?.concat();
+        let entry = self.files.read_verified_run(0, 1, 0)?.concat();
         let path = inclusion_path(self.files, first, size).map_err(path_error)?;
         let verified = verify_inclusion(&leaf_hash(&entry), first, size, &path, &self.marker.root);
         verified.map_err(|_| self.root_mismatch(None))
@@ -354,7 +355,7 @@ impl<D: Disk> StartupCheck<'_, D> {
     }
 
     /// Checks that every retained checkpoint has a file. Its contents are verified when it is read.
-    fn checkpoints(&self) -> Result<(), StoreError> {
+    fn verify_checkpoints(&self) -> Result<(), StoreError> {
         let lengths = lengths(&self.files.disk, names::CHECKPOINTS)?;
         for size in self.marker.checkpoints.by_size.keys() {
             check_len(&lengths, &names::checkpoint(*size), *size, 1, false)?;

@@ -37,7 +37,7 @@ const QUARANTINE_BYTES_MAX: usize = 1 << 20;
 pub struct ScanCursor {
     frontier: Frontier,
     /// The offset of the next line in its file.
-    line: u64,
+    line_offset: u64,
 }
 
 impl ScanCursor {
@@ -192,7 +192,7 @@ impl<D: Disk> Repairer<D> {
         let frontier = LedgerReader::new(Arc::clone(&self.files)).frontier(first);
         ScanCursor {
             frontier: frontier.unwrap_or_default(),
-            line: 0,
+            line_offset: 0,
         }
     }
 
@@ -201,14 +201,14 @@ impl<D: Disk> Repairer<D> {
         let per_file = self.files.tree.per_file();
         let mut to = from.clone();
         if from.size().0.is_multiple_of(per_file) {
-            to.line = 0;
+            to.line_offset = 0;
         }
 
-        let start = to.line;
+        let start = to.line_offset;
         let mut ends = Vec::with_capacity(entries.len());
         for entry in entries {
-            to.line += byte_len(entry) + 1;
-            ends.push(to.line);
+            to.line_offset += byte_len(entry) + 1;
+            ends.push(to.line_offset);
         }
 
         let nodes = grow(&mut to.frontier, entries);
@@ -407,6 +407,7 @@ impl<D: Disk> Repairer<D> {
 }
 
 impl Chunk<'_> {
+    /// Returns the entries as their lines file must contain them.
     fn lines(&self) -> ExpectedBytes {
         let mut bytes = Vec::with_capacity(self.entries.iter().map(|entry| entry.len() + 1).sum());
         for entry in self.entries {
@@ -489,6 +490,7 @@ impl<D: Disk> LedgerFiles<D> {
         !matches!(expected.kind, FileKind::Nodes { .. }) && self.archived.holds(expected.first)
     }
 
+    /// Returns the offset of the first byte on disk that differs from `expected`, if any.
     fn compare(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
         if self.disk.stat(&expected.file)?.is_none() {
             return Ok(Some(expected.offset));
@@ -530,7 +532,7 @@ impl<D: Disk> LedgerFiles<D> {
             actual.get(..saved_len).unwrap_or_default(),
         )?;
 
-        let redo = self.redo(expected, &actual);
+        let redo = self.redo_record(expected, &actual);
         redo.begin(&self.disk)?;
 
         let written = redo.write(&self.disk).and_then(|()| redo::end(&self.disk));
@@ -539,7 +541,7 @@ impl<D: Disk> LedgerFiles<D> {
     }
 
     /// Builds the redo record: the differing bytes, and the rest of the blocks that contain them.
-    fn redo(&self, expected: &ExpectedBytes, actual: &[u8]) -> RedoRecord {
+    fn redo_record(&self, expected: &ExpectedBytes, actual: &[u8]) -> RedoRecord {
         let len = expected.bytes.len();
         let differs = |index: &usize| actual.get(*index) != expected.bytes.get(*index);
         let from = (0..len).find(differs).unwrap_or(0);

@@ -25,7 +25,7 @@ impl<D: Disk> LedgerReader<D> {
             .unwrap_or(u64::MAX);
         self.files.check_size(required_size)?;
 
-        self.report_damage(self.files.row(level, first, count))
+        self.report_damage(self.files.read_verified_row(level, first, count))
     }
 
     /// Returns the size of the newest checkpoint, which bounds what may be published.
@@ -35,7 +35,12 @@ impl<D: Disk> LedgerReader<D> {
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    fn row(&self, level: u8, first: u64, count: usize) -> Result<Vec<NodeHash>, StoreError> {
+    fn read_verified_row(
+        &self,
+        level: u8,
+        first: u64,
+        count: usize,
+    ) -> Result<Vec<NodeHash>, StoreError> {
         if count == 0 {
             return Ok(Vec::new());
         }

@@ -150,7 +150,7 @@ impl<D: Disk> TreeWriter<D> {
             let (run, later) = rest.split_at(room.min(rest.len()));
 
             let bytes: Vec<u8> = run.iter().flat_map(|node| node.0).collect();
-            let current = self.file(dirty, level, index - index_in_file)?;
+            let current = self.open_for_append(dirty, level, index - index_in_file)?;
             current
                 .file
                 .write_all_at(&bytes, index_in_file * NODE_BYTES)?;
@@ -162,7 +162,7 @@ impl<D: Disk> TreeWriter<D> {
         Ok(())
     }
 
-    fn file(
+    fn open_for_append(
         &mut self,
         dirty: &DirtyTracker<D>,
         level: u8,
@@ -230,7 +230,7 @@ impl<D: Disk> TreeFiles<D> {
 
             let bytes = run.as_flattened_mut();
             let read = self
-                .file(level, index)?
+                .open_for_read(level, index)?
                 .read_at(bytes, index_in_file * NODE_BYTES)?;
             if read < bytes.len() {
                 let index = index + to_u64(read / NODE_LEN);
@@ -260,7 +260,7 @@ impl<D: Disk> TreeFiles<D> {
         index - index % self.per_file
     }
 
-    fn file(&self, level: u8, index: u64) -> Result<Arc<D::File>, StoreError> {
+    fn open_for_read(&self, level: u8, index: u64) -> Result<Arc<D::File>, StoreError> {
         let first = self.file_start(index);
         let open = || self.disk.open(&names::nodes(level, first), OpenMode::Read);
         let opened = self.open.file((level, first), open);

@@ -6,6 +6,7 @@ use std::io;
 use crate::env::{DirEntry, Disk, DiskFile, OpenMode};
 
 /// Removes the files that are not in `keep`, and truncates the others to the given lengths.
+/// A file whose length is `None` stays as it is.
 pub(super) fn truncate_dir<D: Disk>(
     disk: &D,
     dir: &str,

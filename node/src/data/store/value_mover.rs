@@ -112,6 +112,7 @@ impl<D: Disk> ValueMover<D> {
         Ok(id.object())
     }
 
+    /// Encrypts each value of a pack with a new key, and returns the object and its key table.
     async fn encrypt(
         &self,
         pack: &LocalPack,
@@ -148,7 +149,7 @@ impl<D: Disk> ValueMover<D> {
         let archived = &self.reader.files.archived;
         let name = id.object();
         let remote = archived.remote()?;
-        archived.observe(remote, remote.objects.create(&name, object.clone()).await)?;
+        archived.track_availability(remote, remote.objects.create(&name, object.clone()).await)?;
 
         let mut start = 0;
         for expected in object.chunks(to_usize(RANGE_BYTES)) {
@@ -159,7 +160,7 @@ impl<D: Disk> ValueMover<D> {
             }
         }
 
-        Ok(archived.observe(remote, remote.objects.sync(&name).await)?)
+        Ok(archived.track_availability(remote, remote.objects.sync(&name).await)?)
     }
 
     /// An earlier release would not find the keys, and so would leave erased values readable.
@@ -190,9 +191,11 @@ impl<D: Disk> ValueMover<D> {
                 bytes = self.reader.download_values(pack.id, start..end).await?;
             }
 
-            let sealed = bytes.get(to_usize(range.start - start)..to_usize(range.end - start));
+            let ciphertext = bytes.get(to_usize(range.start - start)..to_usize(range.end - start));
             // Go on after damage, so that one pass of the verifier replaces all of it.
-            let opened = self.reader.open_row(pack, &row, sealed.unwrap_or_default());
+            let opened = self
+                .reader
+                .open_row(pack, &row, ciphertext.unwrap_or_default());
             verified = verified.and(opened.map(drop));
         }
         verified

@@ -20,7 +20,7 @@ impl<D: Disk> LedgerReader<D> {
             None => Ok(None),
             Some(StoredValue::Local(value)) => Ok(Some(value)),
             Some(StoredValue::Archived(..)) => {
-                Err(self.unavailable("this read cannot wait for it"))
+                Err(self.unavailable_error("this read cannot wait for it"))
             }
         }
     }
@@ -38,8 +38,8 @@ impl<D: Disk> LedgerReader<D> {
         };
 
         // Boxed, so that the callers' futures stay small.
-        let sealed = Box::pin(self.download_values(pack.id, row.range())).await?;
-        let value = self.open_row(&pack, &row, &sealed)?;
+        let ciphertext = Box::pin(self.download_values(pack.id, row.range())).await?;
+        let value = self.open_row(&pack, &row, &ciphertext)?;
 
         // A row holds only the start of the hash, and an erasure may have overtaken the download.
         let is_wanted = sha3_256(&value) == *hash && !self.files.values.is_erased(tenant, hash);
@@ -124,7 +124,9 @@ impl<D: Disk> LedgerReader<D> {
     ) -> Result<Bytes, StoreError> {
         let archived = &self.files.archived;
         if self.archive_location().is_none() {
-            return Err(self.unavailable("values are archived, but `archive.location` is not set"));
+            return Err(
+                self.unavailable_error("values are archived, but `archive.location` is not set")
+            );
         }
 
         if let Some(bytes) = archived.download_object(&id.object(), range).await? {
@@ -143,9 +145,9 @@ impl<D: Disk> LedgerReader<D> {
         &self,
         pack: &ArchivedPack,
         row: &Row,
-        sealed: &[u8],
+        ciphertext: &[u8],
     ) -> Result<Vec<u8>, StoreError> {
-        let value = row.open(sealed).ok_or_else(|| {
+        let value = row.open(ciphertext).ok_or_else(|| {
             let slot = row.slot(pack.number);
             self.files.values.set_damaged(&pack.tenant, slot);
             let object = pack.id.object();
@@ -159,13 +161,14 @@ impl<D: Disk> LedgerReader<D> {
         let location = self.archive_location().unwrap_or_default();
         ArchiveError::Damaged {
             object: format!("{}/{}", location.trim_end_matches('/'), id.object()),
+            // The object holds values, so it has no range of entries.
             first: 0,
             last: 0,
             problem: problem.to_owned(),
         }
     }
 
-    fn unavailable(&self, problem: &str) -> StoreError {
+    fn unavailable_error(&self, problem: &str) -> StoreError {
         StoreError::Archive(ArchiveError::Unavailable {
             location: self.archive_location().unwrap_or_default().to_owned(),
             problem: problem.to_owned(),

@@ -305,7 +305,7 @@ impl<D: Disk> Wal<D> {
     /// is closed. Nothing was appended then, and `done` is dropped.
     pub async fn append(&self, records: Vec<(u64, Bytes)>, done: AppendDone) -> io::Result<()> {
         let bytes = validate_append(&records)?;
-        let space = self.shared.space(bytes).await?;
+        let space = self.shared.reserve_space(bytes).await?;
 
         let mut state = self.shared.state();
         if let Some((first, _)) = records.first()

@@ -99,7 +99,7 @@ pub(super) fn recover<D: Disk>(
         entries: EntryIndex::default(),
         committed: None,
     };
-    let torn = scan.segments(&segments)?;
+    let torn = scan.replay_segments(&segments)?;
     scan.check_vote(vote.as_ref())?;
 
     let RecoveryScan {
@@ -196,6 +196,7 @@ fn last_floor<F: DiskFile>(segments: &BTreeMap<u64, Arc<F>>) -> Result<u64, WalE
             return Ok(floor);
         }
     }
+    // No floor was written, so the log starts at its first segment.
     Ok(1)
 }
 
@@ -257,7 +258,7 @@ pub(super) enum GroupError {
 
 impl RecoveryScan<'_> {
     /// Reads all needed segments, and returns the location of the torn group, if there is one.
-    fn segments<F: DiskFile>(
+    fn replay_segments<F: DiskFile>(
         &mut self,
         segments: &BTreeMap<u64, Arc<F>>,
     ) -> Result<Option<(u64, u64)>, WalError> {
@@ -269,7 +270,7 @@ impl RecoveryScan<'_> {
             if *segment != expected {
                 return Err(self.corrupt(*segment, 0, "segments before this one are missing"));
             }
-            if let Some(offset) = self.segment(*segment, &**file, *segment == last)? {
+            if let Some(offset) = self.replay_segment(*segment, &**file, *segment == last)? {
                 return Ok(Some((*segment, offset)));
             }
             expected = self.end.sequence.saturating_add(1);
@@ -282,7 +283,7 @@ impl RecoveryScan<'_> {
     }
 
     /// Reads one segment, and returns the offset of its torn group, if there is one.
-    fn segment<F: DiskFile>(
+    fn replay_segment<F: DiskFile>(
         &mut self,
         segment: u64,
         file: &F,
@@ -319,7 +320,7 @@ impl RecoveryScan<'_> {
             };
 
             self.check_link(segment, offset, &group.header)?;
-            self.replay(segment, offset, &group)?;
+            self.replay_group(segment, offset, &group)?;
             offset += group.header.group_len();
         }
         Ok(None)
@@ -381,7 +382,8 @@ impl RecoveryScan<'_> {
         Ok(())
     }
 
-    fn replay(&mut self, segment: u64, offset: u64, group: &Group) -> Result<(), WalError> {
+    /// Applies a group's records to the index, and moves the end of the log past the group.
+    fn replay_group(&mut self, segment: u64, offset: u64, group: &Group) -> Result<(), WalError> {
         let Group { header, records } = group;
         self.end.closed = true;
         for placed in records {

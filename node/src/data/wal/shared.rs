@@ -86,7 +86,8 @@ impl<D: Disk> SharedLog<D> {
         self.state.lock()
     }
 
-    pub(super) async fn space(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
+    /// Waits for space in the queue. An append above the limit takes the whole queue.
+    pub(super) async fn reserve_space(&self, bytes: usize) -> io::Result<OwnedSemaphorePermit> {
         let wanted = u32::try_from(bytes.min(self.queue_bytes)).unwrap_or(u32::MAX);
         Arc::clone(&self.space)
             .acquire_many_owned(wanted)
@@ -178,6 +179,7 @@ impl<D: Disk> LogContents<D> {
         }
     }
 
+    /// Returns the length and the source of an entry's payload.
     fn find(&self, index: u64) -> (u64, PayloadSource<D>) {
         if let Some(payload) = self.entries.cached(index) {
             let len = u64::try_from(payload.len()).expect("invariant: a payload is bounded");

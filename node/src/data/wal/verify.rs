@@ -99,7 +99,7 @@ impl<D: Disk> Wal<D> {
         end: u64,
     ) -> Result<usize, WalError> {
         let problem = match read_group(file, cursor.offset, end) {
-            Ok(Ok(group)) if cursor.follows(&group) => return Ok(cursor.advance(&group)),
+            Ok(Ok(group)) if cursor.is_next_group(&group) => return Ok(cursor.advance(&group)),
             Ok(Ok(_)) => "the group does not follow the previous one",
             Ok(Err(GroupError::Bad(problem) | GroupError::Foreign(problem))) => problem,
             Ok(Err(GroupError::Version(_))) => "the group has an unsupported version",
@@ -129,7 +129,7 @@ impl VerifyCursor {
         self.offset = 0;
     }
 
-    fn follows(&self, group: &Group) -> bool {
+    fn is_next_group(&self, group: &Group) -> bool {
         let header = &group.header;
         match self.before {
             Some((sequence, previous)) => {
@@ -139,6 +139,7 @@ impl VerifyCursor {
         }
     }
 
+    /// Moves past a group, and returns its length in bytes.
     fn advance(&mut self, group: &Group) -> usize {
         self.offset += group.header.group_len();
         let previous = GroupLink {

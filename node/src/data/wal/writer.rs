@@ -127,17 +127,17 @@ impl<E: Env> WalWriter<E> {
             } else if let Ok(job) = timeout(self.limits.idle, jobs.recv()).await {
                 job
             } else {
-                self.or_exit(Self::flush);
+                self.run_or_exit(Self::flush);
                 continue;
             };
             let Some(job) = job else { break };
-            self.or_exit(|writer| writer.gather(job, &mut jobs));
+            self.run_or_exit(|writer| writer.gather(job, &mut jobs));
         }
 
         if !self.is_covered() || self.shared.has_hint() {
-            self.or_exit(Self::flush);
+            self.run_or_exit(Self::flush);
         }
-        self.or_exit(Self::trim);
+        self.run_or_exit(Self::trim);
     }
 
     /// Writes a group that covers the previous process's last write, before any of it is reported
@@ -156,7 +156,7 @@ impl<E: Env> WalWriter<E> {
         (self.end.closed || self.end.sequence == 0) && self.end.votes == self.votes
     }
 
-    fn or_exit(&mut self, step: impl FnOnce(&mut Self) -> io::Result<()>) {
+    fn run_or_exit(&mut self, step: impl FnOnce(&mut Self) -> io::Result<()>) {
         if let Err(error) = step(self) {
             self.env.exit(
                 EXIT_DISK,
@@ -291,6 +291,7 @@ impl<E: Env> WalWriter<E> {
         needed.unwrap_or(current).max(self.end.floor)
     }
 
+    /// Writes the assembled group unless it is empty, and completes its jobs.
     fn flush_gathered(&mut self) -> io::Result<()> {
         if self.group.records > 0 {
             self.flush()?;
@@ -435,6 +436,7 @@ impl<E: Env> WalWriter<E> {
         (prefix, records)
     }
 
+    /// Returns the current segment or, with `starts_segment`, creates one for group `sequence`.
     fn current_file(
         &mut self,
         starts_segment: bool,

@@ -190,6 +190,7 @@ impl SimDisk {
         self.corrupt(path, offset, replacement, bytes.len())
     }
 
+    /// Replaces `len` bytes in both images. `replacement` gets each one's index and old value.
     fn corrupt(
         &self,
         path: &str,
@@ -462,6 +463,7 @@ pub struct SimFile {
 }
 
 impl SimFile {
+    /// Returns the guard, unless the file was opened before the last crash.
     fn check_alive<'a>(
         &self,
         state: MutexGuard<'a, DiskState>,

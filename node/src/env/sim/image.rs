@@ -243,6 +243,7 @@ impl Image {
         inode.ok_or_else(|| with_path(path, &io::ErrorKind::NotFound.into()))
     }
 
+    /// Resolves a path that must be a file.
     pub(super) fn file(&self, path: &str) -> io::Result<Inode> {
         let inode = self.resolve(path)?;
         if !self.files.contains_key(&inode) {
@@ -251,6 +252,7 @@ impl Image {
         Ok(inode)
     }
 
+    /// Resolves a path that must be a directory.
     pub(super) fn dir(&self, path: &str) -> io::Result<Inode> {
         let inode = self.resolve(path)?;
         if !self.dirs.contains_key(&inode) {

@@ -65,7 +65,7 @@ impl DiskState {
         for step in history.steps.iter().take(steps) {
             match step {
                 Step::SyncFailed(inode) => state.discard_pending(|op| op.touches(*inode)),
-                Step::Op(op) => state.put(op.clone()),
+                Step::Op(op) => state.apply_unsynced(op.clone()),
                 Step::SyncedDir(dir) => state.make_durable(|op| op.touches_dir(*dir)),
                 Step::SyncedFile(file) => state.make_durable(|op| op.touches_file(*file)),
             }
@@ -104,22 +104,24 @@ impl DiskState {
         Ok(inode)
     }
 
+    /// Applies an operation to the live image, where it stays pending until a sync.
+    ///
     /// # Errors
     /// If the power has been cut.
     pub(super) fn perform(&mut self, op: Op) -> io::Result<()> {
-        self.take_power()?;
-        self.put(op);
+        self.count_step()?;
+        self.apply_unsynced(op);
         Ok(())
     }
 
-    fn put(&mut self, op: Op) {
+    fn apply_unsynced(&mut self, op: Op) {
         self.live.apply(&op);
         self.record_step(Step::Op(op.clone()));
         self.pending.push(op);
     }
 
     /// Counts one change or sync towards a scheduled power cut.
-    fn take_power(&mut self) -> io::Result<()> {
+    fn count_step(&mut self) -> io::Result<()> {
         match &mut self.faults.steps_until_power_cut {
             Some(0) => return Err(io::Error::other("simulated power cut")),
             Some(remaining) => *remaining -= 1,
@@ -141,7 +143,7 @@ impl DiskState {
         lost: Option<Step>,
         chosen: impl Fn(&Op) -> bool,
     ) -> io::Result<()> {
-        self.take_power()?;
+        self.count_step()?;
         match &mut self.faults.sync_fails_after {
             Some(0) => {
                 self.faults.sync_fails_after = None;

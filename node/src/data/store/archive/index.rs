@@ -65,7 +65,8 @@ impl ArchiveIndex {
             .partition_point(|block| block.entries.end <= seq)
     }
 
-    fn push(&mut self, first: u64, entries: u64, len: u64, digest: [u8; 32]) {
+    /// Appends a block of `len` bytes. `first` is the first entry of the file, not of the block.
+    fn push_block(&mut self, first: u64, entries: u64, len: u64, digest: [u8; 32]) {
         let seq = self.blocks.last().map_or(first, |block| block.entries.end);
         let start = self.object_len();
         self.blocks.push(Block {
@@ -130,9 +131,10 @@ impl IndexBuilder {
         let count = to_u64(entries.len());
         let len = byte_len(compressed);
         self.index
-            .push(self.first, count, len, sha3_256(compressed));
+            .push_block(self.first, count, len, sha3_256(compressed));
     }
 
+    /// Lists a write's output, or makes the entry resident if apply or the sealer may need it.
     fn add_entry(&mut self, seq: u64, entry: Entry, line: &[u8]) {
         let resident = &mut self.index.resident;
         match entry.body {
@@ -237,7 +239,7 @@ fn decode_body(
         let entries = body.varint()?;
         let len = body.varint()?;
         let digest = body.array()?;
-        index.push(first, entries, len, digest);
+        index.push_block(first, entries, len, digest);
     }
 
     for _ in 0..body.varint()? {

@@ -169,12 +169,14 @@ impl ArchiveTier {
         Ok(())
     }
 
+    /// Returns the name, without an extension, of the archived file that starts at `first`.
     pub(super) fn stem(&self, first: u64) -> String {
         let files = self.files.read();
         let file = files.get(self.number(first));
         file.expect("invariant: the file is archived").stem.clone()
     }
 
+    /// Returns the position in `files` of the file that starts at `first`.
     pub(super) fn number(&self, first: u64) -> usize {
         usize::try_from(first / self.per_file).unwrap_or(usize::MAX)
     }
@@ -222,7 +224,7 @@ impl ArchiveTier {
     }
 
     /// Records whether the archive responded.
-    pub(super) fn observe<T>(
+    pub(super) fn track_availability<T>(
         &self,
         remote: &Remote,
         result: std::io::Result<T>,
@@ -252,13 +254,13 @@ impl ArchiveTier {
     ) -> Result<Option<bytes::Bytes>, ArchiveError> {
         let remote = self.remote()?;
         let read = remote.objects.read(name, range).await;
-        let bytes = self.observe(remote, read)?;
+        let bytes = self.track_availability(remote, read)?;
         self.health.lock().fetched_bytes += bytes.as_deref().map_or(0, byte_len);
         Ok(bytes)
     }
 
     /// Records that an object is damaged, and returns the error that names it.
-    pub(super) fn damaged(
+    pub(super) fn report_damaged(
         &self,
         stem: &str,
         first: u64,

@@ -175,7 +175,7 @@ impl<D: Disk> ValueIndex<D> {
     ) -> Result<(), StoreError> {
         let mut merges = self.merges.lock();
         let mut budget = self.pending_max().saturating_mul(MERGE_BUDGET_FACTOR);
-        for tenant in self.overfull() {
+        for tenant in self.tenants_to_flush() {
             let end = durable.get(&tenant).map(end_position).unwrap_or_default();
             budget = budget.saturating_add(self.flush(&tenant, end)? * MERGE_BUDGET_FACTOR);
             if let Err(error) = self.begin_merge(&mut merges, &tenant) {
@@ -208,7 +208,7 @@ impl<D: Disk> ValueIndex<D> {
     }
 
     /// Returns the tenants with the most pending slots, without which the rest is below the limit.
-    fn overfull(&self) -> Vec<String> {
+    fn tenants_to_flush(&self) -> Vec<String> {
         let pending = self.pending.lock();
         let mut counts: Vec<_> = pending
             .iter()

@@ -41,6 +41,7 @@ impl ObjectId {
     /// Stands for the object of a pack whose values had all been erased. It is never created.
     pub(in crate::data::store) const NONE: Self = Self([0; 16]);
 
+    /// Returns the object's name in the archive.
     pub(in crate::data::store) fn object(self) -> String {
         format!("values-{}", hex::encode(self.0))
     }
@@ -86,14 +87,14 @@ impl Row {
             key,
         };
 
-        let sealed = row.cipher().encrypt([LABEL], value);
-        object.extend(sealed.expect("invariant: one header is within the limit"));
+        let ciphertext = row.cipher().encrypt([LABEL], value);
+        object.extend(ciphertext.expect("invariant: one header is within the limit"));
         row
     }
 
     /// Decrypts this row's part of the object; `None` if that is not the value.
-    pub(in crate::data::store) fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
-        let value = self.cipher().decrypt([LABEL], sealed).ok()?;
+    pub(in crate::data::store) fn open(&self, ciphertext: &[u8]) -> Option<Vec<u8>> {
+        let value = self.cipher().decrypt([LABEL], ciphertext).ok()?;
         self.matches_hash(&sha3_256(&value)).then_some(value)
     }
 

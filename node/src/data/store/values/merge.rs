@@ -110,6 +110,7 @@ impl<D: Disk> Merge<D> {
 }
 
 impl<D: Disk> Input<D> {
+    /// Reads the next block, if the current one is used up.
     fn refill(&mut self) -> Result<(), RunError> {
         if self.slots.is_empty() && self.next_block < self.run.blocks() {
             let block = self.run.block(&self.file, self.next_block);

@@ -132,7 +132,8 @@ impl<D: Disk> Values<D> {
     /// Returns whether a value is stored, without reading it.
     pub(super) fn has(&self, tenant: &str, hash: &[u8; 32]) -> bool {
         let slots = self.slots(tenant, hash);
-        let stored = slots.and_then(|slots| self.newest(tenant, hash, slots, FramePart::Header));
+        let stored =
+            slots.and_then(|slots| self.newest_intact_copy(tenant, hash, slots, FramePart::Header));
         matches!(stored, Ok(Some(_)))
     }
 
@@ -147,7 +148,7 @@ impl<D: Disk> Values<D> {
         } else {
             self.slots(tenant, &value.hash)?
         };
-        let stored = self.newest(tenant, &value.hash, slots, FramePart::Header);
+        let stored = self.newest_intact_copy(tenant, &value.hash, slots, FramePart::Header);
         Ok(!matches!(stored, Ok(Some(StoredValue::Local(_)))))
     }
 
@@ -157,10 +158,11 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<Option<StoredValue>, StoreError> {
-        self.newest(tenant, hash, self.slots(tenant, hash)?, FramePart::Whole)
+        self.newest_intact_copy(tenant, hash, self.slots(tenant, hash)?, FramePart::Whole)
     }
 
-    fn newest(
+    /// Returns the first intact copy among `slots`.
+    fn newest_intact_copy(
         &self,
         tenant: &str,
         hash: &[u8; 32],
@@ -180,6 +182,7 @@ impl<D: Disk> Values<D> {
             }
         }
 
+        // Only a read of the value itself reports damage. Otherwise the value counts as missing.
         let (Some((slot, file)), FramePart::Whole) = (damage, part) else {
             return Ok(None);
         };

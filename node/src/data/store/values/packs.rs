@@ -157,11 +157,13 @@ impl<D: Disk> Packs<D> {
         dirs.flat_map(list).flatten().map(|file| file.len).sum()
     }
 
+    /// Returns the object of an archived pack; `None` if the pack is local.
     pub(super) fn object(&self, tenant: &str, pack: u32) -> Option<ObjectId> {
         let tenants = self.tenants.read();
         tenants.get(tenant)?.archived.get(&pack).copied()
     }
 
+    /// Runs `change` on a tenant's packs under the write lock, adding the tenant if it is new.
     pub(super) fn change<T>(&self, tenant: &str, change: impl FnOnce(&mut TenantPacks) -> T) -> T {
         let mut tenants = self.tenants.write();
         change(tenants.entry(tenant.to_owned()).or_default())

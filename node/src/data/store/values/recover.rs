@@ -43,7 +43,7 @@ impl<D: Disk> Values<D> {
     ) -> Result<Vec<StoreError>, StoreError> {
         let dir = names::tenant_dir(tenant);
         let end = end_position(lengths);
-        let archived = key_tables(disk, tenant)?;
+        let archived = recover_key_tables(disk, tenant)?;
 
         // The index of archived packs is written here, even if the directory was lost.
         disk.create_dir_all(&dir)?;
@@ -89,7 +89,10 @@ impl<D: Disk> Values<D> {
 }
 
 /// Lists a tenant's key tables. Deletes an unfinished one, whose keys no erasure would reach.
-fn key_tables<D: Disk>(disk: &D, tenant: &str) -> Result<BTreeMap<u32, ObjectId>, StoreError> {
+fn recover_key_tables<D: Disk>(
+    disk: &D,
+    tenant: &str,
+) -> Result<BTreeMap<u32, ObjectId>, StoreError> {
     let dir = names::keys_dir(tenant);
     let mut tables = BTreeMap::new();
     let files = list(disk, &dir)?;

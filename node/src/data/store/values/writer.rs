@@ -89,7 +89,7 @@ impl<D: Disk> PackWriter<D> {
                 bytes.extend_from_slice(value.value);
             }
 
-            let (path, file) = self.pack(dirty, tenant, pack)?;
+            let (path, file) = self.open_pack(dirty, tenant, pack)?;
             file.write_all_at(&bytes, start)?;
             dirty.mark_file(&path, &file);
 
@@ -137,7 +137,7 @@ impl<D: Disk> PackWriter<D> {
             moving.wiped.insert(slot.offset);
         }
 
-        let (path, file) = self.pack(dirty, tenant, slot.pack)?;
+        let (path, file) = self.open_pack(dirty, tenant, slot.pack)?;
         for offset in slot.value().step_by(ZEROS.len()) {
             let len = to_usize(slot.value().end - offset).min(ZEROS.len());
             file.write_all_at(ZEROS.split_at(len).0, offset)?;
@@ -187,7 +187,7 @@ impl<D: Disk> PackWriter<D> {
             .packs
             .change(tenant, |packs| end_position(&packs.lengths));
         if end.pack == pack {
-            self.pack(dirty, tenant, pack + 1)?;
+            self.open_pack(dirty, tenant, pack + 1)?;
             values.packs.set_end(tenant, Position::new(pack + 1, 0));
         }
         Ok(())
@@ -251,7 +251,7 @@ impl<D: Disk> PackWriter<D> {
         self.disk.sync_dir(&names::keys_dir(tenant))
     }
 
-    fn pack(
+    fn open_pack(
         &mut self,
         dirty: &DirtyTracker<D>,
         tenant: &str,
