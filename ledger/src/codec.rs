@@ -336,14 +336,14 @@ impl<'a> Reader<'a> {
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.u8()?;
             let low = u64::from(byte & 0x7f);
-            let placed = low << shift;
-            let overflows = placed >> shift != low;
+            let shifted = low << shift;
+            let overflows = shifted >> shift != low;
             let is_padded = byte == 0 && shift > 0;
             if overflows || is_padded {
                 break;
             }
 
-            number |= placed;
+            number |= shifted;
             if byte & 0x80 == 0 {
                 return Ok(number);
             }
@@ -370,6 +370,7 @@ impl<'a> Reader<'a> {
             .map_err(|_| self.refused("invalid UTF-8"))
     }
 
+    /// Reads `len` bytes. A length beyond `usize` fails like any other that exceeds the input.
     fn sized(&mut self, len: u64) -> Result<&'a [u8], Malformed> {
         self.raw(usize::try_from(len).unwrap_or(usize::MAX))
     }

@@ -65,7 +65,7 @@ impl TileId {
     /// # Errors
     /// [`TileIdError`] unless the path is exactly what [`TileId`] displays.
     pub fn parse(path: &str) -> Result<Self, TileIdError> {
-        let parsed = parse(path).filter(|tile| tile.to_string() == path);
+        let parsed = parse_lenient(path).filter(|tile| tile.to_string() == path);
         parsed.ok_or_else(|| TileIdError(path.to_owned()))
     }
 
@@ -199,7 +199,7 @@ fn hashes_at(kind: TileKind, size: TreeSize) -> u64 {
 }
 
 /// Also accepts non-canonical paths; the caller compares the result with the input.
-fn parse(path: &str) -> Option<TileId> {
+fn parse_lenient(path: &str) -> Option<TileId> {
     let (kind, rest) = path.strip_prefix("tile/")?.split_once('/')?;
     let kind = match kind {
         "entries" => TileKind::Entries,

@@ -14,8 +14,10 @@ use crate::{Verdict, Violation, added};
 const BASE: &str = "https://candor.invalid/records/";
 
 /// The validators of [`SCHEMAS`]. Each is compiled when it is first needed.
-static VALIDATORS: [OnceLock<Compiled>; SCHEMAS.len()] = [const { OnceLock::new() }; SCHEMAS.len()];
-static TENANT_VALIDATOR: LazyLock<Compiled> = LazyLock::new(|| Compiled::new("tenant", TENANT.1));
+static VALIDATORS: [OnceLock<CompiledSchema>; SCHEMAS.len()] =
+    [const { OnceLock::new() }; SCHEMAS.len()];
+static TENANT_VALIDATOR: LazyLock<CompiledSchema> =
+    LazyLock::new(|| CompiledSchema::new("tenant", TENANT.1));
 
 /// The kinds that got a schema in 0.1.0 (rules 3).
 const RULES_3_KINDS: [&str; 5] = [
@@ -49,7 +51,7 @@ const RULES_3_INFERENCE_FIELDS: [&str; 16] = [
 /// Compiles the validators of all kinds now, instead of when each is first needed.
 pub fn compile_schemas() {
     for (kind, _) in SCHEMAS {
-        find(kind, &crate::schema_of(kind));
+        find_validator(kind, &crate::schema_of(kind));
     }
 }
 
@@ -72,6 +74,7 @@ pub fn check_as_first_released(kind: &str, schema: &str, record: &str) -> Verdic
         rename_as_custom(&mut fields, RULES_3_INFERENCE_FIELDS);
     }
 
+    // If the record fails even so, the first verdict is returned: it has the real field names.
     match check(kind, schema, &Value::Object(fields)) {
         Verdict::Differs(_) => verdict,
         accepted => accepted,
@@ -112,6 +115,7 @@ pub fn check_text(kind: &str, schema: &str, record: &str) -> Verdict {
     }
 
     rename_as_custom(&mut fields, added::fields(kind));
+    // If the record fails even so, the first verdict is returned: it has the real field names.
     match check_against_file(kind, schema, &Value::Object(fields).to_string()) {
         Verdict::Differs(_) => verdict,
         accepted => accepted,
@@ -132,7 +136,7 @@ fn rename_as_custom(
 
 /// Validates a record against its schema file, with no allowance for older programs.
 fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
-    let Some((schema_kind, compiled)) = find(kind, schema) else {
+    let Some((schema_kind, compiled)) = find_validator(kind, schema) else {
         return Verdict::NotChecked;
     };
     if schema_kind != kind {
@@ -153,9 +157,9 @@ fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
 
     let mut violations = BTreeMap::new();
     for error in compiled.validator.iter_errors(record) {
-        let (field, problem, is_general) = compiled.describe(&error);
+        let (field, problem, applies_to_all_fields) = compiled.describe(&error);
         // Prefer a field's own constraint to the one that applies to all fields.
-        if !is_general || !violations.contains_key(&field) {
+        if !applies_to_all_fields || !violations.contains_key(&field) {
             violations.insert(field, problem);
         }
     }
@@ -172,7 +176,7 @@ fn check_against_file(kind: &str, schema: &str, record: &str) -> Verdict {
 }
 
 /// Returns a built-in schema's validator, with the kind that it is for.
-fn find(kind: &str, schema: &str) -> Option<(&'static str, &'static Compiled)> {
+fn find_validator(kind: &str, schema: &str) -> Option<(&'static str, &'static CompiledSchema)> {
     let name = schema.strip_prefix("candor.")?.strip_suffix("/1")?;
     // The same name is the default schema of `tenant`, which callers may use as a kind of their own.
     if name == "tenant" && kind == TENANT.0 {
@@ -181,16 +185,19 @@ fn find(kind: &str, schema: &str) -> Option<(&'static str, &'static Compiled)> {
 
     let mut all = SCHEMAS.into_iter().zip(&VALIDATORS);
     let ((kind, text), compiled) = all.find(|((kind, _), _)| *kind == name)?;
-    Some((kind, compiled.get_or_init(|| Compiled::new(kind, text))))
+    Some((
+        kind,
+        compiled.get_or_init(|| CompiledSchema::new(kind, text)),
+    ))
 }
 
-struct Compiled {
+struct CompiledSchema {
     validator: Validator<JsonText>,
     /// The parsed schemas by URI, for looking up the description of a failed subschema.
     documents: BTreeMap<String, Value>,
 }
 
-impl Compiled {
+impl CompiledSchema {
     fn new(name: &str, text: &str) -> Self {
         let parse = |text| {
             serde_json::from_str::<Value>(text)
@@ -254,6 +261,7 @@ impl Compiled {
 }
 
 impl Violation {
+    /// Creates a violation. An empty `field` stands for the record itself.
     fn new(field: &str, problem: String) -> Self {
         let field = if field.is_empty() { "record" } else { field };
         Self {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::line::{LineCursor, name};
+use super::line::{LineCursor, parse_name};
 use super::nonce::{self, NonceText};
 use super::time::TimeParser;
 use candor_verify::digest::ChainHash;
@@ -54,7 +54,10 @@ impl<S> Envelope<S> {
         caller: impl FnOnce(&[u8]) -> Option<Arc<Caller>>,
     ) -> Option<Self> {
         let n = line.consume(b"},\"n\":")?.number()?;
-        let nonce = NonceText::read(line.consume(b",\"nonce\":\"")?.part(nonce::TEXT_LEN)?)?;
+        let nonce = NonceText::read(
+            line.consume(b",\"nonce\":\"")?
+                .take_bytes(nonce::TEXT_LEN)?,
+        )?;
         match op {
             Op::CacheReadHit => line.consume(b"\",\"op\":\"cache.read_hit\"")?,
             Op::CacheReadMiss => line.consume(b"\",\"op\":\"cache.read_miss\"")?,
@@ -73,7 +76,7 @@ impl<S> Envelope<S> {
         };
 
         let tenant = line.consume(b",\"tenant\":\"")?.text()?;
-        let time = times.read(line.consume(b",\"time\":\"")?.part(TIME_LEN)?)?;
+        let time = times.read(line.consume(b",\"time\":\"")?.take_bytes(TIME_LEN)?)?;
         if line.0 != b"\",\"v\":1}" {
             return None;
         }
@@ -114,8 +117,8 @@ impl Envelope {
 impl Caller {
     fn read(tenant: &[u8], actor: &[u8]) -> Option<Self> {
         Some(Self {
-            tenant: name(tenant)?,
-            actor: name(actor)?,
+            tenant: parse_name(tenant)?,
+            actor: parse_name(actor)?,
         })
     }
 

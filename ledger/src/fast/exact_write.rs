@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::envelope::{Caller, Envelope, RecentCache};
 use super::hash_with;
-use super::line::{LineCursor, name};
+use super::line::{LineCursor, parse_name};
 use super::time::TimeParser;
 use candor_verify::canonical::parse_canonical;
 use candor_verify::digest::TaggedDigest;
@@ -66,7 +66,7 @@ impl ExactWriteParser {
             Envelope::read(line, Op::CacheWrite, times, LineCursor::fingerprint, caller)?;
         let settings = self
             .settings
-            .find_or_add(|cached| raw.matches(cached), || raw.settings())?;
+            .find_or_add(|cached| raw.matches(cached), || raw.parse_settings())?;
 
         let fingerprint = hash_with(&mut self.buffer, |bytes| {
             settings.fields.append_preimage_for(raw.prompt_hash, bytes);
@@ -121,12 +121,14 @@ struct RawBody<'a> {
     system_prompt_hash: &'a [u8],
     temperature: &'a [u8],
     top_p: &'a [u8],
+    /// The bytes from the start of the body up to `request`.
     before_request: &'a [u8],
     /// The bytes after `request`, up to `version`.
     after_request: &'a [u8],
 }
 
 impl<'a> RawBody<'a> {
+    /// Reads a body: stores its raw slices in `self`, and returns the members that are not shared.
     fn read(&mut self, line: &mut LineCursor<'a>) -> Option<UniqueFields> {
         let start = line.0;
         let mut metadata = self.read_up_to_output(line)?;
@@ -139,7 +141,7 @@ impl<'a> RawBody<'a> {
         self.quoted_parameters = line.consume(b",\"parameters\":")?.quoted()?;
         line.consume(b",\"pattern\":\"exact\"")?;
         if let Some(line) = line.consume(b",\"person\":\"") {
-            metadata.person = Some(tagged(line.text()?)?);
+            metadata.person = Some(parse_tagged_digest(line.text()?)?);
         }
 
         self.prompt_hash = from_utf8(line.consume(b",\"prompt_hash\":\"")?.text()?).ok()?;
@@ -151,7 +153,7 @@ impl<'a> RawBody<'a> {
         self.temperature = line.consume(b",\"temperature\":\"")?.text()?;
         self.top_p = line.consume(b",\"top_p\":\"")?.text()?;
         if let Some(line) = line.consume(b",\"trace_id\":\"") {
-            metadata.trace_id = Some(name(line.text()?)?);
+            metadata.trace_id = Some(parse_name(line.text()?)?);
         }
 
         let ttl_ms = line.consume(b",\"ttl_ms\":")?.number()?;
@@ -171,7 +173,7 @@ impl<'a> RawBody<'a> {
     fn read_up_to_output(&mut self, line: &mut LineCursor<'a>) -> Option<Metadata> {
         let mut metadata = Metadata::default();
         if let Some(line) = line.consume(b"\"decision\":\"") {
-            metadata.decision = Some(name(line.text()?)?);
+            metadata.decision = Some(parse_name(line.text()?)?);
             line.consume(b",")?;
         }
 
@@ -185,12 +187,12 @@ impl<'a> RawBody<'a> {
 
         self.media_type = line.consume(b",\"media_type\":\"")?.text()?;
         if let Some(line) = line.consume(b",\"model_checksum\":\"") {
-            metadata.model_checksum = Some(tagged(line.text()?)?);
+            metadata.model_checksum = Some(parse_tagged_digest(line.text()?)?);
         }
         self.model_name = line.consume(b",\"model_name\":\"")?.text()?;
         self.model_version = line.consume(b",\"model_version\":\"")?.text()?;
         if let Some(line) = line.consume(b",\"observed_model_version\":\"") {
-            metadata.observed_model_version = Some(name(line.text()?)?);
+            metadata.observed_model_version = Some(parse_name(line.text()?)?);
         }
         Some(metadata)
     }
@@ -208,7 +210,7 @@ impl<'a> RawBody<'a> {
     }
 
     /// Returns the shared settings, or `None` if they are invalid.
-    fn settings(&self) -> Option<Settings> {
+    fn parse_settings(&self) -> Option<Settings> {
         let text = |bytes| from_utf8(bytes).ok().map(str::to_owned);
         let parameters = parse_canonical(self.quoted_parameters).ok()?;
         let mut fields = ExactFields {
@@ -243,7 +245,7 @@ impl<'a> RawBody<'a> {
     }
 }
 
-fn tagged(text: &[u8]) -> Option<TaggedDigest> {
+fn parse_tagged_digest(text: &[u8]) -> Option<TaggedDigest> {
     TaggedDigest::parse_tagged(from_utf8(text).ok()?)
 }
 

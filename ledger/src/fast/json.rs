@@ -11,7 +11,7 @@ pub(super) fn object_len(text: &str, levels: usize) -> Option<usize> {
     if scanner.peek()? != b'{' {
         return None;
     }
-    scanner.value(DEPTH_MAX.saturating_sub(levels))?;
+    scanner.skip_value(DEPTH_MAX.saturating_sub(levels))?;
     Some(scanner.at)
 }
 
@@ -21,14 +21,14 @@ pub(super) fn members<'a, const N: usize>(
     names: [&str; N],
 ) -> Option<[Option<&'a str>; N]> {
     let mut found = [None; N];
-    Scanner { text, at: 0 }.list(b'}', |scanner| {
-        let key = scanner.string()?;
-        if !scanner.take(b':') {
+    Scanner { text, at: 0 }.skip_list(b'}', |scanner| {
+        let key = scanner.read_string()?;
+        if !scanner.consume(b':') {
             return None;
         }
 
         let start = scanner.at;
-        scanner.value(1)?;
+        scanner.skip_value(1)?;
         if let Some((_, value)) = names.iter().zip(&mut found).find(|(name, _)| **name == key) {
             *value = text.get(start..scanner.at);
         }
@@ -37,7 +37,7 @@ pub(super) fn members<'a, const N: usize>(
     Some(found)
 }
 
-/// `at` is always on a character boundary.
+/// A cursor over JSON text. `at` is always on a character boundary.
 struct Scanner<'a> {
     text: &'a str,
     at: usize,
@@ -45,62 +45,69 @@ struct Scanner<'a> {
 
 impl<'a> Scanner<'a> {
     /// Skips a value that `depth` arrays and objects enclose.
-    fn value(&mut self, depth: usize) -> Option<()> {
+    fn skip_value(&mut self, depth: usize) -> Option<()> {
         match self.peek()? {
-            b'"' => self.string().map(drop),
-            b'-' | b'0'..=b'9' => self.integer().map(drop),
-            b'{' if depth < DEPTH_MAX => self.object(depth),
-            b'[' if depth < DEPTH_MAX => self.list(b']', |scanner| scanner.value(depth + 1)),
-            b't' => self.word("true"),
-            b'f' => self.word("false"),
-            b'n' => self.word("null"),
+            b'"' => self.read_string().map(drop),
+            b'-' | b'0'..=b'9' => self.read_integer().map(drop),
+            b'{' if depth < DEPTH_MAX => self.skip_object(depth),
+            b'[' if depth < DEPTH_MAX => {
+                self.skip_list(b']', |scanner| scanner.skip_value(depth + 1))
+            }
+            b't' => self.skip_word("true"),
+            b'f' => self.skip_word("false"),
+            b'n' => self.skip_word("null"),
             _ => None,
         }
     }
 
-    fn object(&mut self, depth: usize) -> Option<()> {
+    /// Skips an object, whose keys must be strictly ascending in canonical order.
+    fn skip_object(&mut self, depth: usize) -> Option<()> {
         let mut previous_key: Option<Cow<'a, str>> = None;
-        self.list(b'}', |scanner| {
+        self.skip_list(b'}', |scanner| {
             if scanner.peek() != Some(b'"') {
                 return None;
             }
 
-            let key = scanner.string()?;
+            let key = scanner.read_string()?;
             let order = previous_key
                 .as_ref()
                 .map(|previous_key| utf16_order(previous_key, &key));
-            if order.is_some_and(Ordering::is_ge) || !scanner.take(b':') {
+            if order.is_some_and(Ordering::is_ge) || !scanner.consume(b':') {
                 return None;
             }
 
             previous_key = Some(key);
-            scanner.value(depth + 1)
+            scanner.skip_value(depth + 1)
         })
     }
 
     /// Skips an opening bracket, comma-separated items and the closing bracket.
-    fn list(&mut self, close: u8, mut item: impl FnMut(&mut Self) -> Option<()>) -> Option<()> {
+    fn skip_list(
+        &mut self,
+        close: u8,
+        mut item: impl FnMut(&mut Self) -> Option<()>,
+    ) -> Option<()> {
         self.at += 1;
-        if self.take(close) {
+        if self.consume(close) {
             return Some(());
         }
 
         loop {
             item(self)?;
-            if !self.take(b',') {
-                return self.take(close).then_some(());
+            if !self.consume(b',') {
+                return self.consume(close).then_some(());
             }
         }
     }
 
-    fn word(&mut self, word: &str) -> Option<()> {
+    fn skip_word(&mut self, word: &str) -> Option<()> {
         let found = self.rest().starts_with(word.as_bytes());
         self.at += word.len();
         found.then_some(())
     }
 
-    fn integer(&mut self) -> Option<i64> {
-        let negative = self.take(b'-');
+    fn read_integer(&mut self) -> Option<i64> {
+        let negative = self.consume(b'-');
         let start = self.at;
         let mut number = 0_i64;
         while let Some(digit @ b'0'..=b'9') = self.peek() {
@@ -112,7 +119,9 @@ impl<'a> Scanner<'a> {
         }
 
         match (self.at - start, number) {
+            // No digits.
             (0, _) => None,
+            // `-0` is not canonical.
             (1, 0) => (!negative).then_some(0),
             // Leading zero.
             (digits, number) if digits != decimal_digits(number) => None,
@@ -121,29 +130,29 @@ impl<'a> Scanner<'a> {
     }
 
     /// Reads a string, starting at its opening quote.
-    fn string(&mut self) -> Option<Cow<'a, str>> {
+    fn read_string(&mut self) -> Option<Cow<'a, str>> {
         self.at += 1;
         let start = self.at;
         self.at += plain_len(self.rest())?;
         let plain = self.text.get(start..self.at)?;
-        if self.take(b'"') {
+        if self.consume(b'"') {
             return Some(Cow::Borrowed(plain));
         }
 
         let mut string = plain.to_owned();
         loop {
-            string.push(self.escape()?);
+            string.push(self.read_escape()?);
             let start = self.at;
             self.at += plain_len(self.rest())?;
             string.push_str(self.text.get(start..self.at)?);
-            if self.take(b'"') {
+            if self.consume(b'"') {
                 return Some(Cow::Owned(string));
             }
         }
     }
 
     /// Reads one of the escapes that [`Value::to_text`] writes.
-    fn escape(&mut self) -> Option<char> {
+    fn read_escape(&mut self) -> Option<char> {
         let (char, len) = match self.rest() {
             [b'\\', b'"', ..] => ('"', 2),
             [b'\\', b'\\', ..] => ('\\', 2),
@@ -172,7 +181,8 @@ impl<'a> Scanner<'a> {
         Some(char)
     }
 
-    fn take(&mut self, byte: u8) -> bool {
+    /// Skips `byte` if it is next, and returns whether it was.
+    fn consume(&mut self, byte: u8) -> bool {
         let is_next = self.peek() == Some(byte);
         if is_next {
             self.at += 1;

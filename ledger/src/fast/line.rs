@@ -24,7 +24,7 @@ impl<'a> LineCursor<'a> {
         Some(self)
     }
 
-    pub(super) fn part(&mut self, len: usize) -> Option<&'a [u8]> {
+    pub(super) fn take_bytes(&mut self, len: usize) -> Option<&'a [u8]> {
         let (part, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
         Some(part)
@@ -33,7 +33,7 @@ impl<'a> LineCursor<'a> {
     /// Reads a string without escapes, and its closing quote.
     #[inline(always)]
     pub(super) fn text(&mut self) -> Option<&'a [u8]> {
-        let text = self.part(plain_len(self.0)?)?;
+        let text = self.take_bytes(plain_len(self.0)?)?;
         self.consume(b"\"")?;
         Some(text)
     }
@@ -44,7 +44,7 @@ impl<'a> LineCursor<'a> {
         self.consume(b"\"")?;
         // `text` consumes the plain part even when it fails, and so stops at a backslash.
         while self.text().is_none() {
-            self.consume(b"\\")?.part(1)?;
+            self.consume(b"\\")?.take_bytes(1)?;
         }
         self.since(start)
     }
@@ -57,7 +57,7 @@ impl<'a> LineCursor<'a> {
     /// Reads a SHA3-256 digest and its closing quote.
     #[inline(always)]
     pub(super) fn digest(&mut self) -> Option<[u8; 32]> {
-        let digest = parse_hex(self.consume(b"sha3-256:")?.part(64)?)?;
+        let digest = parse_hex(self.consume(b"sha3-256:")?.take_bytes(64)?)?;
         self.consume(b"\"")?;
         Some(digest)
     }
@@ -69,10 +69,11 @@ impl<'a> LineCursor<'a> {
     }
 
     pub(super) fn request_id(&mut self) -> Option<RequestId> {
-        let text: &[u8; 36] = self.part(36)?.try_into().ok()?;
+        let text: &[u8; 36] = self.take_bytes(36)?.try_into().ok()?;
         RequestId::read(text)
     }
 
+    /// Reads an unsigned integer of at most [`INT_MAX`], without leading zeros.
     #[inline(always)]
     pub(super) fn number(&mut self) -> Option<u64> {
         let mut number = 0;
@@ -88,13 +89,13 @@ impl<'a> LineCursor<'a> {
             len += 1;
         }
 
-        let is_canonical = !matches!(self.part(len)?, [] | [b'0', _, ..]);
+        let is_canonical = !matches!(self.take_bytes(len)?, [] | [b'0', _, ..]);
         (is_canonical && number <= INT_MAX.cast_unsigned()).then_some(number)
     }
 }
 
 /// Returns the text if it is a valid name.
-pub(super) fn name(text: &[u8]) -> Option<String> {
+pub(super) fn parse_name(text: &[u8]) -> Option<String> {
     let name = core::str::from_utf8(text).ok()?;
     name_problem(name).is_none().then(|| name.to_owned())
 }

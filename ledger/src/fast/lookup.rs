@@ -64,6 +64,7 @@ pub(crate) fn encode(entry: &Entry) -> Vec<u8> {
     encode_lookup(entry).unwrap_or_else(|| entry.encode())
 }
 
+/// Encodes a hit or an `absent` miss. Returns `None` if the entry needs the general encoder.
 fn encode_lookup(entry: &Entry) -> Option<Vec<u8>> {
     let (Subject::Fingerprint(fingerprint), Some(request_id)) = (&entry.subject, entry.request_id)
     else {

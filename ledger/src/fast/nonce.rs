@@ -15,8 +15,8 @@ impl NonceText {
         // Branch-free, so that the compiler can vectorize it.
         let are_digits = text.iter().fold(true, |all, char| all & is_digit(*char));
         // The last digit has two bits of the nonce and four zeros.
-        let ends_well = matches!(text, [.., b'A' | b'Q' | b'g' | b'w']);
-        (are_digits && ends_well).then_some(Self(text))
+        let has_zero_padding = matches!(text, [.., b'A' | b'Q' | b'g' | b'w']);
+        (are_digits && has_zero_padding).then_some(Self(text))
     }
 
     pub(super) fn decode(self) -> Nonce {

@@ -20,6 +20,7 @@ use candor_verify::fingerprint::name_problem;
 pub(crate) struct RecordLine {
     pub(crate) envelope: Envelope<SubjectKey>,
     pub(crate) body: RecordBody,
+    /// Whether the subject is the one reserved for the tenant's register.
     pub(crate) is_about_the_register: bool,
     text: Box<str>,
 }
@@ -52,12 +53,12 @@ impl RecordLineParser {
         let line = &mut LineCursor(bytes);
         let actor = line.consume(b"{\"actor\":\"")?.text()?;
         let start = text.position(line.consume(b",\"body\":{")?);
-        let body = text.body(line)?;
+        let body = text.read_body(line)?;
 
         let mut subject = "";
         let mut is_about_the_register = false;
         let read_subject = |line: &mut LineCursor<'_>| {
-            (subject, _) = text.string(line)?;
+            (subject, _) = text.read_string(line)?;
             let parsed = Subject::parse(subject).ok()?;
             is_about_the_register = tenant::is_subject(&parsed);
             matches!(parsed, Subject::Decision(_) | Subject::Model(_))
@@ -88,16 +89,16 @@ impl RecordLineParser {
 
 impl RecordLine {
     pub(crate) fn kind(&self) -> &str {
-        self.part(&self.body.kind)
+        self.text_at(&self.body.kind)
     }
 
     pub(crate) fn schema(&self) -> &str {
-        self.part(&self.body.schema)
+        self.text_at(&self.body.schema)
     }
 
     /// The record as canonical JSON.
     pub(crate) fn record(&self) -> &str {
-        self.part(&self.body.record)
+        self.text_at(&self.body.record)
     }
 
     /// Returns the JSON text of each of these fields that the record has.
@@ -109,7 +110,7 @@ impl RecordLine {
         Entry::parse(self.text.as_bytes()).expect("invariant: only well-formed entries are taken")
     }
 
-    fn part(&self, range: &Range<usize>) -> &str {
+    fn text_at(&self, range: &Range<usize>) -> &str {
         let part = self.text.get(range.clone());
         part.expect("invariant: the ranges were read from this text")
     }
@@ -120,32 +121,32 @@ impl RecordLine {
 struct EntryText<'a>(&'a str);
 
 impl<'a> EntryText<'a> {
-    fn body(self, line: &mut LineCursor<'_>) -> Option<RecordBody> {
+    fn read_body(self, line: &mut LineCursor<'_>) -> Option<RecordBody> {
         let mut digests = Vec::new();
         let longest_content = match line.consume(b"\"content\":{") {
-            Some(line) => self.contents(line, &mut digests)?,
+            Some(line) => self.read_contents(line, &mut digests)?,
             None => 0,
         };
 
         Some(RecordBody {
             longest_content,
             digests,
-            kind: self.name(line.consume(b"\"kind\":\"")?)?.1,
-            record: self.record(line.consume(b",\"record\":")?)?,
+            kind: self.read_name(line.consume(b"\"kind\":\"")?)?.1,
+            record: self.read_record(line.consume(b",\"record\":")?)?,
             request: line.consume(b",\"request\":\"")?.digest()?,
-            schema: self.name(line.consume(b",\"schema\":\"")?)?.1,
+            schema: self.read_name(line.consume(b",\"schema\":\"")?)?.1,
         })
     }
 
     /// Collects the contents' digests, and returns the length of the longest content.
-    fn contents(self, line: &mut LineCursor<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
+    fn read_contents(self, line: &mut LineCursor<'_>, digests: &mut Vec<[u8; 32]>) -> Option<u64> {
         let mut last_role = "";
         let mut longest = 0;
         for _ in 0..CONTENTS_MAX {
-            let (role, _) = self.name(line.consume(b"\"")?)?;
+            let (role, _) = self.read_name(line.consume(b"\"")?)?;
             digests.push(line.consume(b":{\"digest\":\"")?.digest()?);
             longest = longest.max(line.consume(b",\"len\":")?.number()?);
-            let (media_type, _) = self.string(line.consume(b",\"media_type\":\"")?)?;
+            let (media_type, _) = self.read_string(line.consume(b",\"media_type\":\"")?)?;
 
             // Names are ASCII, so byte order equals canonical order.
             if role <= last_role || media_type_problem(media_type).is_some() {
@@ -161,25 +162,27 @@ impl<'a> EntryText<'a> {
         None
     }
 
-    fn record(self, line: &mut LineCursor<'_>) -> Option<Range<usize>> {
+    /// Consumes the record's JSON object, and returns its range.
+    fn read_record(self, line: &mut LineCursor<'_>) -> Option<Range<usize>> {
         let start = self.position(line);
         let end = self.0.floor_char_boundary(start + RECORD_LEN_MAX);
-        line.part(object_len(self.0.get(start..end)?, RECORD_DEPTH_MAX)?)?;
+        line.take_bytes(object_len(self.0.get(start..end)?, RECORD_DEPTH_MAX)?)?;
         Some(start..self.position(line))
     }
 
-    fn name(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
-        self.string(line)
+    fn read_name(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
+        self.read_string(line)
             .filter(|(name, _)| name_problem(name).is_none())
     }
 
     /// Like [`LineCursor::text`], but also returns the range.
-    fn string(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
+    fn read_string(self, line: &mut LineCursor<'_>) -> Option<(&'a str, Range<usize>)> {
         let start = self.position(line);
         let range = start..start + line.text()?.len();
         Some((self.0.get(range.clone())?, range))
     }
 
+    /// Returns the cursor's byte offset in the entry.
     fn position(self, line: &LineCursor<'_>) -> usize {
         self.0.len() - line.0.len()
     }

@@ -91,7 +91,7 @@ impl Builder {
 
     /// Returns whether a sealed entry with a name is not covered yet.
     pub fn has_new_leaves(&self) -> Result<bool, IndexError> {
-        let covered = self.log.mark(self.cover.size().0)?;
+        let covered = self.log.mark_at(self.cover.size().0)?;
         Ok(covered.is_none_or(|covered| covered.leaves < self.log.sealed.leaves))
     }
 
@@ -111,14 +111,14 @@ impl Builder {
 
         let mark = |size| {
             let missing = || IndexError::Corrupt("`seals` does not match `cover`".to_owned());
-            self.log.mark(size)?.ok_or_else(missing)
+            self.log.mark_at(size)?.ok_or_else(missing)
         };
         let mut start = mark(self.cover.size().0)?;
         for (_, stored) in self.cover.0.iter().rev() {
             let previous = stored.run();
-            let new = end.leaves - start.leaves;
-            if previous.leaves > RUN_LEAVES_MIN.max(2 * new)
-                || previous.leaves + new > MERGED_LEAVES_MAX
+            let new_leaves = end.leaves - start.leaves;
+            if previous.leaves > RUN_LEAVES_MIN.max(2 * new_leaves)
+                || previous.leaves + new_leaves > MERGED_LEAVES_MAX
             {
                 break;
             }
@@ -126,7 +126,7 @@ impl Builder {
         }
 
         let mut files = RunWriter::create(&*self.log.storage, Seq(start.size), Seq(end.size - 1))?;
-        let run = self.log.compute((&start, &end), Some(&mut files))?;
+        let run = self.log.compute_run((&start, &end), Some(&mut files))?;
         Ok(Some(files.finish(run)?))
     }
 
@@ -162,6 +162,7 @@ impl Builder {
         self.log.append(item)
     }
 
+    /// Removes the files of the runs that are not in the cover.
     fn remove_unused(&self) -> io::Result<()> {
         let used: Vec<String> = self
             .cover

@@ -50,11 +50,11 @@ impl Checker {
 
     /// Returns what was checked so far.
     pub fn summary(&self) -> Summary {
-        let now = &self.log.current;
+        let current = &self.log.current;
         Summary {
-            runs: now.runs,
-            leaves: now.leaves,
-            covered: TreeSize(now.covered),
+            runs: current.runs,
+            leaves: current.leaves,
+            covered: TreeSize(current.covered),
         }
     }
 
@@ -79,25 +79,27 @@ impl Checker {
             return Ok(());
         }
         if let Some(run) = item.run {
-            self.check(item.seq, run)?;
+            self.check_run(item.seq, run)?;
         }
         self.log.append(item)
     }
 
-    fn check(&mut self, seq: Seq, stated: Result<Run, MalformedRun>) -> Result<(), IndexError> {
+    /// Recomputes the run that the entry at `seq` states, and counts it if the two are equal.
+    fn check_run(&mut self, seq: Seq, stated: Result<Run, MalformedRun>) -> Result<(), IndexError> {
         let finding = |problem: String| Finding::tampered("index-false", seq, problem);
         let false_run = |finding| IndexError::FalseRun(Box::new(finding));
         let stated = stated.map_err(|error| false_run(finding(error.to_string())))?;
 
         let place = format!("the index of entries {} to {}", stated.from, stated.to);
-        let start = self.log.mark(stated.from.0)?;
-        let end = self.log.mark(stated.to.0 + 1)?;
+        let start = self.log.mark_at(stated.from.0)?;
+        let end = self.log.mark_at(stated.to.0 + 1)?;
         let (Some(start), Some(end)) = (start, end) else {
             let problem = format!("{place} does not start after a seal and end with one");
             return Err(false_run(finding(problem)));
         };
 
-        let computed = self.log.compute((&start, &end), None)?;
+        // Only the root is needed, so no sink stores the run's files.
+        let computed = self.log.compute_run((&start, &end), None)?;
         if computed != stated {
             let describe = |run: Run| {
                 format!(

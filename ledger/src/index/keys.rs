@@ -34,7 +34,7 @@ impl Keys {
         let mut keys = Self::default();
         let mut is_ahead = false;
         for line in String::from_utf8_lossy(text).lines() {
-            let (seq, id, tenant) = parse(line).ok_or_else(damaged)?;
+            let (seq, id, tenant) = parse_line(line).ok_or_else(damaged)?;
             if seq < next {
                 keys.insert(tenant, id, seq);
             } else {
@@ -70,7 +70,8 @@ impl Keys {
     }
 }
 
-fn parse(line: &str) -> Option<(Seq, &str, &str)> {
+/// Parses a line of the file into the registration's position, the key id and the tenant.
+fn parse_line(line: &str) -> Option<(Seq, &str, &str)> {
     let (seq, rest) = line.split_once(' ')?;
     let (id, tenant) = rest.split_once(' ')?;
     Some((Seq(seq.parse().ok()?), id, tenant))

@@ -32,6 +32,7 @@ const MARK_LEN: usize = 6 * 8 + 32 + 8;
 /// The parts of an entry that the index needs.
 pub(super) struct IndexItem<'a> {
     pub(super) seq: Seq,
+    /// The run that the entry records, if it is an index record.
     pub(super) run: Option<Result<Run, MalformedRun>>,
     prev: ChainHash,
     tenant: &'a str,
@@ -51,11 +52,11 @@ pub(super) struct IndexItem<'a> {
 #[derive(Default)]
 struct Identity<'a> {
     /// The persons after the first.
-    others: Vec<Name>,
+    other_persons: Vec<Name>,
     /// The id of the key that the entry names.
     key: Option<&'a str>,
     /// The id of the key that the entry registers.
-    registers: Option<String>,
+    registered_key: Option<String>,
 }
 
 impl<'a> Identity<'a> {
@@ -68,12 +69,12 @@ impl<'a> Identity<'a> {
         if let Body::RecordAdd(add) = &entry.body {
             let first = add.record.get("person").and_then(|value| value.as_str());
             let is_other = |name: &mut Name| name.is_person() && Some(name.text()) != first;
-            identity.others = names.extract_if(.., is_other).collect();
+            identity.other_persons = names.extract_if(.., is_other).collect();
 
             if tenant::is_register(entry)
                 && let Ok(change) = Change::read(&add.record)
             {
-                identity.registers = change.key.map(|key| key.id);
+                identity.registered_key = change.key.map(|key| key.id);
             }
         }
         identity
@@ -217,7 +218,7 @@ pub(super) struct LeafLog {
     pub(super) sealed: SealMark,
     leaves: Buffered,
     marks: Box<dyn Blob>,
-    unwritten: Vec<SealMark>,
+    unwritten_marks: Vec<SealMark>,
     groups: BTreeMap<String, BTreeMap<By, Group>>,
     keys: Keys,
     /// Whether a write has failed, which leaves the end of a file unknown.
@@ -261,7 +262,7 @@ impl LeafLog {
             sealed,
             leaves: Buffered::new(leaves),
             marks,
-            unwritten: Vec::new(),
+            unwritten_marks: Vec::new(),
             groups: BTreeMap::new(),
             failed: false,
         })
@@ -276,9 +277,9 @@ impl LeafLog {
         }
 
         let follows_seal = seq.0 == self.sealed.size;
-        let is_seal = seq.0 + 1 == self.sealed.size;
+        let is_newest_seal = seq.0 + 1 == self.sealed.size;
         if (follows_seal && item.prev != self.sealed.head)
-            || (is_seal && item.seal != Some((self.sealed.time, self.sealed.head)))
+            || (is_newest_seal && item.seal != Some((self.sealed.time, self.sealed.head)))
         {
             return Err(IndexError::OtherHistory { seq });
         }
@@ -302,8 +303,8 @@ impl LeafLog {
             self.current.time = time;
             self.current.head = head;
             self.sealed = self.current;
-            self.unwritten.push(self.current);
-            if self.unwritten.len() == BATCH_MARKS {
+            self.unwritten_marks.push(self.current);
+            if self.unwritten_marks.len() == BATCH_MARKS {
                 self.sync()?;
             }
         }
@@ -325,39 +326,41 @@ impl LeafLog {
         Ok(())
     }
 
+    /// Appends the leaves for further persons and for persons under a registered key, and stores a
+    /// key that the entry registers.
     fn append_identity(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
         let Identity {
-            others,
+            other_persons,
             key,
-            registers,
+            registered_key,
         } = &item.identity;
-        for name in others {
+        for name in other_persons {
             self.append_leaf(item, name)?;
         }
 
         if key.is_some_and(|id| self.keys.contains(item.tenant, id)) {
-            let persons = item.names.iter().chain(others);
+            let persons = item.names.iter().chain(other_persons);
             for name in persons.filter_map(Name::under_named_key) {
                 self.append_leaf(item, &name)?;
             }
         }
 
-        if let Some(id) = registers {
+        if let Some(id) = registered_key {
             self.keys.insert(item.tenant, id, item.seq);
         }
-        if registers.is_some() || item.starts_rules_4 {
-            self.write(|log| log.keys.save(&*log.storage))?;
+        if registered_key.is_some() || item.starts_rules_4 {
+            self.write_unless_failed(|log| log.keys.save(&*log.storage))?;
         }
         Ok(())
     }
 
     fn append_leaf(&mut self, item: &IndexItem<'_>, name: &Name) -> Result<(), IndexError> {
-        let group = self.group(item.tenant, name.by());
+        let group = self.cached_group(item.tenant, name.by());
         self.store(Leaf::in_group(group, item.tenant, name, item.seq))
     }
 
     fn store(&mut self, leaf: Leaf) -> Result<(), IndexError> {
-        self.write(|log| log.leaves.append(&leaf.to_bytes()))?;
+        self.write_unless_failed(|log| log.leaves.append(&leaf.to_bytes()))?;
         self.current.leaves += 1;
         self.current.sum = self.current.sum.wrapping_add(checksum(leaf));
         Ok(())
@@ -365,26 +368,33 @@ impl LeafLog {
 
     /// Makes everything up to the newest seal durable.
     pub(super) fn sync(&mut self) -> Result<(), IndexError> {
-        if self.unwritten.is_empty() {
+        if self.unwritten_marks.is_empty() {
             return Ok(());
         }
 
-        self.write(|log| {
+        self.write_unless_failed(|log| {
             log.leaves.flush()?.sync()?;
-            let bytes: Vec<u8> = log.unwritten.iter().flat_map(SealMark::encode).collect();
+            let bytes: Vec<u8> = log
+                .unwritten_marks
+                .iter()
+                .flat_map(SealMark::encode)
+                .collect();
             log.marks.append(&bytes)?;
-            log.unwritten.clear();
+            log.unwritten_marks.clear();
             log.marks.sync()
         })
     }
 
     /// Returns the state at this size, or `None` unless that is 0 or directly after a seal.
-    pub(super) fn mark(&self, size: u64) -> Result<Option<SealMark>, IndexError> {
+    pub(super) fn mark_at(&self, size: u64) -> Result<Option<SealMark>, IndexError> {
         if size == 0 {
             return Ok(Some(SealMark::START));
         }
-        if let Ok(at) = self.unwritten.binary_search_by_key(&size, |mark| mark.size) {
-            return Ok(self.unwritten.get(at).copied());
+        if let Ok(at) = self
+            .unwritten_marks
+            .binary_search_by_key(&size, |mark| mark.size)
+        {
+            return Ok(self.unwritten_marks.get(at).copied());
         }
 
         let mut low = 0;
@@ -402,12 +412,12 @@ impl LeafLog {
     }
 
     /// Computes the run of the entries between two marks.
-    pub(super) fn compute(
+    pub(super) fn compute_run(
         &mut self,
         (start, end): (&SealMark, &SealMark),
         mut sink: Option<&mut dyn RunSink>,
     ) -> Result<Run, IndexError> {
-        self.write(|log| log.leaves.flush().map(drop))?;
+        self.write_unless_failed(|log| log.leaves.flush().map(drop))?;
 
         let mut tree = Frontier::new();
         let mut sum = start.sum;
@@ -440,7 +450,11 @@ impl LeafLog {
         Ok(Run::new(entries, end.time, tree.size().0, tree.root()))
     }
 
-    fn write(&mut self, write: impl FnOnce(&mut Self) -> io::Result<()>) -> Result<(), IndexError> {
+    /// Runs `write`. After one failure, all later writes are refused.
+    fn write_unless_failed(
+        &mut self,
+        write: impl FnOnce(&mut Self) -> io::Result<()>,
+    ) -> Result<(), IndexError> {
         if self.failed {
             return Err(io::Error::other("an earlier write has failed").into());
         }
@@ -450,7 +464,7 @@ impl LeafLog {
         Ok(result?)
     }
 
-    fn group(&mut self, tenant: &str, by: By) -> Group {
+    fn cached_group(&mut self, tenant: &str, by: By) -> Group {
         if let Some(group) = self.groups.get(tenant).and_then(|groups| groups.get(&by)) {
             return *group;
         }

@@ -56,13 +56,13 @@ pub(super) fn sorted_with_guards(
 
     let count = range.end - range.start;
     if count <= memory {
-        sorted(blob, range)?
+        read_sorted(blob, range)?
             .into_iter()
             .try_for_each(&mut emit_with_guards)?;
     } else {
         let mut scratch = Buffered::new(storage.scratch()?);
         for part in split(range, memory) {
-            for leaf in sorted(blob, part)? {
+            for leaf in read_sorted(blob, part)? {
                 scratch.append(&leaf.to_bytes())?;
             }
         }
@@ -75,7 +75,7 @@ pub(super) fn sorted_with_guards(
     Ok(())
 }
 
-fn sorted(blob: &dyn Blob, range: Range<u64>) -> io::Result<Vec<Leaf>> {
+fn read_sorted(blob: &dyn Blob, range: Range<u64>) -> io::Result<Vec<Leaf>> {
     let mut leaves = read_leaves(blob, range)?;
     leaves.sort_unstable();
     Ok(leaves)
@@ -92,7 +92,7 @@ fn merge(
     let step = (memory / count.div_ceil(memory)).clamp(1, READ_LEAVES);
     let cursor = |unread| Cursor {
         unread,
-        read: Vec::new().into_iter(),
+        buffered: Vec::new().into_iter(),
     };
     let mut cursors: Vec<Cursor> = split(0..count, memory).map(cursor).collect();
 
@@ -121,20 +121,22 @@ fn merge(
 /// The position in one sorted part.
 struct Cursor {
     unread: Range<u64>,
-    read: std::vec::IntoIter<Leaf>,
+    buffered: std::vec::IntoIter<Leaf>,
 }
 
 impl Cursor {
+    /// Returns the part's next leaf, reading `step` leaves at a time.
     fn next(&mut self, blob: &dyn Blob, step: u64) -> io::Result<Option<Leaf>> {
-        if self.read.len() == 0 {
+        if self.buffered.len() == 0 {
             let end = self.unread.end.min(self.unread.start + step);
-            self.read = read_leaves(blob, self.unread.start..end)?.into_iter();
+            self.buffered = read_leaves(blob, self.unread.start..end)?.into_iter();
             self.unread.start = end;
         }
-        Ok(self.read.next())
+        Ok(self.buffered.next())
     }
 }
 
+/// Splits a range into consecutive parts of at most `step` positions.
 fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
     let parts = range.end.saturating_sub(range.start).div_ceil(step);
     (0..parts).map(move |part| {

@@ -23,6 +23,7 @@ const NODE_LEN: u64 = 32;
 
 pub(super) const FILE_PREFIX: &str = "run-";
 
+/// Returns the names of a run's file of leaves and of its file of nodes.
 pub(super) fn file_names(from: Seq, to: Seq) -> [String; 2] {
     ["leaves", "nodes"].map(|part| format!("{FILE_PREFIX}{from}-{to}.{part}"))
 }
@@ -105,7 +106,7 @@ impl StoredRun {
     }
 
     /// Returns the number of leaves before the first for which `is_before` is false.
-    fn position(&self, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
+    fn partition_point(&self, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
         let mut low = 0;
         let mut high = self.run.leaves;
         while low < high {
@@ -122,15 +123,15 @@ impl StoredRun {
         Ok(low)
     }
 
-    /// Returns the positions of the leaves within the bounds.
+    /// Returns the positions of the first leaf within the bounds and of the first one after them.
     fn find(&self, bounds: &RangeInclusive<Leaf>) -> io::Result<(u64, u64)> {
-        let first = self.position(|leaf| leaf < bounds.start())?;
-        let after = self.position(|leaf| leaf <= bounds.end())?;
+        let first = self.partition_point(|leaf| leaf < bounds.start())?;
+        let after = self.partition_point(|leaf| leaf <= bounds.end())?;
         Ok((first, after.max(first)))
     }
 
     /// Proves the leaves from `first` up to `after`, and checks the proof.
-    fn slice(
+    fn prove_slice(
         &self,
         (first, after): (u64, u64),
         bounds: &RangeInclusive<Leaf>,
@@ -191,7 +192,7 @@ impl Nodes for StoredRun {
     }
 }
 
-/// Returns the number of complete nodes in a tree of this many blocks.
+/// Returns the number of complete nodes in a tree of this many blocks (nodes of [`STORED_LEVEL`]).
 fn nodes_of_blocks(blocks: u64) -> u64 {
     2 * blocks - u64::from(blocks.count_ones())
 }
@@ -221,7 +222,7 @@ impl Cover {
             let (first, after) = stored.find(&bounds)?;
             if first == after {
                 // Access may be granted on "no entry", so a damaged file must not fake it.
-                stored.slice((first, after), &bounds)?;
+                stored.prove_slice((first, after), &bounds)?;
             } else {
                 // The group's first leaf is its guard.
                 let leaves = read_leaves(&*stored.leaves, first + 1..first + 2)?;
@@ -276,7 +277,7 @@ impl Cover {
         let prove = |(record, stored): &(Seq, Arc<StoredRun>)| {
             let slices = bounds
                 .iter()
-                .map(|bounds| stored.slice(stored.find(bounds)?, bounds));
+                .map(|bounds| stored.prove_slice(stored.find(bounds)?, bounds));
             Ok(RunProof::new(
                 *record,
                 slices.collect::<Result<_, IndexError>>()?,

@@ -61,15 +61,16 @@ pub(super) struct OutsideEvidence {
     has_witnesses: bool,
     recent: VecDeque<RecentSeal>,
     /// The number of entries up to the last one that witnesses must cover.
-    substantive: TreeSize,
+    to_witness: TreeSize,
     /// The same, at the newest checkpoint.
-    needed: TreeSize,
+    sealed_to_witness: TreeSize,
     /// See [`Replay::allow_unwitnessed`].
     tail_ms: Option<u64>,
+    /// The time of the genesis.
     founded: Option<Micros>,
     clock: ClockCheck,
     /// The oldest seal that nobody outside has seen so far.
-    unseen: Option<Dated>,
+    oldest_unseen_seal: Option<Dated>,
     /// See [`Replay::ignore_clock`].
     ignores_clock: bool,
 }
@@ -90,16 +91,16 @@ impl OutsideEvidence {
     }
 
     /// Notes that witnesses must cover the first `size` entries, once they are sealed.
-    pub(super) fn require(&mut self, size: TreeSize) {
-        self.substantive = size;
+    pub(super) fn require_witnessing(&mut self, size: TreeSize) {
+        self.to_witness = size;
     }
 
     /// Notes a checkpoint at the current size.
     pub(super) fn record_sealed(&mut self) {
-        self.needed = self.substantive;
+        self.sealed_to_witness = self.to_witness;
     }
 
-    fn recent_at(&self, size: TreeSize) -> Option<&RecentSeal> {
+    fn recent_seal_at(&self, size: TreeSize) -> Option<&RecentSeal> {
         let at = self.recent.binary_search_by_key(&size, |seal| seal.size);
         self.recent.get(at.ok()?)
     }
@@ -111,12 +112,12 @@ impl OutsideEvidence {
             self.clock.compare(policy, &self.seen, last);
         }
 
-        if let Some(unseen) = self.unseen
+        if let Some(unseen) = self.oldest_unseen_seal
             && self.clock.measure(policy, &self.seen, unseen)
         {
             let next = self.recent.partition_point(|seal| seal.size <= size);
             let next = self.recent.get(next);
-            self.unseen = next.and_then(|seal| Some((seal.size.last()?, seal.time)));
+            self.oldest_unseen_seal = next.and_then(|seal| Some((seal.size.last()?, seal.time)));
         }
 
         self.seen.compact();
@@ -124,7 +125,7 @@ impl OutsideEvidence {
 }
 
 /// Whether a record of this tenant may be about the ledger itself.
-pub(super) fn is_internal(tenant: &str) -> bool {
+pub(super) fn is_system_tenant(tenant: &str) -> bool {
     tenant == reserved::TENANT || tenant == CLUSTER_TENANT
 }
 
@@ -218,7 +219,7 @@ impl Replay<'_> {
             .pop_front_if(|known| known.tree.size == size)
         {
             let root = self.tree.root();
-            self.compared |= size > GENESIS_SIZE;
+            self.has_compared_known_root |= size > GENESIS_SIZE;
             if known.tree.root != root {
                 let finding = rewritten(&known.source, size, known.tree.root, root);
                 self.findings.push(finding);
@@ -243,17 +244,19 @@ impl Replay<'_> {
         }
     }
 
-    /// Takes an entry that may be the log's own or a reserved record.
-    pub(super) fn observe_outside(&mut self, entry: &Entry) {
+    /// Updates the outside evidence with an entry that may be the log's own or a reserved record.
+    pub(super) fn update_outside_evidence(&mut self, entry: &Entry) {
         let size = self.tree.size();
         let outside = &mut self.outside;
         outside.silences.push(entry);
         outside.founded.get_or_insert(entry.time);
         if !is_housekeeping(entry) {
-            outside.require(size);
+            outside.require_witnessing(size);
         }
         if let Body::Seal(_) = entry.body {
-            outside.unseen.get_or_insert((entry.seq, entry.time));
+            outside
+                .oldest_unseen_seal
+                .get_or_insert((entry.seq, entry.time));
         }
 
         if !outside.has_witnesses {
@@ -269,7 +272,7 @@ impl Replay<'_> {
         } else if let Some(head) = self.stored_head(entry) {
             let clock = &mut self.outside.clock;
             clock.push_stored(self.policy, (entry.seq, entry.time), &head);
-            self.compare_stored(entry.seq, &head);
+            self.compare_stored_head(entry.seq, &head);
         }
     }
 
@@ -284,7 +287,7 @@ impl Replay<'_> {
 
     /// Applies the policy's `witnessed` line, and makes the report.
     pub(super) fn finish_outside(&mut self) -> OutsideReport {
-        let needed = self.outside.needed;
+        let needed = self.outside.sealed_to_witness;
         let seen = &self.outside.seen;
         let mut report = seen.report(self.policy, needed);
         let sealed = self.sealed();
@@ -329,27 +332,30 @@ impl Replay<'_> {
         report
     }
 
+    /// Whether [`Replay::allow_unwitnessed`] excuses the entries after the first `witnessed`.
     fn is_tail_allowed(&self, witnessed: TreeSize) -> bool {
         let (Some(tail_ms), Some((newest, _))) = (self.outside.tail_ms, &self.newest) else {
             return false;
         };
-        let seal = self.outside.recent_at(witnessed);
+        let seal = self.outside.recent_seal_at(witnessed);
         seal.is_some_and(|seal| newest.sealed <= seal.time.plus_millis(tail_ms))
     }
 
+    /// Returns the head that the entry stores, if it is one of this log.
     fn stored_head(&self, entry: &Entry) -> Option<VerifiedHead> {
         let stored = clock::stored_head(entry, self.policy)?;
         (self.log.as_ref()?.origin == stored.head.origin).then_some(stored)
     }
 
-    fn compare_stored(&mut self, seq: Seq, stored: &VerifiedHead) {
+    fn compare_stored_head(&mut self, seq: Seq, stored: &VerifiedHead) {
         let Head { size, root, .. } = stored.head;
-        match self.outside.recent_at(size).map(|seal| seal.root) {
+        match self.outside.recent_seal_at(size).map(|seal| seal.root) {
             Some(found) if found == root => self.add_cosignatures(stored),
             Some(found) => {
                 let source = format!("the witnessed head in entry {seq}");
                 self.findings.push(rewritten(&source, size, root, found));
             }
+            // No recent seal has this size, so there is no root to compare with.
             None => (),
         }
     }
@@ -358,7 +364,7 @@ impl Replay<'_> {
         let outside = &mut self.outside;
         let size = verified.head.size;
         outside.seen.add_head(size, &verified.cosignatures);
-        let time = outside.recent_at(size).map(|seal| seal.time);
+        let time = outside.recent_seal_at(size).map(|seal| seal.time);
         outside.check_clock(self.policy, size, time);
     }
 }

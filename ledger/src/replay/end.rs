@@ -48,7 +48,7 @@ impl Replay<'_> {
     /// Checks a checkpoint that covers more entries than were replayed, which proves that entries
     /// are missing. Call this after the last entry.
     pub fn push_beyond(&mut self, place: &str, note: &[u8]) {
-        let checked = self.check(place, note);
+        let checked = self.check_signatures(place, note);
         self.checkpoints += 1;
 
         if self.stopped.is_some() {
@@ -78,12 +78,12 @@ impl Replay<'_> {
     pub fn finish_with_outside(mut self) -> (LedgerReport, OutsideReport) {
         self.require_majority();
         self.report_deferred();
-        let open = self.trust.take_unexcused();
-        self.findings.extend(open);
+        let unexcused = self.trust.take_unexcused();
+        self.findings.extend(unexcused);
         if self.stopped.is_none() {
             self.check_rollback();
             self.check_age();
-            self.check_stored();
+            self.check_missing_checkpoints();
         }
 
         if self.size() == TreeSize(0) && self.stopped.is_none() {
@@ -184,7 +184,7 @@ impl Replay<'_> {
     /// Checks that every seal has a stored checkpoint, because the log stores each checkpoint
     /// before it seals again. Only the last seal's, which may be in progress, and old, pruned ones
     /// may be missing.
-    fn check_stored(&mut self) {
+    fn check_missing_checkpoints(&mut self) {
         let last = self
             .log()
             .and_then(|log| log.last_seal)
@@ -218,20 +218,20 @@ impl Replay<'_> {
 
     fn tests(&self) -> Tests {
         Tests {
-            tamper_evident: self.tamper_evident(),
-            independently_verifiable: self.independently_verifiable(),
-            complete: self.complete(),
+            tamper_evident: self.judge_tamper_evident(),
+            independently_verifiable: self.judge_independently_verifiable(),
+            complete: self.judge_complete(),
         }
     }
 
     /// INV-10: defaults to "not proved". "Proved" requires a replay to the end of an accepted
     /// checkpoint, with no finding of tampering and none that prevented a check.
-    fn tamper_evident(&self) -> Judgement {
+    fn judge_tamper_evident(&self) -> Judgement {
         if let Some(judgement) = Judgement::of_most_severe(&self.findings) {
             return judgement;
         }
 
-        match self.accepted() {
+        match self.accepted_checkpoint() {
             None => Judgement::new(Verdict::NotProved, "the policy accepts no checkpoint"),
             Some((size, sealed)) => Judgement::new(
                 Verdict::Proved,
@@ -243,7 +243,7 @@ impl Replay<'_> {
         }
     }
 
-    fn independently_verifiable(&self) -> Judgement {
+    fn judge_independently_verifiable(&self) -> Judgement {
         let Some((_, report)) = &self.newest else {
             return Judgement::new(Verdict::NotProved, "there is no readable checkpoint");
         };
@@ -282,8 +282,8 @@ impl Replay<'_> {
         }
     }
 
-    fn complete(&self) -> Judgement {
-        let tamper_evident = self.tamper_evident();
+    fn judge_complete(&self) -> Judgement {
+        let tamper_evident = self.judge_tamper_evident();
         if tamper_evident.verdict != Verdict::Proved {
             return Judgement {
                 verdict: tamper_evident.verdict,
@@ -299,7 +299,7 @@ impl Replay<'_> {
             format!("every entry from 0 on was replayed, as of size {sealed}"),
             "this audit cannot tell whether the log has grown since".to_owned(),
         ];
-        if !self.compared {
+        if !self.has_compared_known_root {
             reasons.push(
                 "you supplied no earlier checkpoint or pin to compare with: an older copy \
                      of the entire ledger would look the same"
@@ -313,7 +313,8 @@ impl Replay<'_> {
         }
     }
 
-    fn accepted(&self) -> Option<(TreeSize, Micros)> {
+    /// Returns the newest checkpoint's size and time of sealing, if the policy accepts it.
+    fn accepted_checkpoint(&self) -> Option<(TreeSize, Micros)> {
         let (checkpoint, report) = self.newest.as_ref()?;
         let proved = report.judgement.verdict == Verdict::Proved;
         proved.then_some((checkpoint.size, checkpoint.sealed))

@@ -40,7 +40,7 @@ impl Replay<'_> {
     /// Like [`Replay::finish_hashes`], and also reports the outside evidence.
     pub fn finish_hashes_with_outside(mut self) -> (LedgerReport, OutsideReport) {
         self.report_deferred();
-        self.outside.require(self.size());
+        self.outside.require_witnessing(self.size());
         self.outside.record_sealed();
         let outside = self.finish_outside();
         self.check_rollback();
@@ -72,7 +72,7 @@ impl Replay<'_> {
                 "the hashes of {size} leaves give the root that was signed"
             ));
         }
-        if self.compared {
+        if self.has_compared_known_root {
             caveats.push("the tree was compared with a root that you knew before".to_owned());
         }
 
@@ -102,10 +102,11 @@ impl Replay<'_> {
         (report, outside)
     }
 
+    /// Judges the three tests from hashes alone. `problem` says why that cannot prove the entries.
     fn hash_tests(&self, root_matches: bool, problem: &str) -> Tests {
         let not_proved = || Judgement::new(Verdict::NotProved, problem);
         let missing = || Judgement::new(Verdict::NotProved, "no checkpoint could be read");
-        let vouched = self
+        let checkpoint_judgement = self
             .newest
             .as_ref()
             .map(|(_, report)| report.judgement.clone());
@@ -121,7 +122,7 @@ impl Replay<'_> {
                 };
                 Judgement::new(verdict, contradicted)
             },
-            independently_verifiable: vouched.unwrap_or_else(missing),
+            independently_verifiable: checkpoint_judgement.unwrap_or_else(missing),
             complete: not_proved(),
         }
     }

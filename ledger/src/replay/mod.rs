@@ -62,13 +62,15 @@ pub struct Replay<'p> {
     known_roots: VecDeque<KnownRoot>,
     /// The largest known root, whether reached or not.
     known_newest: Option<KnownRoot>,
+    /// Evidence from outside the operator: witnesses, time stamps and the auditor's own roots.
     outside: OutsideEvidence,
     /// Whether any known root beyond the genesis was reached and compared.
-    compared: bool,
+    has_compared_known_root: bool,
     /// The values that the checkpoint must match, if the last entry was a seal.
     seal: Option<SealFields>,
     /// A valid checkpoint that still lacks cosignatures from a majority of members.
     pending_majority: Option<PendingMajority>,
+    /// The largest checkpoint supplied so far, whether or not the policy accepts it.
     newest: Option<(Checkpoint, NoteReport)>,
     checkpoints: u64,
     seals: u64,
@@ -86,20 +88,20 @@ pub struct Replay<'p> {
     caveats: Vec<String>,
     /// The entry at which the audit stopped, if it did.
     stopped: Option<Seq>,
-    watcher: Option<Watcher<'p>>,
+    listener: Option<EntryListener<'p>>,
     extra_check: Option<ExtraCheck<'p>>,
 }
 
 /// A callback that receives the replayed entries.
-struct Watcher<'p> {
+struct EntryListener<'p> {
     callback: Box<dyn FnMut(&Entry) + 'p>,
-    lookups: bool,
-    writes: bool,
+    wants_lookups: bool,
+    wants_writes: bool,
 }
 
-impl fmt::Debug for Watcher<'_> {
+impl fmt::Debug for EntryListener<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Watcher")
+        f.write_str("EntryListener")
     }
 }
 
@@ -138,7 +140,7 @@ impl<'p> Replay<'p> {
             known_roots: VecDeque::new(),
             known_newest: None,
             outside: OutsideEvidence::new(!policy.witnesses().is_empty()),
-            compared: false,
+            has_compared_known_root: false,
             seal: None,
             pending_majority: None,
             newest: None,
@@ -152,7 +154,7 @@ impl<'p> Replay<'p> {
             findings: Vec::new(),
             caveats: Vec::new(),
             stopped: None,
-            watcher: None,
+            listener: None,
             extra_check: None,
         };
 
@@ -163,13 +165,13 @@ impl<'p> Replay<'p> {
         replay
     }
 
-    /// Passes each valid entry to `watcher`, for checks beyond the rules.
+    /// Passes each valid entry to `listener`, for checks beyond the rules.
     #[must_use]
-    pub fn watched(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
-        self.watcher = Some(Watcher {
-            callback: Box::new(watcher),
-            lookups: true,
-            writes: true,
+    pub fn watched(mut self, listener: impl FnMut(&Entry) + 'p) -> Self {
+        self.listener = Some(EntryListener {
+            callback: Box::new(listener),
+            wants_lookups: true,
+            wants_writes: true,
         });
         self
     }
@@ -182,22 +184,22 @@ impl<'p> Replay<'p> {
     /// Like [`Replay::watched`], but skips most lookups, which make up most of a ledger and are
     /// costly to pass on.
     #[must_use]
-    pub fn watched_but_lookups(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
-        self.watcher = Some(Watcher {
-            callback: Box::new(watcher),
-            lookups: false,
-            writes: true,
+    pub fn watched_but_lookups(mut self, listener: impl FnMut(&Entry) + 'p) -> Self {
+        self.listener = Some(EntryListener {
+            callback: Box::new(listener),
+            wants_lookups: false,
+            wants_writes: true,
         });
         self
     }
 
     /// Like [`Replay::watched_but_lookups`], but also skips most cache writes.
     #[must_use]
-    pub fn watched_but_lookups_and_writes(mut self, watcher: impl FnMut(&Entry) + 'p) -> Self {
-        self.watcher = Some(Watcher {
-            callback: Box::new(watcher),
-            lookups: false,
-            writes: false,
+    pub fn watched_but_lookups_and_writes(mut self, listener: impl FnMut(&Entry) + 'p) -> Self {
+        self.listener = Some(EntryListener {
+            callback: Box::new(listener),
+            wants_lookups: false,
+            wants_writes: false,
         });
         self
     }
@@ -209,7 +211,7 @@ impl<'p> Replay<'p> {
             return;
         }
 
-        let checked = self.check(place, note);
+        let checked = self.check_signatures(place, note);
         if checked.accepted
             && let Some(checkpoint) = checked.checkpoint
         {
@@ -348,7 +350,7 @@ impl<'p> Replay<'p> {
 
     /// Checks a stored checkpoint. Call this when [`Replay::size`] equals the checkpoint's size.
     pub fn push_checkpoint(&mut self, place: &str, note: &[u8]) {
-        let checked = self.check(place, note);
+        let checked = self.check_signatures(place, note);
         self.checkpoints += 1;
         let Some(checkpoint) = &checked.checkpoint else {
             return;
@@ -357,7 +359,7 @@ impl<'p> Replay<'p> {
         self.missing_checkpoints
             .retain(|(size, _)| *size != checkpoint.size);
         if self.matches_ledger(place, checkpoint) && checked.accepted {
-            self.count_members(place, note, checkpoint);
+            self.start_majority_check(place, note, checkpoint);
             self.learn_members(&checked);
             self.learn_keys(checkpoint);
             self.observe_cosignatures(note);
@@ -400,43 +402,53 @@ impl<'p> Replay<'p> {
         Ok(read)
     }
 
-    /// Updates the audit's own state after an entry was applied, and notifies the watcher.
+    /// Updates the audit's own state after an entry was applied, and notifies the listener.
     fn observe(&mut self, read: &HashedEntry) {
         self.seal = None;
-        let is_watched = match &read.parsed {
-            Parsed::Lookup(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.lookups),
-            Parsed::Write(_) => self.watcher.as_ref().is_some_and(|watcher| watcher.writes),
+        let is_wanted = match &read.parsed {
+            Parsed::Lookup(_) => self
+                .listener
+                .as_ref()
+                .is_some_and(|listener| listener.wants_lookups),
+            Parsed::Write(_) => self
+                .listener
+                .as_ref()
+                .is_some_and(|listener| listener.wants_writes),
             Parsed::Record(_) => true,
             Parsed::Other(other) => {
-                self.observe_entry(&other.entry);
+                self.observe_log_entry(&other.entry);
                 true
             }
         };
 
         match &read.parsed {
-            Parsed::Other(other) => self.observe_outside(&other.entry),
-            Parsed::Record(record) if anchoring::is_internal(&record.envelope.caller.tenant) => {
-                self.observe_outside(&record.to_entry());
+            Parsed::Other(other) => self.update_outside_evidence(&other.entry),
+            Parsed::Record(record)
+                if anchoring::is_system_tenant(&record.envelope.caller.tenant) =>
+            {
+                self.update_outside_evidence(&record.to_entry());
             }
-            _ => self.outside.require(self.size()),
+            // A tenant's lookup, write or record is never housekeeping and stores no head.
+            _ => self.outside.require_witnessing(self.size()),
         }
 
         if !self.known_roots.is_empty() {
             self.check_known_roots();
         }
-        if is_watched && let Some(watcher) = &mut self.watcher {
-            (watcher.callback)(&read.entry());
+        if is_wanted && let Some(listener) = &mut self.listener {
+            (listener.callback)(&read.entry());
         }
     }
 
-    fn observe_entry(&mut self, entry: &Entry) {
+    /// Follows the log's entries about itself: genesis, seals, members, keys and parameters.
+    fn observe_log_entry(&mut self, entry: &Entry) {
         match &entry.body {
             Body::Genesis(genesis) => self.check_genesis(genesis),
             Body::Seal(seal) => {
                 self.require_majority();
                 self.observe_seal(entry, seal.keyset);
             }
-            Body::Member(_) => self.retry_members(),
+            Body::Member(_) => self.recount_majority(),
             Body::Keys(change) => self.observe_rotation(change),
             Body::Params(change) => {
                 let after_ms = change.params.thin_minute_after_ms;
@@ -524,7 +536,7 @@ impl<'p> Replay<'p> {
         }
     }
 
-    /// Compares each signed line of the checkpoint with the replayed state.
+    /// Compares each signed line of the checkpoint with the replayed state, and reports mismatches.
     fn matches_ledger(&mut self, place: &str, checkpoint: &Checkpoint) -> bool {
         let size = self.size();
         let seal = match &self.seal {
@@ -571,7 +583,7 @@ impl<'p> Replay<'p> {
     /// Requires cosignatures from a majority of the ledger's members. Membership can change between
     /// the checkpoint and the next seal, and only the Raft log shows which set the nodes counted,
     /// so any set from that interval is accepted.
-    fn count_members(&mut self, place: &str, note: &[u8], checkpoint: &Checkpoint) {
+    fn start_majority_check(&mut self, place: &str, note: &[u8], checkpoint: &Checkpoint) {
         let keys = self
             .policy()
             .keysets()
@@ -587,10 +599,11 @@ impl<'p> Replay<'p> {
             keys,
             place: place.to_owned(),
         });
-        self.retry_members();
+        self.recount_majority();
     }
 
-    fn retry_members(&mut self) {
+    /// Counts the pending checkpoint's cosignatures against the current members.
+    fn recount_majority(&mut self) {
         let cosigners = self.cosigners();
         if cosigners.is_empty() {
             return;
@@ -609,6 +622,7 @@ impl<'p> Replay<'p> {
             Ok(verified) if verified.vouched.len() >= majority(cosigners.len()) => {
                 self.pending_majority = None;
             }
+            // Too few so far, but the membership may still change before the next seal.
             Ok(_) => (),
             Err(error) => {
                 let code = "signature-bad";
@@ -637,7 +651,7 @@ impl<'p> Replay<'p> {
             place, checkpoint, ..
         }) = self.pending_majority.take()
         {
-            if let Some(finding) = self.trust.take_open(&place) {
+            if let Some(finding) = self.trust.take_unmet_quorum(&place) {
                 self.findings.push(finding);
                 return;
             }

@@ -31,7 +31,7 @@ impl<'p> Replay<'p> {
             saved.raw(&node.0);
         }
 
-        for policy in self.trust.followed() {
+        for policy in self.trust.followed_policies() {
             saved.text(&policy.map(Policy::to_text).unwrap_or_default());
         }
         Some(saved.finish())
@@ -97,6 +97,7 @@ fn read_tree(saved: &mut Reader<'_>, size: TreeSize) -> Option<Frontier> {
     Frontier::from_nodes(size, nodes.collect::<Option<_>>()?).ok()
 }
 
+/// Reads a saved policy. An empty text means that it does not differ from the original.
 fn read_policy(saved: &mut Reader<'_>) -> Result<Option<Policy>, ()> {
     match saved.text().map_err(drop)?.as_str() {
         "" => Ok(None),

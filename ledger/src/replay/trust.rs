@@ -25,7 +25,7 @@ pub(super) struct Trust {
     /// The policy with the current members, once they differ from the original ones.
     updated: Option<Policy>,
     /// Unmet quorums of checkpoints that no accepted one covers yet.
-    open: Vec<Finding>,
+    unmet_quorums: Vec<Finding>,
     /// The number of checkpoints signed by other members and covered by an accepted checkpoint.
     excused: usize,
     /// The original policy with the current key sets, once they differ.
@@ -45,7 +45,7 @@ impl Trust {
         Self {
             members: original.members(),
             updated: None,
-            open: Vec::new(),
+            unmet_quorums: Vec::new(),
             excused: 0,
             rotated: None,
             next_keys: None,
@@ -57,11 +57,11 @@ impl Trust {
 
     /// Returns the policy with the current keys, and with the current members too, where they differ
     /// from the original.
-    pub(super) fn followed(&self) -> [Option<&Policy>; 2] {
+    pub(super) fn followed_policies(&self) -> [Option<&Policy>; 2] {
         [self.rotated.as_ref(), self.updated.as_ref()]
     }
 
-    /// Continues from the result of [`Trust::followed`].
+    /// Continues from the result of [`Trust::followed_policies`].
     pub(super) fn restore(&mut self, [rotated, updated]: [Option<Policy>; 2]) {
         if let Some(updated) = &updated {
             self.members = updated.members();
@@ -72,7 +72,7 @@ impl Trust {
 
     /// Whether no checkpoint waits for a later one.
     pub(super) fn is_settled(&self) -> bool {
-        self.open.is_empty() && self.deferred.is_empty()
+        self.unmet_quorums.is_empty() && self.deferred.is_empty()
     }
 
     /// Notes a seal that ends at this size.
@@ -81,9 +81,9 @@ impl Trust {
     }
 
     /// Adopts the members under a checkpoint that was accepted and matches the ledger.
-    fn update(&mut self, original: &Policy, members: Vec<CosignerPublic>) {
-        self.excused += self.open.len();
-        self.open.clear();
+    fn adopt_members(&mut self, original: &Policy, members: Vec<CosignerPublic>) {
+        self.excused += self.unmet_quorums.len();
+        self.unmet_quorums.clear();
 
         if self.members.as_ref().is_some_and(|known| *known != members) {
             let original = self.rotated.as_ref().unwrap_or(original);
@@ -96,14 +96,17 @@ impl Trust {
 
     /// Removes and returns the pending finding for a checkpoint that the ledger's members did not
     /// sign either.
-    pub(super) fn take_open(&mut self, place: &str) -> Option<Finding> {
-        let at = self.open.iter().position(|finding| finding.place == place);
-        at.map(|at| self.open.remove(at))
+    pub(super) fn take_unmet_quorum(&mut self, place: &str) -> Option<Finding> {
+        let at = self
+            .unmet_quorums
+            .iter()
+            .position(|finding| finding.place == place);
+        at.map(|at| self.unmet_quorums.remove(at))
     }
 
     /// Returns the findings that were never excused.
     pub(super) fn take_unexcused(&mut self) -> Vec<Finding> {
-        core::mem::take(&mut self.open)
+        core::mem::take(&mut self.unmet_quorums)
     }
 
     pub(super) fn caveats(&self) -> Vec<String> {
@@ -157,7 +160,7 @@ impl Replay<'_> {
     /// Reports the saved checkpoints whose keys no rotation introduced.
     pub(super) fn report_deferred(&mut self) {
         for (place, note) in std::mem::take(&mut self.trust.deferred) {
-            self.check(&place, &note);
+            self.check_signatures(&place, &note);
         }
     }
 
@@ -197,7 +200,7 @@ impl Replay<'_> {
     /// Checks a note against the updated policy, then against the original. A note that lacks only
     /// the quorum is accepted provisionally, until it is known whether a later one covers it. Its
     /// report still describes the note by itself.
-    pub(super) fn check(&mut self, place: &str, note: &[u8]) -> CheckedNote {
+    pub(super) fn check_signatures(&mut self, place: &str, note: &[u8]) -> CheckedNote {
         let mut found = Vec::new();
         let mut checked = check_note(place.to_owned(), note, self.policy(), &mut found);
 
@@ -210,7 +213,7 @@ impl Replay<'_> {
         }
 
         if self.trust.members.is_some() && lacks_only_quorum(&found) {
-            self.trust.open.append(&mut found);
+            self.trust.unmet_quorums.append(&mut found);
             checked.accepted = true;
         }
         self.findings.append(&mut found);
@@ -221,7 +224,7 @@ impl Replay<'_> {
     pub(super) fn learn_members(&mut self, checked: &CheckedNote) {
         if checked.report.judgement.verdict == Verdict::Proved {
             let members = self.cosigners();
-            self.trust.update(self.policy, members);
+            self.trust.adopt_members(self.policy, members);
         }
     }
 }

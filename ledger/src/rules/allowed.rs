@@ -384,6 +384,7 @@ pub(super) fn check_genesis(genesis: &Genesis) -> Result<KeySet, String> {
         .map_err(|error| error.to_string())
 }
 
+/// Returns the problem with the genesis's reference to a former ledger, if it has one.
 fn former_problem(genesis: &Genesis) -> Option<String> {
     let former = genesis.former.as_ref()?;
     if former.origin == genesis.origin {
@@ -465,12 +466,14 @@ fn refuse_successor<V: StateView>(
                 successor: Subject::Fingerprint(next),
                 ..
             }) => current = next,
+            // The chain ends here, without a cycle.
             _ => return Ok(None),
         }
     }
     Ok(Some(Refusal::SuccessorChainTooLong { successor: named }))
 }
 
+/// Validates a key rotation. Returns `false` if these keys are already in force or pending.
 fn judge_keys(log: &LogState, change: &KeysChange) -> Result<bool, ChangeError> {
     if let Some(problem) = text_problem(&change.reason, REASON_LEN_MAX) {
         return Err(ChangeError::Reason(problem));
@@ -488,6 +491,7 @@ fn judge_keys(log: &LogState, change: &KeysChange) -> Result<bool, ChangeError> 
     }
 }
 
+/// Validates a new member. Returns `false` if it has already joined.
 fn judge_join(log: &LogState, member: &Member) -> Result<bool, ChangeError> {
     if log.members.contains(member) {
         return Ok(false);
@@ -509,6 +513,7 @@ fn judge_join(log: &LogState, member: &Member) -> Result<bool, ChangeError> {
     Ok(true)
 }
 
+/// Validates a member's removal. Returns `false` if the node is not a member.
 fn judge_leave(log: &LogState, node: NodeId) -> Result<bool, ChangeError> {
     match log.members.as_slice() {
         [only] if only.node == node => Err(ChangeError::LastMember(node)),

@@ -73,7 +73,7 @@ impl RequestKey<'_> {
 
         let within = Prefix::requests(self.tenant);
         let mut after = None;
-        let mut own = Some(self.key());
+        let mut new_key = Some(self.key());
         for _ in 0..DedupFloor::EVICT_MAX {
             if floor.count <= log.params.dedup_window {
                 break;
@@ -81,12 +81,16 @@ impl RequestKey<'_> {
 
             // The view does not contain this request yet, so compare it separately.
             let stored = view.next(&within, after.as_ref())?.map(|(key, _)| key);
-            let own_first = match (&stored, &own) {
-                (Some(stored), Some(own)) => own.to_bytes() < stored.to_bytes(),
+            let is_new_smallest = match (&stored, &new_key) {
+                (Some(stored), Some(new_key)) => new_key.to_bytes() < stored.to_bytes(),
                 (None, Some(_)) => true,
                 (_, None) => false,
             };
-            let Some(smallest) = (if own_first { own.take() } else { stored }) else {
+            let Some(smallest) = (if is_new_smallest {
+                new_key.take()
+            } else {
+                stored
+            }) else {
                 break;
             };
 
@@ -95,7 +99,7 @@ impl RequestKey<'_> {
             }
             floor.count = floor.count.saturating_sub(1);
             changes.delete(smallest.clone());
-            if !own_first {
+            if !is_new_smallest {
                 after = Some(smallest);
             }
         }

@@ -27,7 +27,7 @@ pub(super) struct Overlay<'a, V> {
     has_erasure: bool,
     /// The last tenant and model that were looked up, and the model's supersession. Most lookups in
     /// a command are for one model.
-    model: RefCell<Option<ModelLookup>>,
+    last_model_lookup: RefCell<Option<ModelLookup>>,
     /// The changes of each tenant's register, in ledger order.
     register_changes: BTreeMap<String, Vec<Change>>,
 }
@@ -47,7 +47,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
             overridden_until: RefCell::default(),
             deleted_until: RefCell::default(),
             has_erasure: false,
-            model: RefCell::default(),
+            last_model_lookup: RefCell::default(),
             register_changes: BTreeMap::new(),
         }
     }
@@ -60,7 +60,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
         self.changes.merge(changes);
     }
 
-    pub(super) fn edit(&mut self, mut edits: Edits) {
+    pub(super) fn apply_edits(&mut self, mut edits: Edits) {
         self.changes.add_hold_fact(edits.hold_fact.take());
         for (key, record) in edits {
             let bytes = key.to_bytes();
@@ -72,7 +72,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
     /// Updates everything that is derived from the changes.
     fn update_derived(&mut self, bytes: &[u8], key: &Key, record: Option<&Record>) {
         if matches!(key, Key::ModelSuperseded { .. }) {
-            self.model.take();
+            self.last_model_lookup.take();
         }
         self.has_erasure |= matches!(key, Key::Erased { .. });
 
@@ -130,6 +130,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
             .borrow()
             .get(within.as_bytes())
             .cloned();
+        // The scan starts after the later of the two keys.
         let mut cursor = match (after, overridden) {
             (Some(after), Some(overridden)) if after.to_bytes() > overridden.to_bytes() => {
                 Some(after.clone())
@@ -217,7 +218,7 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         tenant: &str,
         model: &Model,
     ) -> Result<Option<ModelSuperseded>, ViewError> {
-        if let Some(cached) = &*self.model.borrow()
+        if let Some(cached) = &*self.last_model_lookup.borrow()
             && cached.tenant == tenant
             && cached.model == *model
         {
@@ -225,7 +226,7 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         }
 
         let superseded = model_superseded_by_key(self, tenant, model)?;
-        self.model.replace(Some(ModelLookup {
+        self.last_model_lookup.replace(Some(ModelLookup {
             tenant: tenant.to_owned(),
             model: model.clone(),
             superseded: superseded.clone(),

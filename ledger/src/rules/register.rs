@@ -94,6 +94,7 @@ fn has_a_key_or_person(record: &Object) -> bool {
     fields.any(|name| record.get(name).is_some())
 }
 
+/// Checks a record that changes the register.
 fn check_change(register: &Register, add: &RecordAdd) -> Result<(), Breach> {
     let invalid = |field, problem: String| refuse(field, problem, USE_THE_COMMAND);
     if add.schema != tenant::SCHEMA {
@@ -133,6 +134,7 @@ fn check_change(register: &Register, add: &RecordAdd) -> Result<(), Breach> {
     }
 }
 
+/// Checks a record that names a key or a person.
 fn check_record(register: &Register, record: &Object) -> Result<(), Breach> {
     let key = record.get(KEY_FIELD);
     let field = "record.candor_key";
@@ -181,6 +183,7 @@ fn check_cached_person(
     check_key(register, "media_type", id)
 }
 
+/// Checks that `id` names a usable key. `None`, for an entry that names no key, always fails.
 fn check_key(register: &Register, field: &'static str, id: Option<&str>) -> Result<(), Breach> {
     let problem = match id.filter(|id| tenant::is_key_id(id)) {
         Some(id) if register.is_usable(id) => return Ok(()),

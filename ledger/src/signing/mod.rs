@@ -153,9 +153,9 @@ impl SigningKeys {
         let [a, b, c] = &self.secrets;
         let [first, second, third] = self.key_set.keys();
         Ok([
-            log_line(first, a.as_ref(), text, fill)?,
-            log_line(second, b.as_ref(), text, fill)?,
-            log_line(third, c.as_ref(), text, fill)?,
+            sign_log_line(first, a.as_ref(), text, fill)?,
+            sign_log_line(second, b.as_ref(), text, fill)?,
+            sign_log_line(third, c.as_ref(), text, fill)?,
         ])
     }
 
@@ -241,6 +241,7 @@ impl CosignerKey {
         let text = checkpoint.text();
         let message = cosigned_message(&text, time_unix_s);
         let algorithm = Algorithm::Ed25519;
+        // Ed25519 takes no randomness, so `fill` does nothing.
         let signature = self
             .secret
             .sign(message.as_bytes(), &mut |_| {})
@@ -316,6 +317,7 @@ impl AttestKey {
         }
 
         let algorithm = Algorithm::Ed25519;
+        // Ed25519 takes no randomness, so `fill` does nothing.
         let signature = self
             .secret
             .sign(statement.as_bytes(), &mut |_| {})
@@ -388,7 +390,7 @@ fn not_ours(checkpoint: &Checkpoint) -> SignError {
     }
 }
 
-fn log_line(
+fn sign_log_line(
     key: &VerifierKey,
     secret: &dyn Signer,
     text: &[u8],

@@ -133,6 +133,7 @@ impl NamedKey {
         let public = public_ed25519(secret.as_ref())?;
         let verifier = match header {
             HEAD_KEY => VerifierKey::for_heads(name, &public)?,
+            // The only other header is `WITNESS_KEY`.
             _ => VerifierKey::for_cosigner(name, &public)?,
         };
 
@@ -158,6 +159,7 @@ impl NamedKey {
     }
 
     fn sign(&self, message: &str) -> Result<Vec<u8>, SignError> {
+        // Ed25519 takes no randomness, so `fill` does nothing.
         let signature = self.secret.sign(message.as_bytes(), &mut |_| {});
         signature.ok_or(SignError::Exhausted(Algorithm::Ed25519))
     }

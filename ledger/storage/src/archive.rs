@@ -48,7 +48,7 @@ impl Archive {
 
     /// Reads a range, or as much of it as the object has. Returns `None` if there is no such object.
     pub async fn read(&self, name: &str, range: Range<u64>) -> anyhow::Result<Option<Bytes>> {
-        let store = self.store().await?;
+        let store = self.open_store().await?;
         let path = Path::from(name);
         let start = range.start;
         match store.get_range(&path, range).await {
@@ -66,7 +66,7 @@ impl Archive {
 
     /// Creates an object atomically. Does nothing if the name is taken.
     pub async fn create(&self, name: &str, bytes: Bytes) -> anyhow::Result<()> {
-        let store = self.store().await?;
+        let store = self.open_store().await?;
         let path = Path::from(name);
         match store
             .put_opts(&path, bytes.into(), PutMode::Create.into())
@@ -108,7 +108,7 @@ impl Archive {
         }
     }
 
-    async fn store(&self) -> anyhow::Result<Arc<dyn ObjectStore>> {
+    async fn open_store(&self) -> anyhow::Result<Arc<dyn ObjectStore>> {
         match &self.0 {
             Location::Directory(directory) => {
                 // Opening resolves the path, which blocks on a hung network mount.

@@ -145,6 +145,7 @@ impl Bucket {
     /// because a bucket that never had versioning need not permit the request.
     pub(crate) async fn has_known_version(&self, name: &str) -> bool {
         let versions = self.list_versions(name).await.unwrap_or_default();
+        // The ID `null` marks an object that was stored without versioning.
         versions
             .iter()
             .any(|version| version.name == name && version.id != "null")
@@ -154,13 +155,13 @@ impl Bucket {
     ///
     /// The current version goes last, so that an object that is not entirely gone is still listed.
     pub(crate) async fn remove_versions(&self, name: &str) -> anyhow::Result<Option<String>> {
-        let path = Path::parse(self.key(name))?;
+        let path = Path::parse(self.object_key(name))?;
         let versions = self.list_versions(name).await?;
         for version in versions.iter().filter(|version| version.name == name) {
             let query = [("versionId", version.id.as_str())];
             let (status, body) = self.request(&Method::DELETE, &path, &query).await?;
             if !status.is_success() {
-                let ErrorBody { code } = parse(status, &body)?;
+                let ErrorBody { code } = parse_xml(status, &body)?;
                 return Ok(Some(format!(
                     "the bucket refuses to delete its version ({code}): it is under Object Lock, \
                      or the permission `s3:DeleteObjectVersion` is missing"
@@ -172,8 +173,8 @@ impl Bucket {
 
     /// Lists the versions of the objects whose names begin with `start`, and have no later `/`.
     async fn list_versions(&self, start: &str) -> anyhow::Result<Vec<Version>> {
-        let prefix = self.key("");
-        let start = self.key(start);
+        let prefix = self.object_key("");
+        let start = self.object_key(start);
         let mut versions = Vec::new();
         let mut markers = Vec::new();
         loop {
@@ -230,7 +231,7 @@ impl Bucket {
             version: Some(version.id.clone()),
             ..GetOptions::default()
         };
-        let path = Path::parse(self.key(&version.name))?;
+        let path = Path::parse(self.object_key(&version.name))?;
         let read = async { self.store.get_opts(&path, options).await?.bytes().await };
 
         let name = &version.name;
@@ -259,23 +260,23 @@ impl Bucket {
         }
     }
 
-    fn key(&self, name: &str) -> String {
+    fn object_key(&self, name: &str) -> String {
         match self.prefix.as_ref() {
             "" => name.to_owned(),
             prefix => format!("{prefix}/{name}"),
         }
     }
 
-    /// Makes a GET request on the bucket itself.
+    /// Makes a GET request on the bucket itself. The inner error is the bucket's refusal.
     async fn query<T: DeserializeOwned>(
         &self,
         query: &[(&str, &str)],
     ) -> anyhow::Result<Result<T, ErrorBody>> {
         let (status, body) = self.request(&Method::GET, &Path::default(), query).await?;
         if status.is_success() {
-            parse(status, &body).map(Ok)
+            parse_xml(status, &body).map(Ok)
         } else {
-            parse(status, &body).map(Err)
+            parse_xml(status, &body).map(Err)
         }
     }
 
@@ -343,7 +344,7 @@ fn is_transient(status: StatusCode) -> bool {
     is_busy || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
 
-fn parse<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
+fn parse_xml<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
     quick_xml::de::from_reader(body)
         .with_context(|| format!("the bucket's response ({status}) is not one of S3"))
 }

@@ -37,9 +37,10 @@ pub fn create_secret(path: &Path, bytes: impl AsRef<[u8]>) -> io::Result<()> {
 pub struct AtomicWrite<'a> {
     path: &'a Path,
     temporary: Option<&'a Path>,
+    /// See [`AtomicWrite::like`].
     like: Option<&'a Metadata>,
     is_private: bool,
-    is_new: bool,
+    must_be_new: bool,
 }
 
 impl<'a> AtomicWrite<'a> {
@@ -50,7 +51,7 @@ impl<'a> AtomicWrite<'a> {
             temporary: None,
             like: None,
             is_private: false,
-            is_new: false,
+            must_be_new: false,
         }
     }
 
@@ -68,7 +69,7 @@ impl<'a> AtomicWrite<'a> {
 
     /// Fails with `AlreadyExists` instead of replacing a file.
     pub fn create_new(mut self) -> Self {
-        self.is_new = true;
+        self.must_be_new = true;
         self
     }
 
@@ -93,11 +94,11 @@ impl<'a> AtomicWrite<'a> {
     ) -> io::Result<u64> {
         let (file, temporary) = self.create_temporary()?;
         let written = self
-            .fill(&file, contents)
+            .write_and_sync(&file, contents)
             .and_then(|size| self.publish(&temporary).map(|()| size));
 
         // A new file is published as a hard link, which leaves the temporary name behind.
-        if written.is_err() || self.is_new {
+        if written.is_err() || self.must_be_new {
             // It may hold secrets, and takes space on a disk that may be full.
             drop(fs::remove_file(&temporary));
         }
@@ -133,7 +134,8 @@ impl<'a> AtomicWrite<'a> {
         }
     }
 
-    fn fill(
+    /// Writes the temporary file durably, and returns its size.
+    fn write_and_sync(
         &self,
         file: &File,
         contents: impl FnOnce(&mut BufWriter<&File>) -> io::Result<()>,
@@ -152,8 +154,9 @@ impl<'a> AtomicWrite<'a> {
         Ok(file.metadata()?.len())
     }
 
+    /// Gives the complete temporary file its final name.
     fn publish(&self, temporary: &Path) -> io::Result<()> {
-        if self.is_new {
+        if self.must_be_new {
             match fs::hard_link(temporary, self.path) {
                 // FAT and some network file systems have no links. There the name is claimed first,
                 // and a crash can leave it empty.
@@ -222,6 +225,7 @@ fn write_options(is_private: bool) -> OpenOptions {
     options
 }
 
+/// Removes the temporary files of killed writers, on this process's first write to the directory.
 fn remove_stale_files_once(directory: &Path) {
     static CLEANED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 

@@ -159,6 +159,7 @@ impl Storage {
                                   remove only from S3: use a bucket without versioning";
                     return Ok(Some(reason.to_owned()));
                 }
+                // No version would remain, so an ordinary removal is enough.
                 _ => {}
             }
         }

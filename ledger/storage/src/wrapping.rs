@@ -85,6 +85,7 @@ impl KeyCommand {
         Ok(wrapped.to_vec())
     }
 
+    /// Runs the command with `input` on its standard input, and returns its standard output.
     fn run(&self, input: &[u8]) -> io::Result<Zeroizing<Vec<u8>>> {
         let started = Instant::now();
         let mut child = self.spawn()?;
@@ -93,15 +94,15 @@ impl KeyCommand {
 
         // A command need not read its input, so a broken pipe is no error.
         thread::spawn(move || stdin.map(|mut stdin| stdin.write_all(&input)));
-        let output = collect(child.stdout.take());
-        let diagnostics = collect(child.stderr.take());
+        let output = read_in_background(child.stdout.take());
+        let diagnostics = read_in_background(child.stderr.take());
 
         let remaining = || self.timeout.saturating_sub(started.elapsed());
         let timed_out = || self.error(&format!("did not finish within {:?}", self.timeout));
-        let status = wait(&mut child, remaining)?.ok_or_else(timed_out)?;
+        let status = wait_or_kill(&mut child, remaining)?.ok_or_else(timed_out)?;
         if !status.success() {
             let quoted = match diagnostics.recv_timeout(remaining()) {
-                Ok(Ok(bytes)) => quote(&bytes),
+                Ok(Ok(bytes)) => redacted_tail(&bytes),
                 _ => String::new(),
             };
             let problem = format!("failed with {status}: {quoted}");
@@ -151,7 +152,10 @@ impl KeyCommand {
 }
 
 /// Waits for a process. Kills it and returns `None` once no time remains.
-fn wait(child: &mut Child, remaining: impl Fn() -> Duration) -> io::Result<Option<ExitStatus>> {
+fn wait_or_kill(
+    child: &mut Child,
+    remaining: impl Fn() -> Duration,
+) -> io::Result<Option<ExitStatus>> {
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(Some(status));
@@ -165,7 +169,9 @@ fn wait(child: &mut Child, remaining: impl Fn() -> Duration) -> io::Result<Optio
 }
 
 /// Reads a pipe on a thread that nobody joins: the command's own children may keep the pipe open.
-fn collect(pipe: Option<impl Read + Send + 'static>) -> Receiver<io::Result<Zeroizing<Vec<u8>>>> {
+fn read_in_background(
+    pipe: Option<impl Read + Send + 'static>,
+) -> Receiver<io::Result<Zeroizing<Vec<u8>>>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         let mut pipe = pipe?;
@@ -182,7 +188,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> Receiver<io::Result<Zero
 
 /// Returns the end of a command's diagnostics on one line. Commands quote input that they reject,
 /// so whatever looks like a secret is left out.
-fn quote(diagnostics: &[u8]) -> String {
+fn redacted_tail(diagnostics: &[u8]) -> String {
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let mut text = String::new();
     for part in String::from_utf8_lossy(diagnostics).split_inclusive(|c| !is_base64(c)) {

@@ -35,8 +35,8 @@ struct CachedRecord {
 }
 
 impl Lookups {
-    /// Decides the item if it is such a lookup. Call [`Lookups::flush`] before deciding any other
-    /// item.
+    /// Decides a hit or an `absent` miss. Returns `None` for any other item; call
+    /// [`Lookups::flush`] before deciding that one.
     pub(super) fn decide<V: StateView>(
         &mut self,
         transaction: &mut Transaction<'_, V>,
@@ -54,7 +54,7 @@ impl Lookups {
             return Ok(None);
         };
 
-        if !self.admits(transaction, stamp, request) {
+        if !self.admit(transaction, stamp, request) {
             return Ok(None);
         }
 
@@ -103,7 +103,7 @@ impl Lookups {
 
     /// Returns whether the command's rules version is in force and the request is well-formed. The
     /// general path reports the error otherwise.
-    fn admits<V: StateView>(
+    fn admit<V: StateView>(
         &mut self,
         transaction: &mut Transaction<'_, V>,
         stamp: &Stamp,
@@ -133,6 +133,7 @@ impl Lookups {
 }
 
 impl CachedRecord {
+    /// Reads a fingerprint's record. Returns `None` if its lookups need the general path.
     fn read<V: StateView>(
         transaction: &Transaction<'_, V>,
         tenant: &str,
@@ -155,6 +156,7 @@ impl CachedRecord {
 
     fn body(&self) -> Body {
         match &self.stored {
+            // The fast path takes no semantic lookups, so there is no similarity.
             Some(stored) => read_hit(stored, None),
             None => Body::ReadMiss(ReadMiss {
                 reason: MissReason::Absent,

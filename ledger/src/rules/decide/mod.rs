@@ -149,6 +149,7 @@ fn judge_admin(log: &LogState, admin: &Admin) -> Option<Outcome> {
 
     match judge_change(log, &admin.change) {
         Err(error) => Some(Outcome::ChangeRefused(error)),
+        // The change is already in force.
         Ok(false) => Some(Outcome::Done { seq: None }),
         Ok(true) => None,
     }
@@ -196,11 +197,12 @@ fn decide_request<V: StateView>(
     log: LogFacts,
     request: &Request,
 ) -> Result<Outcome, DecideError> {
-    let mut evaluation = Evaluation::open(transaction, log, request)?;
+    let mut evaluation = Evaluation::load(transaction, log, request)?;
     match &request.operation {
-        Operation::Get(get) => return evaluation.get(get),
-        Operation::ReadAsOf(read) => return evaluation.read_as_of(read.moment),
-        Operation::ReadContent(read) => return evaluation.read_content(read),
+        Operation::Get(get) => return evaluation.decide_get(get),
+        Operation::ReadAsOf(read) => return evaluation.decide_read_as_of(read.moment),
+        Operation::ReadContent(read) => return evaluation.decide_read_content(read),
+        // The other operations change the state, so they are deduplicated first.
         _ => {}
     }
 
@@ -233,7 +235,7 @@ fn decide_request<V: StateView>(
         return Ok(Outcome::Malformed(breach.into()));
     }
 
-    evaluation.change(draft, digest)
+    evaluation.decide_change(draft, digest)
 }
 
 /// The parts of the log's record that a request is decided against, as they were before it.
@@ -271,7 +273,8 @@ struct Evaluation<'t, 'a, V> {
 }
 
 impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
-    fn open(
+    /// Reads the state of the request's subject.
+    fn load(
         transaction: &'t mut Transaction<'a, V>,
         log: LogFacts,
         request: &'t Request,
@@ -300,7 +303,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
         })
     }
 
-    fn get(&mut self, get: &Get) -> Result<Outcome, DecideError> {
+    fn decide_get(&mut self, get: &Get) -> Result<Outcome, DecideError> {
         if let Err(problem) = check_lookup(self.record.pattern(), get) {
             return Ok(Outcome::Malformed(problem));
         }
@@ -332,7 +335,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
 
     /// Only appends the entry. The response is derived from earlier entries, because the state
     /// holds no history.
-    fn read_as_of(&mut self, moment: entry::ReadAsOf) -> Result<Outcome, DecideError> {
+    fn decide_read_as_of(&mut self, moment: entry::ReadAsOf) -> Result<Outcome, DecideError> {
         let pattern = self.record.pattern();
         if let Err(problem) = check_past(pattern, moment, self.log.size, self.time) {
             return Ok(Outcome::Malformed(problem));
@@ -342,7 +345,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     }
 
     /// Only appends the entry. The caller has already found the content in the record.
-    fn read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
+    fn decide_read_content(&mut self, read: &ReadContent) -> Result<Outcome, DecideError> {
         let view = self.transaction.view();
         let tenant = self.request.tenant.as_str();
         if !self.log.size.covers(read.seq) {
@@ -363,7 +366,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     }
 
     /// Decides a state-changing request, and appends an entry for its effect or refusal.
-    fn change(&mut self, draft: Body, request: [u8; 32]) -> Result<Outcome, DecideError> {
+    fn decide_change(&mut self, draft: Body, request: [u8; 32]) -> Result<Outcome, DecideError> {
         self.digest = Some(request);
         let requested_op = draft.op();
         let body = match self.judge(draft, request)? {
@@ -417,7 +420,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             }
             Body::RecordAdd(mut body) => {
                 body.request = request;
-                self.need_contents(&body)?;
+                self.schedule_contents(&body)?;
                 Ok(Body::RecordAdd(body))
             }
             Body::Reinstate(mut body) => {
@@ -427,7 +430,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
                 stored.map(|stored| {
                     body.version = stored.version;
                     if self.time < stored.deadline {
-                        self.transaction.need_value(value_name(tenant, &stored));
+                        self.transaction.schedule_value(value_name(tenant, &stored));
                     }
                     Body::Reinstate(body)
                 })
@@ -517,7 +520,7 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
             SetVerdict::Refuse(refusal) => return Ok(Err(refusal)),
         }
 
-        self.transaction.need_value(ValueName {
+        self.transaction.schedule_value(ValueName {
             tenant: tenant.to_owned(),
             output_hash: body.output_hash,
             output_len: body.output_len,
@@ -526,14 +529,14 @@ impl<'t, 'a, V: StateView> Evaluation<'t, 'a, V> {
     }
 
     /// Schedules a record's contents for storage. Contents that were erased stay erased.
-    fn need_contents(&mut self, body: &RecordAdd) -> Result<(), DecideError> {
+    fn schedule_contents(&mut self, body: &RecordAdd) -> Result<(), DecideError> {
         let tenant = self.request.tenant.as_str();
         for content in body.content.values() {
             if self.transaction.view().is_erased(tenant, &content.digest)? {
                 self.erase_again(content.digest);
                 continue;
             }
-            self.transaction.need_value(ValueName {
+            self.transaction.schedule_value(ValueName {
                 tenant: tenant.to_owned(),
                 output_hash: content.digest,
                 output_len: content.len,

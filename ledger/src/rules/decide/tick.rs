@@ -37,8 +37,8 @@ pub(super) fn decide_tick<V: StateView>(
         remaining = remaining.saturating_sub(1);
     }
 
-    let waiting = transaction.view().next(&Prefix::cascades(), None)?;
-    summary.more = waiting.is_some() || first_overdue(transaction)?.is_some();
+    let pending_cascade = transaction.view().next(&Prefix::cascades(), None)?;
+    summary.more = pending_cascade.is_some() || first_overdue(transaction)?.is_some();
     Ok(summary)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn advance_cascade<V: StateView>(
     };
     let superseded = get_model_superseded(transaction.view(), &tenant, &model)?;
     let successor = superseded
-        .ok_or_else(|| missing("the superseded model"))?
+        .ok_or_else(|| missing_record("the superseded model"))?
         .to;
 
     let within = Prefix::by_model(&tenant, &model);
@@ -68,7 +68,7 @@ pub(super) fn advance_cascade<V: StateView>(
         let stored = record.as_ref().and_then(|record| record.held());
         let body = Supersede {
             version: stored
-                .ok_or_else(|| missing("a result of the model"))?
+                .ok_or_else(|| missing_record("a result of the model"))?
                 .version,
             by: SupersedeBy::Model {
                 cause,
@@ -111,7 +111,7 @@ fn expire<V: StateView>(
     let stored = record.as_ref().and_then(|record| record.held());
     let body = Expire {
         write_seq: stored
-            .ok_or_else(|| missing("an overdue result"))?
+            .ok_or_else(|| missing_record("an overdue result"))?
             .write_seq,
     };
 
@@ -120,6 +120,6 @@ fn expire<V: StateView>(
     Ok(())
 }
 
-fn missing(what: &str) -> DecideError {
+fn missing_record(what: &str) -> DecideError {
     DecideError::Bug(format!("{what} is indexed but has no record"))
 }

@@ -99,7 +99,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
     }
 
     /// Schedules a value for storage outside the ledger.
-    pub(super) fn need_value(&mut self, value: ValueName) {
+    pub(super) fn schedule_value(&mut self, value: ValueName) {
         self.values.push(value);
     }
 
@@ -115,7 +115,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         author: Author<'_>,
         body: Body,
     ) -> Result<AppendedEntry, DecideError> {
-        let before = self.before(&author)?;
+        let before = self.lifecycle_before(&author)?;
         let request = author.digest;
         let (entry, encoded) = self.compose(author, before, body);
         check_form(&entry, &encoded)?;
@@ -125,7 +125,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
             ..Digests::from_chain_hash(ChainHash::of(&encoded))
         };
         let Effects { edits, response } = advance(&self.view, &mut self.log, &entry, &digests)?;
-        self.view.edit(edits);
+        self.view.apply_edits(edits);
 
         let seq = entry.seq;
         let time = entry.time;
@@ -182,7 +182,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
         let mut edits = Edits::default();
         let lifecycle = result.lifecycle;
         edits.update_lifecycle(tenant.to_owned(), fingerprint, result, lifecycle);
-        self.view.edit(edits);
+        self.view.apply_edits(edits);
     }
 
     /// The next entry and its bytes.
@@ -215,7 +215,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
     }
 
     /// Returns the subject's lifecycle before its next entry.
-    fn before(&self, author: &Author<'_>) -> Result<Option<Lifecycle>, ViewError> {
+    fn lifecycle_before(&self, author: &Author<'_>) -> Result<Option<Lifecycle>, ViewError> {
         match (author.before, &author.subject) {
             (Some(before), _) => Ok(Some(before).filter(|before| before.n > 0)),
             (None, Subject::Ledger) => Ok(self.log.as_ref().map(|log| log.lifecycle)),

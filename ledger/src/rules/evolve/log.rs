@@ -91,9 +91,10 @@ fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
 }
 
 impl<V: StateView> EntryCheck<'_, V> {
+    /// Checks an entry about the log itself, and applies it to `log`.
     pub(super) fn change_log(&self, log: &mut LogState) -> Result<(), EvolveError> {
         match &self.entry.body {
-            Body::Seal(seal) => self.seal(seal, log),
+            Body::Seal(seal) => self.apply_seal(seal, log),
             Body::Keys(change) => {
                 self.check_change(&Change::Keys((**change).clone()))?;
                 let keys = change.keys.key_set(&log.origin);
@@ -120,6 +121,7 @@ impl<V: StateView> EntryCheck<'_, V> {
                 log.rules = change.rules;
                 Ok(())
             }
+            // The log's only other operation is a genesis, which must be the first entry.
             _ => {
                 let expected = "an operation other than genesis";
                 Err(self.broken(Rule::Genesis, expected, self.entry.op()))
@@ -141,7 +143,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Applies a seal. The first seal after a key rotation still names the old keys; later ones
     /// name the new keys.
-    fn seal(&self, seal: &Seal, log: &mut LogState) -> Result<(), EvolveError> {
+    fn apply_seal(&self, seal: &Seal, log: &mut LogState) -> Result<(), EvolveError> {
         self.require_digest(Rule::Keyset, log.keyset.id, seal.keyset)?;
         self.require_seq(Rule::PrevSeal, log.last_seal, seal.prev_seal)?;
 

@@ -111,7 +111,7 @@ pub(crate) fn advance<V: StateView>(
         check.change_register(&mut effects.edits)?;
         effects.edits.hold_fact = HoldFact::of(entry, check.log.rules);
         effects.response = check.change_tenant(before, &mut effects.edits)?;
-        check.remember(effects.response.as_ref(), &mut effects.edits)?;
+        check.remember_request(effects.response.as_ref(), &mut effects.edits)?;
     }
 
     log.advance_past(entry.seq, entry.time, digests.head);
@@ -231,7 +231,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         match &self.entry.subject {
             Subject::Fingerprint(fingerprint) => self.change_result(*fingerprint, before, changes),
             subject => {
-                let response = self.change_other(changes)?;
+                let response = self.change_model_or_decision(changes)?;
                 let tenant = self.entry.tenant.clone();
                 let subject = subject.clone();
                 let lifecycle = Record::Lifecycle(self.lifecycle());
@@ -241,6 +241,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         }
     }
 
+    /// Checks and applies an entry about a fingerprint. `before` is `None` for its first entry.
     fn change_result(
         &self,
         fingerprint: Fingerprint,
@@ -259,7 +260,7 @@ impl<V: StateView> EntryCheck<'_, V> {
             let expected = "an entry that is valid in the current state";
             self.broken(Rule::State, expected, before.state())
         })?;
-        self.index(fingerprint, &before, &after, changes);
+        self.update_indexes(fingerprint, &before, &after, changes);
 
         let key = Key::Result {
             tenant,
@@ -270,7 +271,7 @@ impl<V: StateView> EntryCheck<'_, V> {
     }
 
     /// Updates the indexes of ACTIVE results by deadline and by model.
-    fn index(
+    fn update_indexes(
         &self,
         fingerprint: Fingerprint,
         before: &ResultRecord,
@@ -312,7 +313,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Records the request for deduplication. INV-7: a state-changing request takes effect once,
     /// under the digest of its contents.
-    fn remember(
+    fn remember_request(
         &self,
         response: Option<&Response>,
         changes: &mut Edits,
@@ -368,6 +369,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         self.require_digest(Rule::RequestDigest, expected, found)
     }
 
+    /// Returns the subject's lifecycle including this entry.
     fn lifecycle(&self) -> Lifecycle {
         Lifecycle {
             n: self.entry.n,

@@ -10,15 +10,15 @@ use candor_verify::entry::{Attestation, Body, ModelSupersede};
 
 impl<V: StateView> EntryCheck<'_, V> {
     /// Applies an entry whose subject is not a fingerprint.
-    pub(super) fn change_other(
+    pub(super) fn change_model_or_decision(
         &self,
         changes: &mut Edits,
     ) -> Result<Option<Response>, EvolveError> {
         match &self.entry.body {
-            Body::Erase(body) => Ok(Some(self.erase(body, changes))),
-            Body::ModelSupersede(body) => self.model_supersede(body, changes).map(Some),
-            Body::RecordAdd(body) => self.record_add(body, changes).map(Some),
-            Body::RecordRead(body) => self.record_read(body),
+            Body::Erase(body) => Ok(Some(self.apply_erase(body, changes))),
+            Body::ModelSupersede(body) => self.apply_model_supersede(body, changes).map(Some),
+            Body::RecordAdd(body) => self.apply_record_add(body, changes).map(Some),
+            Body::RecordRead(body) => self.check_record_read(body),
             Body::Refused(refused) => self.check_other_refusal(refused).map(Some),
             Body::Verify(attestation) => self.check_attestation(attestation).map(Some),
             _ => Err(self.broken(Rule::Subject, "a fingerprint", &self.entry.subject)),
@@ -27,7 +27,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Marks a model as superseded, which lookups of its results see at once. The results' own
     /// entries follow one by one; see [`Cascade`].
-    fn model_supersede(
+    fn apply_model_supersede(
         &self,
         body: &ModelSupersede,
         changes: &mut Edits,

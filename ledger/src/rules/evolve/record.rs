@@ -13,7 +13,7 @@ use candor_verify::entry::{Body, Entry, Erase, RecordAdd, RecordRead};
 impl<V: StateView> EntryCheck<'_, V> {
     /// Applies a record. A reference to an erased content is kept, but the
     /// bytes are not stored again.
-    pub(super) fn record_add(
+    pub(super) fn apply_record_add(
         &self,
         body: &RecordAdd,
         changes: &mut Edits,
@@ -27,6 +27,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
             let tenant = &self.entry.tenant;
             let digest = content.digest;
+            // Only a view that stores the secondary indexes needs the content's key.
             if self.view.finds_again() && !self.view.is_erased(tenant, &digest)? {
                 let tenant = tenant.clone();
                 changes.put(Key::Content { tenant, digest }, Record::Present);
@@ -39,7 +40,10 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Checks a content disclosure. The record itself is not re-read; evidence contains both
     /// entries.
-    pub(super) fn record_read(&self, body: &RecordRead) -> Result<Option<Response>, EvolveError> {
+    pub(super) fn check_record_read(
+        &self,
+        body: &RecordRead,
+    ) -> Result<Option<Response>, EvolveError> {
         if body.seq >= self.entry.seq {
             let expected = "an earlier entry";
             return Err(self.broken(Rule::State, expected, body.seq));
@@ -88,7 +92,7 @@ impl<V: StateView> EntryCheck<'_, V> {
     }
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.
-    pub(super) fn erase(&self, body: &Erase, changes: &mut Edits) -> Response {
+    pub(super) fn apply_erase(&self, body: &Erase, changes: &mut Edits) -> Response {
         let tenant = self.entry.tenant.clone();
         let digest = body.digest;
         changes.delete(Key::Content {

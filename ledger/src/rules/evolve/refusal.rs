@@ -51,8 +51,9 @@ impl<V: StateView> EntryCheck<'_, V> {
                 let successor = named_successor(found);
                 judge_supersede(view, tenant, fingerprint, effective, successor)?.err()
             }
-            Op::CacheVerify => self.size_ahead(found),
+            Op::CacheVerify => self.confirm_size_ahead(found),
             Op::CacheWrite => self.recompute_write_refusal(record, effective, found)?,
+            // No other operation on a fingerprint is ever refused.
             _ => None,
         };
         self.require_refusal(expected, refused)
@@ -65,11 +66,11 @@ impl<V: StateView> EntryCheck<'_, V> {
         let state = subject_state(view, tenant, &self.entry.subject)?;
         self.require(Rule::State, &state, &refused.state)?;
         let Subject::Model(model) = &self.entry.subject else {
-            return self.require_refusal(self.size_ahead(&refused.refusal), refused);
+            return self.require_refusal(self.confirm_size_ahead(&refused.refusal), refused);
         };
 
         let expected = match (refused.asked, &refused.refusal) {
-            (Op::CacheVerify, found) => self.size_ahead(found),
+            (Op::CacheVerify, found) => self.confirm_size_ahead(found),
             (
                 Op::ModelSupersede,
                 Refusal::SuccessorCircular {
@@ -130,13 +131,15 @@ impl<V: StateView> EntryCheck<'_, V> {
         }
     }
 
-    fn size_ahead(&self, found: &Refusal) -> Option<Refusal> {
+    /// Returns `found` if it refuses an attestation whose size is indeed beyond the ledger's.
+    fn confirm_size_ahead(&self, found: &Refusal) -> Option<Refusal> {
         match found {
             Refusal::SizeAhead { size } if size.0 > self.entry.seq.0 => Some(found.clone()),
             _ => None,
         }
     }
 
+    /// Checks that the entry's refusal is the recomputed one. `None` means that none was due.
     fn require_refusal(
         &self,
         expected: Option<Refusal>,

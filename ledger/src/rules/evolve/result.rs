@@ -18,7 +18,7 @@ use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::TreeSize;
 
 impl<V: StateView> EntryCheck<'_, V> {
-    /// Checks an entry about a result against the rules.
+    /// Checks an entry about a result. Returns the response if it records a state-changing request.
     pub(super) fn check_result(
         &self,
         fingerprint: Fingerprint,
@@ -27,20 +27,20 @@ impl<V: StateView> EntryCheck<'_, V> {
     ) -> Result<Option<Response>, EvolveError> {
         let current = effective(self.view, &self.entry.tenant, before, self.entry.time)?;
         match &self.entry.body {
-            Body::Erase(body) => Ok(Some(self.erase(body, changes))),
-            Body::Expire(body) => self.expire(fingerprint, before, *body),
-            Body::ReadAsOf(body) => self.read_as_of(before, *body),
-            Body::ReadHit(body) => self.read_hit(before, &current, body),
-            Body::ReadMiss(body) => self.read_miss(before, &current, body),
+            Body::Erase(body) => Ok(Some(self.apply_erase(body, changes))),
+            Body::Expire(body) => self.check_expire(fingerprint, before, *body),
+            Body::ReadAsOf(body) => self.check_read_as_of(before, *body),
+            Body::ReadHit(body) => self.check_read_hit(before, &current, body),
+            Body::ReadMiss(body) => self.check_read_miss(before, &current, body),
             Body::Refused(body) => {
                 let response = self.check_result_refusal(fingerprint, before, &current, body)?;
                 Ok(Some(response))
             }
-            Body::Reinstate(body) => self.reinstate(before, &current, body),
-            Body::Revoke(body) => self.revoke(&current, body),
+            Body::Reinstate(body) => self.check_reinstate(before, &current, body),
+            Body::Revoke(body) => self.check_revoke(&current, body),
             Body::Supersede(body) => match &body.by {
                 SupersedeBy::Client { successor, .. } => {
-                    self.supersede(fingerprint, *successor, &current, body)
+                    self.check_supersede(fingerprint, *successor, &current, body)
                 }
                 SupersedeBy::Model { .. } => {
                     self.check_cascade_step(fingerprint, before, body, changes)
@@ -48,18 +48,18 @@ impl<V: StateView> EntryCheck<'_, V> {
             },
             Body::Verify(body) => Ok(Some(self.check_attestation(body)?)),
             Body::Write(body) => {
-                let response = self.write(fingerprint, before, &current, body)?;
+                let response = self.check_write(fingerprint, before, &current, body)?;
                 if self.log.rules >= RULES_V2 {
                     self.index_names(changes);
                 }
                 Ok(response)
             }
-            Body::WriteConflict(body) => self.write_conflict(before, &current, *body),
+            Body::WriteConflict(body) => self.check_write_conflict(before, &current, *body),
             _ => Err(self.broken(Rule::Subject, "another subject", &self.entry.subject)),
         }
     }
 
-    fn write(
+    fn check_write(
         &self,
         fingerprint: Fingerprint,
         before: &ResultRecord,
@@ -112,7 +112,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         Ok(())
     }
 
-    fn write_conflict(
+    fn check_write_conflict(
         &self,
         before: &ResultRecord,
         current: &Effective,
@@ -140,7 +140,7 @@ impl<V: StateView> EntryCheck<'_, V> {
     }
 
     /// INV-6: only a result that is ACTIVE at this position is disclosed.
-    fn read_hit(
+    fn check_read_hit(
         &self,
         before: &ResultRecord,
         current: &Effective,
@@ -165,7 +165,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         Ok(None)
     }
 
-    fn read_miss(
+    fn check_read_miss(
         &self,
         before: &ResultRecord,
         current: &Effective,
@@ -182,7 +182,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Checks that the requested point is not in the future. The response is not checked, because
     /// anyone can derive it from the entries; see [`crate::rules::past`].
-    fn read_as_of(
+    fn check_read_as_of(
         &self,
         before: &ResultRecord,
         body: ReadAsOf,
@@ -203,6 +203,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         }
     }
 
+    /// Checks that the result's pattern allows lookups, and returns it if anything was ever set.
     fn check_lookup(&self, before: &ResultRecord) -> Result<Option<Pattern>, EvolveError> {
         let pattern = before.pattern();
         if pattern == Some(Pattern::ResultOnly) {
@@ -212,7 +213,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         Ok(pattern)
     }
 
-    fn supersede(
+    fn check_supersede(
         &self,
         fingerprint: Fingerprint,
         successor: Fingerprint,
@@ -253,15 +254,15 @@ impl<V: StateView> EntryCheck<'_, V> {
 
         let within = Prefix::by_model(&tenant, &model);
         let due = self.view.next(&within, None)?.map(|(key, _)| key);
-        let own = Key::ByModel {
+        let entry_key = Key::ByModel {
             tenant,
             model: model.clone(),
             fingerprint,
         };
-        self.require_first(due, &own)?;
+        self.require_first(due, &entry_key)?;
 
         // The cascade ends with the model's last result.
-        if self.view.next(&within, Some(&own))?.is_none() {
+        if self.view.next(&within, Some(&entry_key))?.is_none() {
             changes.delete(key);
         }
 
@@ -279,7 +280,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Checks an expiry. Ticks finish model supersessions first, and then expire overdue results,
     /// earliest deadline first.
-    fn expire(
+    fn check_expire(
         &self,
         fingerprint: Fingerprint,
         before: &ResultRecord,
@@ -300,19 +301,19 @@ impl<V: StateView> EntryCheck<'_, V> {
         }
 
         let due = self.view.next(&Prefix::deadlines(), None)?;
-        let own = Key::Deadline {
+        let entry_key = Key::Deadline {
             deadline: stored.deadline,
             tenant: self.entry.tenant.clone(),
             fingerprint,
         };
-        self.require_first(due.map(|(key, _)| key), &own)?;
+        self.require_first(due.map(|(key, _)| key), &entry_key)?;
         Ok(None)
     }
 
     /// Checks that the entry is about the first result in an index.
-    fn require_first(&self, first: Option<Key>, own: &Key) -> Result<(), EvolveError> {
+    fn require_first(&self, first: Option<Key>, entry_key: &Key) -> Result<(), EvolveError> {
         let first = match first {
-            Some(first) if first == *own => return Ok(()),
+            Some(first) if first == *entry_key => return Ok(()),
             Some(Key::ByModel { fingerprint, .. } | Key::Deadline { fingerprint, .. }) => {
                 fingerprint.to_string()
             }
@@ -321,7 +322,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         Err(self.broken(Rule::Order, first, &self.entry.subject))
     }
 
-    fn revoke(
+    fn check_revoke(
         &self,
         current: &Effective,
         body: &Revocation,
@@ -331,7 +332,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         Ok(Some(Response::Revoked { version }))
     }
 
-    fn reinstate(
+    fn check_reinstate(
         &self,
         before: &ResultRecord,
         current: &Effective,

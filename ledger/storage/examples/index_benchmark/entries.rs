@@ -23,6 +23,7 @@ pub(crate) struct Entries {
     head: ChainHash,
     /// Reused, because a debug build would otherwise spend most of its time here.
     decision: Entry,
+    /// The latest seal or run record.
     other: Entry,
 }
 
@@ -67,23 +68,24 @@ impl Entries {
         self.other.body = Body::Seal(Seal { keyset, prev_seal });
         self.other.tenant = String::new();
         self.other.subject = Subject::Ledger;
-        self.place();
+        self.assign_position();
         self.head = ChainHash::of(&self.other.encode());
         &self.other
     }
 
-    pub(crate) fn run(&mut self, run: &Run) -> &Entry {
+    pub(crate) fn record_run(&mut self, run: &Run) -> &Entry {
         self.other = record(
             reserved::TENANT,
             reserved::INDEX,
             RUN_SCHEMA,
             run.to_record(),
         );
-        self.place();
+        self.assign_position();
         &self.other
     }
 
-    fn place(&mut self) {
+    /// Makes `other` the next entry of the ledger.
+    fn assign_position(&mut self) {
         self.other.seq = Seq(self.size);
         self.other.prev = self.head;
         self.size += 1;

@@ -38,7 +38,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
         }
         indexes.push(entries.seal())?;
         if let Some(run) = timed(&mut indexes.building, || indexes.builder.build())? {
-            let record = entries.run(run.run());
+            let record = entries.record_run(run.run());
             indexes.push(record)?;
             indexes.builder.commit(run, record.seq)?;
         }

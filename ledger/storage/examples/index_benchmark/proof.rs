@@ -110,7 +110,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
         }
         ledger.push(entries.seal())?;
         if let Some(run) = ledger.builder.build()? {
-            let record = entries.run(run.run());
+            let record = entries.record_run(run.run());
             ledger.push(record)?;
             ledger.builder.commit(run, record.seq)?;
         }
@@ -129,6 +129,7 @@ pub(crate) fn run(count: u64, runs: u64) -> anyhow::Result<()> {
         note.len()
     );
 
+    // Person 0 has entries, and person number `persons` has none.
     for person in [0, persons] {
         let start = Instant::now();
         let text = ledger.prove(person, &note)?.render();

@@ -130,10 +130,10 @@ impl CompactState {
     /// When the state cannot be read.
     pub(crate) fn prepare(&mut self, entry: &Entry) -> Result<(), ViewError> {
         match &entry.body {
-            Body::Expire(_) => self.find_deadlines(),
-            Body::ModelSupersede(_) => self.find_models(),
+            Body::Expire(_) => self.refill_deadlines(),
+            Body::ModelSupersede(_) => self.build_model_index(),
             Body::Supersede(body) if matches!(body.by, SupersedeBy::Model { .. }) => {
-                self.find_models()
+                self.build_model_index()
             }
             _ => Ok(()),
         }
@@ -146,7 +146,7 @@ impl CompactState {
     }
 
     /// Refills the deadline index once it is empty.
-    fn find_deadlines(&mut self) -> Result<(), ViewError> {
+    fn refill_deadlines(&mut self) -> Result<(), ViewError> {
         if !self.active.deadlines.is_empty() || self.active.horizon.is_none() {
             return Ok(());
         }
@@ -183,7 +183,7 @@ impl CompactState {
         Ok(())
     }
 
-    fn find_models(&mut self) -> Result<(), ViewError> {
+    fn build_model_index(&mut self) -> Result<(), ViewError> {
         if self.active.models.is_some() {
             return Ok(());
         }
@@ -287,7 +287,7 @@ mod tests {
                 }
                 state.apply(edits).unwrap();
                 ever_left_out |= state.active.deadlines.len() < active.len();
-                state.find_deadlines().unwrap();
+                state.refill_deadlines().unwrap();
                 let found = state.next(&Prefix::deadlines(), None).unwrap();
                 let keys = active.iter().map(|(name, ttl_ms)| deadline(*name, *ttl_ms));
                 let first = keys.min_by_key(Key::to_bytes);

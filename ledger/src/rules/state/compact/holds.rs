@@ -34,7 +34,7 @@ impl CompactHolds {
         let subject = SubjectKey::new(&fact.subject);
         // The subject's first hold takes over the values that were recorded before it.
         if fact.action.is_some() && self.tracked.insert((tenant, subject.0)) {
-            let mut next = self.newest(tenant, subject);
+            let mut next = self.newest_link(tenant, subject);
             while let Some(link) = self.link(next) {
                 fact.digests.push(link.digest);
                 next = link.previous;
@@ -62,7 +62,7 @@ impl CompactHolds {
     }
 
     fn push(&mut self, tenant: u64, subject: SubjectKey, digests: &[[u8; 32]]) -> Result<(), Full> {
-        let mut previous = self.newest(tenant, subject);
+        let mut previous = self.newest_link(tenant, subject);
         for digest in digests.iter().copied() {
             self.links.push(Link { digest, previous });
             previous = u32::try_from(self.links.len()).map_err(|_| Full)?;
@@ -70,7 +70,8 @@ impl CompactHolds {
         self.newest.put(tenant, &subject.0, &previous.to_le_bytes())
     }
 
-    fn newest(&self, tenant: u64, subject: SubjectKey) -> u32 {
+    /// Returns the number of the subject's newest link, or 0 if it has none.
+    fn newest_link(&self, tenant: u64, subject: SubjectKey) -> u32 {
         self.newest
             .get(tenant, &subject.0)
             .and_then(<[u8]>::first_chunk)

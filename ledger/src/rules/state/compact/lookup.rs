@@ -20,13 +20,13 @@ impl CompactState {
     ) {
         // Adjacent entries share the same tenant string.
         let mut last_tenant = "";
-        let mut number = None;
+        let mut tenant_number = None;
         let mut table_key = |tenant: &'a str, key: &'a Fingerprint| {
             if !std::ptr::eq(tenant, last_tenant) {
                 last_tenant = tenant;
-                number = self.strings.number(tenant);
+                tenant_number = self.strings.number(tenant);
             }
-            Some((number?, key))
+            Some((tenant_number?, key))
         };
 
         let results =
@@ -47,13 +47,15 @@ impl CompactState {
             return false;
         }
 
-        let tenant = self.strings.number_for(&lookup.envelope.caller.tenant);
+        let tenant = self.strings.intern(&lookup.envelope.caller.tenant);
         let mut after = Writer::reusing(std::mem::take(&mut self.buffer));
         let is_applied = self.count_lookup(tenant, lookup, &mut after);
         self.buffer = after.finish();
         is_applied
     }
 
+    /// Adds the lookup to its result's lifecycle, with `after` as a buffer. Returns `false` if it
+    /// does not match the stored result, or the table is full.
     fn count_lookup(&mut self, tenant: u64, lookup: &Lookup, after: &mut Writer) -> bool {
         let Lookup { envelope, hit } = lookup;
         let matches_result = |rest: &&[u8]| match hit {

@@ -45,6 +45,7 @@ pub(crate) struct CompactState {
     requests: Requests,
     strings: Interner,
     active: ActiveIndexes,
+    /// All records without a table of their own, by encoded key.
     others: BTreeMap<Vec<u8>, Record>,
     /// Superseded models and erased digests of all tenants. These filter lookups in `others`.
     superseded: BTreeSet<ModelNumbers>,
@@ -63,7 +64,7 @@ impl CompactState {
             self.update_lifecycle(&lifecycle_update)?;
         }
         if let Some(fact) = edits.hold_fact.take() {
-            let tenant = self.strings.number_for(&fact.tenant);
+            let tenant = self.strings.intern(&fact.tenant);
             self.holds.add(tenant, fact).map_err(table_full)?;
         }
 
@@ -91,7 +92,7 @@ impl CompactState {
                     self.requests.change(key, record);
                 }
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
-                    let tenant = self.strings.number_for(&tenant);
+                    let tenant = self.strings.intern(&tenant);
                     self.put_lifecycle(tenant, SubjectKey::new(&subject), lifecycle)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
@@ -107,18 +108,18 @@ impl CompactState {
     fn update_lifecycle(&mut self, lifecycle_update: &LifecycleUpdate) -> Result<(), ViewError> {
         let fingerprint = lifecycle_update.fingerprint;
         let result = &lifecycle_update.result;
-        let tenant = self.strings.number_for(&lifecycle_update.tenant);
+        let tenant = self.strings.intern(&lifecycle_update.tenant);
         let bytes = match self.results.get(tenant, &fingerprint) {
             Some(before) => replace_lifecycle(before, result.lifecycle)?,
             None => pack(result, &mut self.strings),
         };
-        self.put_bytes(tenant, fingerprint, &bytes)
+        self.put_packed_result(tenant, fingerprint, &bytes)
     }
 
     fn put_other(&mut self, key: &Key, record: Record) {
         if let Key::ModelSuperseded { model, .. } = key {
             self.superseded
-                .insert(self.strings.model(&model.name, &model.version));
+                .insert(self.strings.intern_model(&model.name, &model.version));
         }
         if let Key::Erased { digest, .. } = key {
             self.erased.insert(*digest);
@@ -132,9 +133,9 @@ impl CompactState {
         fingerprint: Fingerprint,
         result: &ResultRecord,
     ) -> Result<(), ViewError> {
-        let tenant = self.strings.number_for(tenant);
+        let tenant = self.strings.intern(tenant);
         let bytes = pack(result, &mut self.strings);
-        self.put_bytes(tenant, fingerprint, &bytes)
+        self.put_packed_result(tenant, fingerprint, &bytes)
     }
 
     fn put_lifecycle(
@@ -165,7 +166,7 @@ impl CompactState {
         }))
     }
 
-    fn put_bytes(
+    fn put_packed_result(
         &mut self,
         tenant: u64,
         fingerprint: Fingerprint,

@@ -37,7 +37,7 @@ impl Interner {
     }
 
     /// Returns a string's id, interning it if it is new.
-    pub(super) fn number_for(&mut self, text: &str) -> u64 {
+    pub(super) fn intern(&mut self, text: &str) -> u64 {
         if let Some(number) = self.number(text) {
             return number;
         }
@@ -48,8 +48,8 @@ impl Interner {
         number
     }
 
-    pub(super) fn model(&mut self, name: &str, version: &str) -> ModelNumbers {
-        (self.number_for(name), self.number_for(version))
+    pub(super) fn intern_model(&mut self, name: &str, version: &str) -> ModelNumbers {
+        (self.intern(name), self.intern(version))
     }
 
     pub(super) fn text(&self, number: u64) -> Option<&str> {
@@ -114,7 +114,7 @@ pub(super) fn pack_first(
     writer.varint(unique.version).varint(envelope.seq.0);
     writer.varint(envelope.time.0).varint(unique.ttl_ms);
     writer.raw(&unique.output_hash).varint(unique.output_len);
-    writer.varint(strings.number_for(&settings.media_type));
+    writer.varint(strings.intern(&settings.media_type));
 }
 
 /// Returns a packed result with its lifecycle replaced.
@@ -220,6 +220,7 @@ fn step_to_active(
 
     let pattern = reader.u8()?;
     let mut model = None;
+    // 0 means that there is no pattern, or no model; see `write_kind`.
     if pattern > 0
         && let Some(name) = reader.varint()?.checked_sub(1)
     {
@@ -249,7 +250,7 @@ fn write_kind(writer: &mut Writer, kind: Option<&ResultKind>, strings: &mut Inte
     match &kind.model {
         None => writer.varint(0),
         Some(model) => {
-            let (name, version) = strings.model(&model.name, &model.version);
+            let (name, version) = strings.intern_model(&model.name, &model.version);
             writer.varint(name + 1).varint(version)
         }
     };
@@ -266,10 +267,10 @@ fn read_kind(reader: &mut Reader<'_>, strings: &Interner) -> Result<Option<Resul
     let model = match reader.varint()?.checked_sub(1) {
         None => None,
         Some(name) => Some(Model {
-            name: text(reader, strings, name)?,
+            name: resolve_string(reader, strings, name)?,
             version: {
                 let version = reader.varint()?;
-                text(reader, strings, version)?
+                resolve_string(reader, strings, version)?
             },
         }),
     };
@@ -281,7 +282,7 @@ fn write_stored(writer: &mut Writer, stored: &StoredResult, strings: &mut Intern
     writer.varint(stored.version).varint(stored.write_seq.0);
     writer.varint(stored.written.0).varint(stored.ttl_ms);
     writer.raw(&stored.output_hash).varint(stored.output_len);
-    writer.varint(strings.number_for(&stored.media_type));
+    writer.varint(strings.intern(&stored.media_type));
 }
 
 fn read_stored(reader: &mut Reader<'_>, strings: &Interner) -> Result<StoredResult, Malformed> {
@@ -299,12 +300,16 @@ fn read_stored(reader: &mut Reader<'_>, strings: &Interner) -> Result<StoredResu
         output_len: reader.varint()?,
         media_type: {
             let media_type = reader.varint()?;
-            text(reader, strings, media_type)?
+            resolve_string(reader, strings, media_type)?
         },
     })
 }
 
-fn text(reader: &Reader<'_>, strings: &Interner, number: u64) -> Result<String, Malformed> {
+fn resolve_string(
+    reader: &Reader<'_>,
+    strings: &Interner,
+    number: u64,
+) -> Result<String, Malformed> {
     strings
         .text(number)
         .map(str::to_owned)

@@ -14,7 +14,7 @@ impl CompactState {
     /// request digest.
     pub(crate) fn try_apply_record(&mut self, log: &LogState, record: &RecordLine) -> bool {
         let RecordLine { envelope, body, .. } = record;
-        let tenant = self.strings.number_for(&envelope.caller.tenant);
+        let tenant = self.strings.intern(&envelope.caller.tenant);
         let is_next = match self.lifecycles.get(tenant, &envelope.subject.0) {
             Some(before) => strip_lifecycle(before, envelope).is_some(),
             None => is_first(envelope),
@@ -58,7 +58,7 @@ impl CompactState {
             return !record.record().contains(tenant::KEY_FIELD);
         };
 
-        let [key, others, person] =
+        let [key, other_persons, person] =
             record.fields([tenant::KEY_FIELD, tenant::PERSONS_FIELD, "person"]);
         let is_key_allowed =
             key.is_none_or(|key| unquoted(key).is_some_and(|id| register.is_usable(id)));
@@ -71,7 +71,7 @@ impl CompactState {
 
         // A record with several persons is left to the full rules.
         let is_covered = |person| key.is_some() && unquoted(person).is_some_and(is_keyed);
-        others.is_none() && person.is_none_or(is_covered)
+        other_persons.is_none() && person.is_none_or(is_covered)
     }
 }
 

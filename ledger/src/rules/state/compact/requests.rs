@@ -90,6 +90,7 @@ impl Requests {
         } = window;
         let floor = floor.get_or_insert_default();
         floor.count = floor.count.saturating_add(1);
+        // One round for each request beyond the window.
         for _ in (params.dedup_window..floor.count).take(DedupFloor::EVICT_MAX) {
             let smallest = requests.pop_first().map(|((request_id, _), _)| request_id);
             floor.floor = floor.floor.max(smallest);

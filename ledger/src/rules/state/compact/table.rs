@@ -141,6 +141,7 @@ impl Table {
             black_box(self.slots.get(home.start).copied());
         }
 
+        // A matching tag is enough here: comparing the key would wait for the record's memory.
         let likely = |home| match self.search(home, |_| true) {
             Probe::At { position, .. } => Some(position),
             Probe::Free { .. } | Probe::Overflow => None,
@@ -177,13 +178,13 @@ impl Table {
 
     /// Replaces the record at a position and returns the new record's position.
     fn replace(&mut self, position: u32, record: &[u8]) -> Result<u32, Full> {
-        let before = self.record(position).map_or(0, |record| record.units());
-        if before == units(record) {
+        let old_units = self.record(position).map_or(0, |record| record.units());
+        if old_units == units(record) {
             self.write(position, record);
             return Ok(position);
         }
 
-        self.free_lists.entry(before).or_default().push(position);
+        self.free_lists.entry(old_units).or_default().push(position);
         self.add(record)
     }
 
@@ -237,7 +238,7 @@ impl Table {
     /// Doubles the number of slots.
     fn grow(&mut self) -> Result<(), Full> {
         let slots = vec![FREE; (self.slots.len() * 2).max(SLOTS_MIN)];
-        let before = std::mem::replace(&mut self.slots, slots);
+        let old_slots = std::mem::replace(&mut self.slots, slots);
         let overflow = std::mem::take(&mut self.overflow);
 
         // Once the tags have no hash bits left, each key is read and hashed again.
@@ -245,12 +246,12 @@ impl Table {
         self.extra_bits = self.extra_bits.checked_sub(1).unwrap_or(EXTRA_BITS);
         self.occupied = 0;
 
-        for (at, slot) in before.iter().enumerate() {
+        for (at, slot) in old_slots.iter().enumerate() {
             let Some(position) = slot_position(*slot) else {
                 continue;
             };
             let home = if knows_home {
-                Some(home_after(at, slot.1, before.len()))
+                Some(home_after(at, slot.1, old_slots.len()))
             } else {
                 let record = self.record(position);
                 record
@@ -297,6 +298,7 @@ impl Table {
         Ok(position)
     }
 
+    /// Reserves `size` [`UNIT`]s in the last block or a new one, and returns their position.
     fn allocate(&mut self, size: usize) -> Result<u32, Full> {
         if self.blocks.is_empty() || self.end + size * UNIT > BLOCK {
             self.blocks.push(vec![0; BLOCK].into());
@@ -334,6 +336,7 @@ struct StoredRecord<'t> {
     fingerprint: &'t [u8; 32],
     number: u64,
     bytes: &'t [u8],
+    /// The encoded length in bytes, including the key.
     len: usize,
 }
 
@@ -392,6 +395,7 @@ fn home_after(at: usize, tag: Tag, slots_before: usize) -> Home {
     }
 }
 
+/// Returns the position of a slot's record, or `None` if the slot is free.
 fn slot_position((position, _): Slot) -> Option<u32> {
     Some(u32::from_le_bytes(position)).filter(|position| *position > 0)
 }

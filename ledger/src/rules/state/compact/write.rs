@@ -18,10 +18,10 @@ impl CompactState {
     pub(crate) fn try_apply_write(&mut self, log: &LogState, write: &ExactWrite) -> bool {
         let envelope = &write.envelope;
         let fields = &write.settings.fields;
-        let tenant = self.strings.number_for(&envelope.caller.tenant);
+        let tenant = self.strings.intern(&envelope.caller.tenant);
         let model = self
             .strings
-            .model(&fields.model_name, &fields.model_version);
+            .intern_model(&fields.model_name, &fields.model_version);
 
         let observed = write.unique.metadata.observed_model_version.as_ref();
         let is_allowed = may_follow(log, envelope)
