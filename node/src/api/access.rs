@@ -163,6 +163,7 @@ pub fn table() -> String {
 /// Formats a call's name for the table, such as `Cache.BatchGet`.
 fn display_name(call: &str) -> String {
     let parts: Vec<&str> = call.split(['.', '/']).collect();
+    // A gRPC call has the form `/candor.cache.v1.CacheService/get`. The others are HTTP routes.
     let [_, _, _, _, service, method] = parts[..] else {
         return format!("`{call}`");
     };

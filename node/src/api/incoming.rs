@@ -59,6 +59,7 @@ fn accepted<L: Listener>(
     })
 }
 
+/// Does the TLS handshake, if TLS is configured. Logs a failure, and returns `None` for it.
 async fn secure<S>(
     stream: S,
     from: std::net::SocketAddr,

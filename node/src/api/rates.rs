@@ -24,7 +24,7 @@ impl RateLimiter {
     ///
     /// # Errors
     /// The time to wait, if the principal is over its rate.
-    pub(crate) fn call(
+    pub(crate) fn admit_call(
         &self,
         principal: &Principal,
         rate: NonZeroU32,
@@ -59,7 +59,7 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let four = NonZeroU32::MIN.saturating_add(3);
-        let call = |principal, ms| rates.call(principal, four, at(ms));
+        let call = |principal, ms| rates.admit_call(principal, four, at(ms));
         for _ in 0..4 {
             assert_eq!(call(&limited, 0), Ok(()));
         }

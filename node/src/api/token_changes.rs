@@ -18,7 +18,7 @@ pub(super) type Grants = BTreeMap<String, GrantSummary>;
 
 /// Loads the last recorded state. At a node's first start, that is the current state. A damaged
 /// file counts as empty, so that every token is recorded.
-pub(super) fn recorded(disk: &impl Disk, present: &Grants) -> Grants {
+pub(super) fn load_recorded(disk: &impl Disk, present: &Grants) -> Grants {
     match disk.read(PATH) {
         Ok(None) => {
             save(disk, present);

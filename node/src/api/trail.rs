@@ -97,11 +97,11 @@ impl Trail {
         tally.count == 1
     }
 
-    /// Removes and returns the summaries that are due, or all of them if `all` is set.
-    pub(super) fn take_due(&self, node: NodeId, now: Instant, all: bool) -> Vec<Event> {
+    /// Removes and returns the summaries that are due, or all of them if `is_flush` is set.
+    pub(super) fn take_due(&self, node: NodeId, now: Instant, is_flush: bool) -> Vec<Event> {
         let mut due = Vec::new();
         self.0.lock().retain(|key, tally| {
-            let is_due = all
+            let is_due = is_flush
                 || tally
                     .last_summary
                     .is_none_or(|then| now >= then + SUMMARY_INTERVAL);

@@ -178,6 +178,7 @@ impl<E: Env> Archiver<E> {
         }
     }
 
+    /// Returns whether the archived file that starts at entry `first` was found intact.
     async fn verify(&self, first: u64) -> bool {
         self.count_verification(self.mover.verify(first).await)
     }

@@ -41,12 +41,13 @@ impl<E: Env> Api<E> {
     async fn record_trail(&self, is_enabled: bool) {
         let env = &self.cluster.env;
         let node = self.cluster.own.node;
-        let mut recorded = token_changes::recorded(env.disk(), &self.tokens.granted());
+        let mut recorded = token_changes::load_recorded(env.disk(), &self.tokens.granted());
         let mut last_digest = None;
 
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let mut due = self.trail.take_due(node, env.monotonic(), false);
+            let is_flush = false;
+            let mut due = self.trail.take_due(node, env.monotonic(), is_flush);
             // Version 1 of the rules has no records.
             let has_records = self.ledger.applying.borrow().rules >= RULES_V2;
             if !is_enabled || !has_records {
@@ -83,7 +84,8 @@ impl<E: Env> Api<E> {
     pub(crate) async fn flush_trail(&self, deadline: Instant) {
         let env = &self.cluster.env;
         let node = self.cluster.own.node;
-        for event in self.trail.take_due(node, env.monotonic(), true) {
+        let is_flush = true;
+        for event in self.trail.take_due(node, env.monotonic(), is_flush) {
             let id = events::request_id(env);
             if let Err(error) = self
                 .record_event(&self.own_actor(), &event, id, deadline)
@@ -173,7 +175,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         request: RevokeTokenRequest,
     ) -> Result<RevokeTokenResponse, ApiError> {
-        if self.log()?.rules < RULES_V2 {
+        if self.log_state()?.rules < RULES_V2 {
             let message = "requires version 2 of the ledger's rules: run `candor cluster upgrade`";
             return Err(ApiError::field("operation", message));
         }

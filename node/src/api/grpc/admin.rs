@@ -61,7 +61,7 @@ impl<E: Env> Api<E> {
             .get(&token_id)
             .is_some_and(|issued| issued.line == line);
         if !is_repeated {
-            self.admit_token(&directory, &principal)?;
+            self.check_new_token(&directory, &principal)?;
             let change = DirectoryChange::TokenCreated {
                 token_id: token_id.clone(),
                 tenant: principal.tenant,
@@ -71,11 +71,15 @@ impl<E: Env> Api<E> {
             directory = self.record_change(call, &change).await?;
         }
 
-        let token = Some(self.token(&directory, &token_id)?);
+        let token = Some(self.find_token(&directory, &token_id)?);
         Ok(CreateTokenResponse { token })
     }
 
-    fn admit_token(&self, directory: &Directory, principal: &Principal) -> Result<(), ApiError> {
+    fn check_new_token(
+        &self,
+        directory: &Directory,
+        principal: &Principal,
+    ) -> Result<(), ApiError> {
         if ![events::TENANT, reserved::TENANT].contains(&principal.tenant.as_str()) {
             self.require_tenant(directory, &principal.tenant)?;
         }
@@ -92,6 +96,7 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("token_hash", "belongs to another token"));
         }
 
+        // Tokens of the token file have no `seq`, and do not count.
         let is_counted =
             |token: &&Token| token.seq.is_some() && token.status() == TokenStatus::Active;
         if tokens.iter().filter(is_counted).count() >= TOKENS_MAX {
@@ -120,7 +125,7 @@ impl<E: Env> Api<E> {
             parse_time(request.expires, "expires")?.unwrap_or_else(|| self.cluster.env.wall());
         let (_guard, mut directory) = self.begin_change().await?;
         let current_expiry = self
-            .token(&directory, &request.id)?
+            .find_token(&directory, &request.id)?
             .grant
             .and_then(|grant| grant.expires);
         if parse_time(current_expiry, "expires")?
@@ -133,7 +138,7 @@ impl<E: Env> Api<E> {
                 .await?;
         }
 
-        let token = Some(self.token(&directory, &request.id)?);
+        let token = Some(self.find_token(&directory, &request.id)?);
         Ok(ExpireTokenResponse { token })
     }
 
@@ -288,19 +293,21 @@ impl<E: Env> Api<E> {
         Ok(RemoveTenantResponse {})
     }
 
-    /// Waits for the other changes. Rules 4 guarantee that every member will honour this one.
+    /// Locks out other changes, and returns the lock and the current directory. Requires the leader,
+    /// and rules 4, which guarantee that every member will honour the change.
     async fn begin_change(&self) -> Result<(MutexGuard<'_, ()>, Arc<Directory>), ApiError> {
         let guard = self.administration.lock().await;
         // Without a genesis, report that and not the lack of a leader.
-        self.log()?;
+        self.log_state()?;
         self.cluster.require_ready_leader().await?;
-        if self.log()?.rules < RULES_V4 {
+        if self.log_state()?.rules < RULES_V4 {
             let message = "requires version 4 of the ledger's rules: run `candor cluster upgrade`";
             return Err(ApiError::field("operation", message));
         }
         Ok((guard, self.directory.current(&self.ledger)?))
     }
 
+    /// Records a change in the ledger, and returns the directory that includes it.
     async fn record_change(
         &self,
         call: &Call,
@@ -335,7 +342,7 @@ impl<E: Env> Api<E> {
         Err(ApiError::field("tenant", message))
     }
 
-    fn token(&self, directory: &Directory, id: &str) -> Result<Token, ApiError> {
+    fn find_token(&self, directory: &Directory, id: &str) -> Result<Token, ApiError> {
         let principals = [self.tokens.principals(), directory.tokens.principals()];
         let principal = principals
             .into_iter()

@@ -32,7 +32,12 @@ struct HourlyCount {
 impl NewSubjects {
     /// Returns how long the principal must wait before creating another subject, or `None` if it
     /// need not wait.
-    pub(crate) fn wait(&self, principal: &Principal, max: u64, now: Instant) -> Option<Duration> {
+    pub(crate) fn time_to_wait(
+        &self,
+        principal: &Principal,
+        max: u64,
+        now: Instant,
+    ) -> Option<Duration> {
         let windows = self.windows.lock();
         let window = windows.get(&key(principal))?;
         let remaining = HOUR.checked_sub(now.saturating_duration_since(window.start))?;
@@ -74,21 +79,21 @@ mod tests {
         let start = Instant::now();
         let at = |minutes| start + Duration::from_mins(minutes);
         for minute in 0..3 {
-            assert_eq!(subjects.wait(&limited, 3, at(minute)), None);
+            assert_eq!(subjects.time_to_wait(&limited, 3, at(minute)), None);
             subjects.count(&limited, at(minute));
         }
 
         assert_eq!(
-            subjects.wait(&limited, 3, at(10)),
+            subjects.time_to_wait(&limited, 3, at(10)),
             Some(Duration::from_mins(50))
         );
-        assert_eq!(subjects.wait(&limited, 4, at(10)), None);
-        assert_eq!(subjects.wait(&other, 3, at(10)), None);
-        assert_eq!(subjects.wait(&limited, 3, at(60)), None);
+        assert_eq!(subjects.time_to_wait(&limited, 4, at(10)), None);
+        assert_eq!(subjects.time_to_wait(&other, 3, at(10)), None);
+        assert_eq!(subjects.time_to_wait(&limited, 3, at(60)), None);
         subjects.count(&limited, at(61));
-        assert_eq!(subjects.wait(&limited, 3, at(62)), None);
+        assert_eq!(subjects.time_to_wait(&limited, 3, at(62)), None);
         assert_eq!(
-            subjects.wait(&limited, 1, at(62)),
+            subjects.time_to_wait(&limited, 1, at(62)),
             Some(Duration::from_mins(59))
         );
     }

@@ -45,6 +45,7 @@ impl<E: Env> Api<E> {
             && self.cluster.env.monotonic() + PAGE_MARGIN >= call.deadline
     }
 
+    /// Runs `read`. If it needs the archive, waits for the download until the deadline.
     async fn read_until<T>(
         &self,
         deadline: Instant,

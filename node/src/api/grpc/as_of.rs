@@ -20,7 +20,7 @@ use candor_proto::cache_v1::{GetAsOfRequest, GetAsOfResponse, PastResult};
 use super::cache::{ProofOptions, wire_miss};
 use super::call::Call;
 use super::convert::parse_entry;
-use super::proofs::{Anchor, not_sealed};
+use super::proofs::{ProofBase, not_sealed};
 use super::{Api, convert};
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::data::queries;
@@ -51,11 +51,14 @@ impl<E: Env> Api<E> {
         self.cluster.require_ready_leader().await?;
         let fingerprint = convert::fingerprint(&request.fingerprint, "fingerprint")?;
         let point = match request.as_of {
-            Some(AsOf::Size(size)) => self.after_entry(call, TreeSize(size)).await?,
-            Some(AsOf::Time(time)) => self.at_time(call, convert::micros(&time, "time")?).await?,
+            Some(AsOf::Size(size)) => self.moment_after_entry(call, TreeSize(size)).await?,
+            Some(AsOf::Time(time)) => {
+                self.moment_at_time(call, convert::micros(&time, "time")?)
+                    .await?
+            }
             None => return Err(ApiError::field("as_of", "expected `size` or `time`")),
         };
-        let past = self.past(call, fingerprint, &point).await?;
+        let past = self.reconstruct_past(call, fingerprint, &point).await?;
 
         let operation = Operation::ReadAsOf(rules::ReadAsOf {
             fingerprint,
@@ -70,31 +73,32 @@ impl<E: Env> Api<E> {
             .submit(call, &request.request_id, operation, options.stage)
             .await?;
         let decided = [Ok(submitted.clone())];
-        let covers = options.last_to_seal(&decided).unwrap_or(point.last);
-        self.wait_for_seal(Some(covers), None, call.deadline).await;
+        let last_needed = options.last_to_seal(&decided).unwrap_or(point.last);
+        self.wait_for_seal(Some(last_needed), None, call.deadline)
+            .await;
 
-        let anchor = self
-            .anchor(options.known, &[covers], None)?
-            .filter(|anchor| anchor.size.covers(point.last))
+        let base = self
+            .choose_base(options.known, &[last_needed], None)?
+            .filter(|base| base.size.covers(point.last))
             .ok_or_else(|| not_sealed(point.last))?;
 
-        let (recorded, _) = self.describe_entry(submitted, Some(&anchor))?;
-        let outcome = self.past_outcome(call, past.state, &anchor).await?;
+        let (recorded, _) = self.describe_entry(submitted, Some(&base))?;
+        let outcome = self.past_outcome(call, past.state, &base).await?;
         let moment = point
             .line
-            .map(|line| self.proof(point.last, Some(line), Some(&anchor)));
+            .map(|line| self.proof(point.last, Some(line), Some(&base)));
         Ok(GetAsOfResponse {
             recorded: Some(recorded),
             size: point.position.as_of.0,
             time: Some(convert::timestamp(point.time)),
             outcome: Some(outcome),
             moment: moment.transpose()?,
-            checkpoint: Some(self.checkpoint_proof(&anchor, options.known)?),
+            checkpoint: Some(self.checkpoint_proof(&base, options.known)?),
         })
     }
 
     /// Resolves the moment directly after the first `size` entries, with the time of the last one.
-    async fn after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
+    async fn moment_after_entry(&self, call: &Call, size: TreeSize) -> Result<Moment, ApiError> {
         let present = self.ledger.applying.borrow().size;
         let last = size
             .last()
@@ -129,7 +133,7 @@ impl<E: Env> Api<E> {
 
     /// Resolves the moment after the last entry that is not later than `time`. The newest entry's
     /// time and later times are rejected, because another entry could still get such a timestamp.
-    async fn at_time(&self, call: &Call, time: Micros) -> Result<Moment, ApiError> {
+    async fn moment_at_time(&self, call: &Call, time: Micros) -> Result<Moment, ApiError> {
         let (present, newest) = {
             let applied = self.ledger.applying.borrow();
             (applied.size, applied.time)
@@ -171,7 +175,7 @@ impl<E: Env> Api<E> {
     /// Reconstructs a fingerprint's state at a moment. Reads its events backwards from the newest,
     /// then replays those before the moment in order. Only their sequence numbers are held in
     /// memory.
-    async fn past(
+    async fn reconstruct_past(
         &self,
         call: &Call,
         fingerprint: Fingerprint,
@@ -239,7 +243,7 @@ impl<E: Env> Api<E> {
         &self,
         call: &Call,
         state: Effective,
-        anchor: &Anchor,
+        base: &ProofBase,
     ) -> Result<Outcome, ApiError> {
         let held = match (state.miss(), state) {
             (None, Effective::Active(held)) => held,
@@ -257,7 +261,7 @@ impl<E: Env> Api<E> {
             write_seq: held.write_seq.0,
             version: held.version,
             output_hash: TaggedDigest::sha3(held.output_hash).to_string(),
-            write: Some(self.proof(held.write_seq, Some(write), Some(anchor))?),
+            write: Some(self.proof(held.write_seq, Some(write), Some(base))?),
         }))
     }
 

@@ -97,12 +97,12 @@ impl<E: Env> Api<E> {
         let line = self.read_visible_entry(call, seq).await?;
 
         let known = TreeSize(request.known_size);
-        let anchor = self
-            .anchor(known, &[seq], None)?
-            .filter(|anchor| anchor.size.covers(seq));
-        let proof = self.proof(seq, Some(line), anchor.as_ref())?;
-        let checkpoint = anchor
-            .map(|anchor| self.checkpoint_proof(&anchor, known))
+        let base = self
+            .choose_base(known, &[seq], None)?
+            .filter(|base| base.size.covers(seq));
+        let proof = self.proof(seq, Some(line), base.as_ref())?;
+        let checkpoint = base
+            .map(|base| self.checkpoint_proof(&base, known))
             .transpose()?;
         Ok(GetEntryResponse {
             proof: Some(proof),
@@ -131,11 +131,11 @@ impl<E: Env> Api<E> {
         }
 
         let known = TreeSize(request.known_size);
-        let anchor = self.anchor(known, &[seq], None)?.ok_or_else(|| {
+        let base = self.choose_base(known, &[seq], None)?.ok_or_else(|| {
             ApiError::new(ErrorCode::UnknownCheckpoint, "no checkpoint exists yet")
         })?;
-        let proof = self.proof(seq, Some(line), Some(&anchor))?;
-        let checkpoint = Some(self.checkpoint_proof(&anchor, known)?);
+        let proof = self.proof(seq, Some(line), Some(&base))?;
+        let checkpoint = Some(self.checkpoint_proof(&base, known)?);
         Ok(GetReceiptResponse {
             proof: Some(proof),
             checkpoint,
@@ -176,17 +176,17 @@ impl<E: Env> Api<E> {
         )?;
 
         let known = TreeSize(request.known_size);
-        let (anchor, mut next) = match request.page_token.as_str() {
+        let (base, mut next) = match request.page_token.as_str() {
             "" => {
                 self.cluster.require_up_to_date().await?;
                 let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?
                     .ok_or_else(no_entries)?
                     .last;
-                (self.anchor(known, &[newest], None)?, Some(newest))
+                (self.choose_base(known, &[newest], None)?, Some(newest))
             }
             token => {
-                let (anchor, seq) = self.resume(token).await?;
-                (anchor, Some(seq))
+                let (base, seq) = self.resolve_page_token(token).await?;
+                (base, Some(seq))
             }
         };
 
@@ -215,16 +215,16 @@ impl<E: Env> Api<E> {
             }
 
             bytes += line.len();
-            entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
+            entries.push(self.proof(seq, Some(line), base.as_ref())?);
             next = entry.subject_prev;
             if entries.len() >= entries_max || bytes >= PAGE_BYTES_MAX {
                 break;
             }
         }
 
-        let next_page_token = page_token(anchor.as_ref(), next);
-        let checkpoint = anchor
-            .map(|anchor| self.checkpoint_proof(&anchor, known))
+        let next_page_token = page_token(base.as_ref(), next);
+        let checkpoint = base
+            .map(|base| self.checkpoint_proof(&base, known))
             .transpose()?;
         let subject = subject.to_string();
         Ok(ListLifecycleResponse {
@@ -282,19 +282,20 @@ impl<E: Env> Api<E> {
             self.wait_for_seal(None, min_sealed, call.deadline).await;
         }
 
-        let anchor = match request.size {
-            0 => self.anchor(TreeSize(0), &[], None)?,
-            size => self.anchor_at(TreeSize(size))?,
+        let base = match request.size {
+            // Size 0 requests the newest checkpoint.
+            0 => self.choose_base(TreeSize(0), &[], None)?,
+            size => self.base_at(TreeSize(size))?,
         };
-        let anchor = anchor.ok_or_else(|| {
+        let base = base.ok_or_else(|| {
             ApiError::new(
                 ErrorCode::UnknownCheckpoint,
                 "no checkpoint of that size is stored",
             )
         })?;
 
-        let mut checkpoint = self.checkpoint_proof(&anchor, known)?;
-        checkpoint.note = anchor.into_note();
+        let mut checkpoint = self.checkpoint_proof(&base, known)?;
+        checkpoint.note = base.into_note();
         Ok(GetCheckpointResponse {
             checkpoint: Some(checkpoint),
         })

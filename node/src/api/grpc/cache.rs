@@ -24,7 +24,7 @@ use super::Api;
 use super::call::Call;
 use super::convert;
 use super::convert::FieldPrefix;
-use super::proofs::Anchor;
+use super::proofs::ProofBase;
 use super::submission::AppliedOperation;
 use crate::commit::proposer::WaitsFor;
 use crate::data::store::none_if_damaged;
@@ -276,7 +276,7 @@ impl<E: Env> Api<E> {
         options: &ProofOptions,
         at: fn(usize) -> FieldPrefix,
     ) -> Result<(Vec<Result<GetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
-        let log = self.log();
+        let log = self.log_state();
         let queued = items.iter().enumerate().map(|(number, item)| {
             let at = at(number);
             let operation = convert::get(item, at)?;
@@ -312,7 +312,7 @@ impl<E: Env> Api<E> {
             None => true,
             seq => self.wait_for_seal(seq, not_before, call.deadline).await,
         };
-        let anchor = self.anchor(options.known, last_to_seal.as_slice(), not_before)?;
+        let base = self.choose_base(options.known, last_to_seal.as_slice(), not_before)?;
 
         // A miss needs no proof, but gets one if its entry was sealed before the response is built.
         let mut proved = last_to_seal.is_some();
@@ -321,15 +321,10 @@ impl<E: Env> Api<E> {
             let result = async {
                 let mut submitted = submitted?;
                 let write_line = submitted.write_line.take();
-                let (recorded, outcome) = self.describe_entry(submitted, anchor.as_ref())?;
+                let (recorded, outcome) = self.describe_entry(submitted, base.as_ref())?;
                 proved |= is_proved(&recorded);
-                let outcome = self.get_outcome(
-                    call,
-                    outcome,
-                    write_line,
-                    anchor.as_ref(),
-                    is_sealed_in_time,
-                );
+                let outcome =
+                    self.get_outcome(call, outcome, write_line, base.as_ref(), is_sealed_in_time);
                 Ok(GetResult {
                     recorded: Some(recorded),
                     outcome: Some(outcome.await?),
@@ -339,7 +334,7 @@ impl<E: Env> Api<E> {
         }
 
         require_local_leader(&results)?;
-        Ok((results, self.proof_if(proved, anchor, options)?))
+        Ok((results, self.proof_if(proved, base, options)?))
     }
 
     /// Builds the outcome of a get. Apart from point-in-time lookups, this is the only place where
@@ -351,7 +346,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         outcome: Outcome,
         write_line: Option<Bytes>,
-        anchor: Option<&Anchor>,
+        base: Option<&ProofBase>,
         is_sealed_in_time: bool,
     ) -> Result<get_result::Outcome, ApiError> {
         let Held {
@@ -373,7 +368,7 @@ impl<E: Env> Api<E> {
                 write_seq,
             }))
         };
-        let Some(anchor) = anchor.filter(|anchor| anchor.size.covers(write_seq)) else {
+        let Some(base) = base.filter(|base| base.size.covers(write_seq)) else {
             return withheld(WithheldReason::WriteNotSealed);
         };
         if !is_sealed_in_time {
@@ -393,7 +388,7 @@ impl<E: Env> Api<E> {
         let write = if is_known {
             None
         } else {
-            Some(self.proof(write_seq, write_line, Some(anchor))?)
+            Some(self.proof(write_seq, write_line, Some(base))?)
         };
         Ok(get_result::Outcome::Hit(Hit {
             value,
@@ -412,7 +407,7 @@ impl<E: Env> Api<E> {
         options: &ProofOptions,
         at: fn(usize) -> FieldPrefix,
     ) -> Result<(Vec<Result<SetResult, ApiError>>, Option<CheckpointProof>), ApiError> {
-        let log = self.log();
+        let log = self.log_state();
         let len_max = self.value_len_max();
         let queued = items.into_iter().enumerate().map(|(number, item)| {
             let at = at(number);
@@ -428,13 +423,13 @@ impl<E: Env> Api<E> {
             )
         });
         let decided = self.wait_for_outcomes(call, queued.collect()).await;
-        let anchor = self.sealed_anchor(call, options, &decided).await?;
+        let base = self.sealed_base(call, options, &decided).await?;
 
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
-                let (recorded, outcome) = self.describe_entry(submitted?, anchor.as_ref())?;
+                let (recorded, outcome) = self.describe_entry(submitted?, base.as_ref())?;
                 proved |= is_proved(&recorded);
                 let outcome = set_outcome(into_answer(outcome)?)?;
                 Ok(SetResult {
@@ -445,7 +440,7 @@ impl<E: Env> Api<E> {
             .collect();
 
         require_local_leader(&results)?;
-        Ok((results, self.proof_if(proved, anchor, options)?))
+        Ok((results, self.proof_if(proved, base, options)?))
     }
 
     /// Submits one state-changing operation and returns its result with its entry.
@@ -459,39 +454,39 @@ impl<E: Env> Api<E> {
         let submitted = self
             .submit(call, request_id, operation, options.stage)
             .await?;
-        let anchor = self
-            .sealed_anchor(call, options, &[Ok(submitted.clone())])
+        let base = self
+            .sealed_base(call, options, &[Ok(submitted.clone())])
             .await?;
 
-        let (recorded, outcome) = self.describe_entry(submitted, anchor.as_ref())?;
-        let proof = self.proof_if(is_proved(&recorded), anchor, options)?;
+        let (recorded, outcome) = self.describe_entry(submitted, base.as_ref())?;
+        let proof = self.proof_if(is_proved(&recorded), base, options)?;
         Ok((recorded, into_answer(outcome)?, proof))
     }
 
     /// Returns the checkpoint for the proofs of these operations, waiting for it if the caller
     /// requested that.
-    pub(super) async fn sealed_anchor(
+    pub(super) async fn sealed_base(
         &self,
         call: &Call,
         options: &ProofOptions,
         decided: &[Result<AppliedOperation, ApiError>],
-    ) -> Result<Option<Anchor>, ApiError> {
+    ) -> Result<Option<ProofBase>, ApiError> {
         let last_to_seal = options.last_to_seal(decided);
         if last_to_seal.is_some() {
             self.wait_for_seal(last_to_seal, None, call.deadline).await;
         }
-        self.anchor(options.known, last_to_seal.as_slice(), None)
+        self.choose_base(options.known, last_to_seal.as_slice(), None)
     }
 
-    /// Returns the proof of the anchor's checkpoint, if the response proves an entry against it.
+    /// Returns the proof of the checkpoint, if the response proves an entry against it.
     pub(super) fn proof_if(
         &self,
         proved: bool,
-        anchor: Option<Anchor>,
+        base: Option<ProofBase>,
         options: &ProofOptions,
     ) -> Result<Option<CheckpointProof>, ApiError> {
-        match anchor {
-            Some(anchor) if proved => Ok(Some(self.checkpoint_proof(&anchor, options.known)?)),
+        match base {
+            Some(base) if proved => Ok(Some(self.checkpoint_proof(&base, options.known)?)),
             _ => Ok(None),
         }
     }
@@ -500,6 +495,7 @@ impl<E: Env> Api<E> {
 /// The caller's options for acknowledgement and proofs.
 pub(super) struct ProofOptions {
     pub(super) stage: WaitsFor,
+    /// The size of the checkpoint that the caller already has, or 0 for none.
     pub(super) known: TreeSize,
     max_age: Duration,
 }
@@ -529,6 +525,7 @@ impl ProofOptions {
         self
     }
 
+    /// Returns the earliest time at which a hit's checkpoint may have been sealed.
     fn not_before(&self, now: Micros) -> Micros {
         let age = u64::try_from(self.max_age.as_micros()).unwrap_or(u64::MAX);
         Micros(now.0.saturating_sub(age))
@@ -563,6 +560,7 @@ pub(super) fn require_local_leader<T>(results: &[Result<T, ApiError>]) -> Result
     }
 }
 
+/// Returns whether the entry comes with an inclusion path to a checkpoint.
 pub(super) fn is_proved(recorded: &Recorded) -> bool {
     recorded.proof.as_ref().is_some_and(|proof| proof.size > 0)
 }
@@ -604,6 +602,7 @@ fn set_outcome(answer: Answer) -> Result<set_result::Outcome, ApiError> {
     })
 }
 
+/// Converts a refusal to its wire message. Any other answer is an internal error.
 pub(super) fn refused(answer: Answer) -> Result<Refused, ApiError> {
     match answer {
         Answer::Refused { state, refusal } => Ok(Refused {

@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const JOIN_SEAL_WAIT: Duration = Duration::from_secs(2);
 
 impl<E: Env> Api<E> {
-    fn status(&self, trouble: Vec<String>) -> Result<GetStatusResponse, ApiError> {
+    fn status(&self, alarms: Vec<String>) -> Result<GetStatusResponse, ApiError> {
         let status = self.cluster.consensus.status();
         let clock = self.readiness.clock.borrow().clone();
         let applying = *self.ledger.applying.borrow();
@@ -105,9 +105,9 @@ impl<E: Env> Api<E> {
             checkpoints_applied: applying.checkpoints,
             uptime_s: self.started.elapsed().as_secs(),
             software_version: env!("CARGO_PKG_VERSION").to_owned(),
-            trouble,
+            trouble: alarms,
             damages: self.damages(),
-            catch_up: self.catch_up(),
+            catch_up: self.catch_up_status(),
             rules: applying.rules,
             storage: Some(self.storage_status()),
             health: Some(self.measurements()),
@@ -116,7 +116,7 @@ impl<E: Env> Api<E> {
         })
     }
 
-    fn catch_up(&self) -> Option<wire::CatchUp> {
+    fn catch_up_status(&self) -> Option<wire::CatchUp> {
         let progress = self.cluster.log.shelf.progress();
         (progress.stage != Stage::Idle).then(|| wire::CatchUp {
             source_id: progress.source,
@@ -161,7 +161,7 @@ impl<E: Env> Api<E> {
 
         // After a rotation, the keys in force differ from those that the node started with.
         let in_force = self
-            .log()
+            .log_state()
             .ok()
             .and_then(|log| self.cluster.held_keys(&log.keyset.id).ok());
         let key_set = in_force
@@ -346,7 +346,7 @@ impl<E: Env> Api<E> {
     }
 
     fn lacks_cosigners(&self) -> Result<bool, ApiError> {
-        let members = self.log()?.members;
+        let members = self.log_state()?.members;
         let clock = self.readiness.clock.borrow();
         let reachable = members
             .iter()

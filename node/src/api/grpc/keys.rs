@@ -38,7 +38,7 @@ impl<E: Env> Api<E> {
         _call: &Call,
         _request: GetKeysRequest,
     ) -> Result<GetKeysResponse, ApiError> {
-        let log = self.log()?;
+        let log = self.log_state()?;
         let store = self.cluster.own.key_store();
         let history = self.ledger.reader.key_history(&log)?;
         let keysets = history.iter().map(|keyset| LedgerKeySet {
@@ -145,7 +145,7 @@ impl<E: Env> Api<E> {
         }
 
         // Earlier releases mishandle a handover checkpoint, and only these rules exclude them.
-        if !skipped.is_empty() && self.log()?.rules < RULES_V3 {
+        if !skipped.is_empty() && self.log_state()?.rules < RULES_V3 {
             return Err(refused(
                 "a skipped node might run a release that cannot follow a rotation: start or remove \
                  it, or run `candor cluster upgrade` first",

@@ -55,7 +55,7 @@ pub use crate::error as status;
 pub(crate) use self::admission::NewSubjects;
 use self::call::Call;
 pub(crate) use self::health::TokenFiles;
-use self::proofs::Anchor;
+use self::proofs::ProofBase;
 use self::submission::AppliedOperation;
 use crate::api::access::rights_for;
 use crate::api::directory::LocalDirectory;
@@ -119,7 +119,7 @@ impl<E: Env> Api<E> {
     fn describe_entry(
         &self,
         submitted: AppliedOperation,
-        anchor: Option<&Anchor>,
+        base: Option<&ProofBase>,
     ) -> Result<(Recorded, Outcome), ApiError> {
         let AppliedOperation {
             subject,
@@ -132,7 +132,7 @@ impl<E: Env> Api<E> {
 
         let seq =
             seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the outcome has no entry"))?;
-        let proof = self.proof(seq, line, anchor)?;
+        let proof = self.proof(seq, line, base)?;
         let acknowledgement = match proof.size {
             0 => Acknowledgement::Committed,
             _ => Acknowledgement::Sealed,
@@ -161,7 +161,7 @@ impl<E: Env> Api<E> {
         }
     }
 
-    fn log(&self) -> Result<LogState, ApiError> {
+    fn log_state(&self) -> Result<LogState, ApiError> {
         rules::log(&*self.ledger.state.read())?.ok_or_else(|| {
             ApiError::new(
                 ErrorCode::NotInitialized,
@@ -171,19 +171,21 @@ impl<E: Env> Api<E> {
     }
 
     fn value_len_max(&self) -> Result<u64, ApiError> {
-        Ok(self.log()?.params.value_len_max)
+        Ok(self.log_state()?.params.value_len_max)
     }
 
-    fn with_leader(&self, error: ApiError) -> ApiError {
+    fn with_leader_address(&self, error: ApiError) -> ApiError {
         match leader_hint(&error).and_then(|leader| self.cluster.address(leader)) {
             Some((_, client)) => error.with(error_metadata::LEADER_ADDRESS, client),
             None => error,
         }
     }
 
+    /// Checks a request against the principal's limits on size and rate.
+    ///
     /// # Errors
     /// `TOO_LARGE` or `RATE_LIMIT` if the request exceeds the principal's quota in the token file.
-    fn enforce_quota(
+    fn enforce_request_limits(
         &self,
         principal: &Principal,
         len: usize,
@@ -203,7 +205,7 @@ impl<E: Env> Api<E> {
         let Some(rate) = rate else {
             return Ok(());
         };
-        self.rates.call(principal, rate, now).map_err(|wait| {
+        self.rates.admit_call(principal, rate, now).map_err(|wait| {
             let message =
                 format!("`{actor}` is limited to {rate} calls per second: retry in {wait:?}");
             ApiError::new(ErrorCode::RateLimit, message)
@@ -356,7 +358,7 @@ impl<E: Env> Service<E> {
 
         let span = call.span(method);
         let message = request.into_inner();
-        api.enforce_quota(&call.principal, message.encoded_len(), now)
+        api.enforce_request_limits(&call.principal, message.encoded_len(), now)
             .map_err(|error| span.in_scope(|| api.reject(error)))?;
 
         let available = match method.strip_prefix(CLUSTER_SERVICE_PREFIX) {

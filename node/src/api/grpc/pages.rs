@@ -3,7 +3,7 @@
 use candor_ledger::ids::{Seq, TreeSize};
 
 use super::Api;
-use super::proofs::Anchor;
+use super::proofs::ProofBase;
 use crate::commit::applied::ApplyStatus;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
@@ -14,7 +14,10 @@ impl<E: Env> Api<E> {
     ///
     /// # Errors
     /// `NOT_LEADER` or `NO_LEADER` while this node lags.
-    pub(super) async fn resume(&self, token: &str) -> Result<(Option<Anchor>, Seq), ApiError> {
+    pub(super) async fn resolve_page_token(
+        &self,
+        token: &str,
+    ) -> Result<(Option<ProofBase>, Seq), ApiError> {
         let (size, seq) = parse_token(token)?;
         let has_both = |applied: &ApplyStatus| applied.sealed >= size && applied.size.covers(seq);
         if !has_both(&self.caught_up(has_both).await?) {
@@ -23,20 +26,20 @@ impl<E: Env> Api<E> {
             ));
         }
 
-        let anchor = self.anchor_at(size)?;
+        let base = self.base_at(size)?;
         // All pages are proved against one checkpoint, which may be pruned between two requests.
-        if anchor.is_none() && size > TreeSize(0) {
+        if base.is_none() && size > TreeSize(0) {
             return Err(restart_error(
                 "the checkpoint of the first page has been pruned",
             ));
         }
-        Ok((anchor, seq))
+        Ok((base, seq))
     }
 }
 
 /// Returns the token of the next page, or an empty string after the last page.
-pub(super) fn page_token(anchor: Option<&Anchor>, next: Option<Seq>) -> String {
-    let size = anchor.map_or(0, |anchor| anchor.size.0);
+pub(super) fn page_token(base: Option<&ProofBase>, next: Option<Seq>) -> String {
+    let size = base.map_or(0, |base| base.size.0);
     next.map(|seq| format!("{size}.{seq}")).unwrap_or_default()
 }
 

@@ -20,7 +20,7 @@ impl<E: Env> Api<E> {
     /// Returns the policy with the current members, every key set whose rotation is sealed, and
     /// the genesis as a pin.
     pub(super) fn policy_text(&self) -> Result<String, ApiError> {
-        let log = self.log()?;
+        let log = self.log_state()?;
         let history = self.ledger.reader.key_history(&log)?;
 
         // The ledger's rules and `admit_keys` accept only keys that are valid in a trust policy.

@@ -14,13 +14,13 @@ use crate::error::{ApiError, ErrorCode};
 
 /// The checkpoint that all proofs in one response lead to.
 #[derive(Clone, Debug)]
-pub(super) struct Anchor {
+pub(super) struct ProofBase {
     pub(super) size: TreeSize,
     /// Empty if the caller already has the note.
     note: Bytes,
 }
 
-impl Anchor {
+impl ProofBase {
     pub(super) fn into_note(self) -> Bytes {
         self.note
     }
@@ -28,7 +28,7 @@ impl Anchor {
 
 impl<E: Env> Api<E> {
     /// Waits for a checkpoint that covers `seq` and was sealed at `not_before` or later. Returns
-    /// `false` if the deadline passes first.
+    /// `false` if the deadline passes first. A condition that is `None` is always met.
     pub(super) async fn wait_for_seal(
         &self,
         seq: Option<Seq>,
@@ -56,37 +56,39 @@ impl<E: Env> Api<E> {
     /// Chooses the checkpoint for a response. Prefers the one that the client already knows, if it
     /// is still stored, covers all of `seqs` and is recent enough, because then no note has to be
     /// sent or verified. Otherwise returns the newest.
-    pub(super) fn anchor(
+    pub(super) fn choose_base(
         &self,
         known: TreeSize,
         seqs: &[Seq],
         not_before: Option<Micros>,
-    ) -> Result<Option<Anchor>, ApiError> {
+    ) -> Result<Option<ProofBase>, ApiError> {
         if known > TreeSize(0)
             && seqs.iter().all(|seq| known.covers(*seq))
             && let Some(sealed) = self.ledger.reader.sealed(known)
             && not_before.is_none_or(|time| sealed >= time)
         {
             let note = Bytes::new();
-            return Ok(Some(Anchor { size: known, note }));
+            return Ok(Some(ProofBase { size: known, note }));
         }
 
         let newest = self.ledger.reader.newest_note()?;
-        Ok(newest.map(|(size, note)| Anchor { size, note }))
+        Ok(newest.map(|(size, note)| ProofBase { size, note }))
     }
 
     /// Returns the checkpoint of this size with its note, or `None` if it is not stored.
-    pub(super) fn anchor_at(&self, size: TreeSize) -> Result<Option<Anchor>, ApiError> {
+    pub(super) fn base_at(&self, size: TreeSize) -> Result<Option<ProofBase>, ApiError> {
         let note = self.ledger.reader.checkpoint(size)?.map(Bytes::from);
-        Ok(note.map(|note| Anchor { size, note }))
+        Ok(note.map(|note| ProofBase { size, note }))
     }
 
+    /// Returns the checkpoint's note, and the consistency path between it and the `known` one if
+    /// this node can compute that. A caller who knows this very checkpoint gets only its size.
     pub(super) fn checkpoint_proof(
         &self,
-        anchor: &Anchor,
+        base: &ProofBase,
         known: TreeSize,
     ) -> Result<CheckpointProof, ApiError> {
-        if anchor.size == known {
+        if base.size == known {
             let size = known.0;
             return Ok(CheckpointProof {
                 size,
@@ -95,37 +97,38 @@ impl<E: Env> Api<E> {
             });
         }
 
-        let older = known.min(anchor.size);
-        let newer = known.max(anchor.size);
+        let older = known.min(base.size);
+        let newer = known.max(base.size);
         let path = if older == TreeSize(0) || newer > self.ledger.reader.size() {
             Vec::new()
         } else {
             self.ledger.reader.consistency(older, newer)?
         };
         Ok(CheckpointProof {
-            size: anchor.size.0,
-            note: anchor.note.clone(),
+            size: base.size.0,
+            note: base.note.clone(),
             consistency: hashes(&path),
         })
     }
 
-    /// Returns an entry, with its inclusion path if the anchor covers it.
+    /// Returns an entry, with its inclusion path if `base` covers it, and otherwise with size 0.
+    /// Without a `line`, the entry is read from the ledger.
     pub(super) fn proof(
         &self,
         seq: Seq,
         line: Option<Bytes>,
-        anchor: Option<&Anchor>,
+        base: Option<&ProofBase>,
     ) -> Result<Proof, ApiError> {
         let entry = match line {
             Some(line) => line,
             None => Bytes::from(self.ledger.reader.entry(seq)?),
         };
 
-        let covering = anchor.filter(|anchor| anchor.size.covers(seq));
+        let covering = base.filter(|base| base.size.covers(seq));
         let (path, size) = match covering {
-            Some(anchor) => (
-                hashes(&self.ledger.reader.inclusion(seq, anchor.size)?),
-                anchor.size.0,
+            Some(base) => (
+                hashes(&self.ledger.reader.inclusion(seq, base.size)?),
+                base.size.0,
             ),
             None => (Vec::new(), 0),
         };

@@ -113,6 +113,7 @@ impl<E: Env> Api<E> {
         loop {
             self.save_when_due(&mut unsaved, &mut unsaved_since);
             match self.usage.count_page(&self.ledger.reader, size).await {
+                // A page was counted, and more may follow.
                 Ok(true) => tokio::task::yield_now().await,
                 Ok(false) => {
                     self.update_tenant_metrics();

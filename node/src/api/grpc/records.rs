@@ -43,7 +43,7 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
 
-        let log = self.log();
+        let log = self.log_state();
         let len_max = self.value_len_max();
         let queue = |number, item: RecordItem| {
             let at = FieldPrefix::Items(number);
@@ -79,12 +79,12 @@ impl<E: Env> Api<E> {
         }
 
         let decided = self.wait_for_outcomes(call, queued).await;
-        let anchor = self.sealed_anchor(call, &options, &decided).await?;
+        let base = self.sealed_base(call, &options, &decided).await?;
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
             .map(|submitted| {
-                let (recorded, _) = self.describe_entry(submitted?, anchor.as_ref())?;
+                let (recorded, _) = self.describe_entry(submitted?, base.as_ref())?;
                 proved |= is_proved(&recorded);
                 Ok(recorded)
             })
@@ -103,7 +103,7 @@ impl<E: Env> Api<E> {
         });
         Ok(BatchAddResponse {
             results: results.collect(),
-            checkpoint: self.proof_if(proved, anchor, &options)?,
+            checkpoint: self.proof_if(proved, base, &options)?,
         })
     }
 
@@ -134,21 +134,21 @@ impl<E: Env> Api<E> {
     ) -> Result<FindResponse, ApiError> {
         let search = SearchQuery::parse(&request)?;
         let known = TreeSize(request.known_size);
-        let (anchor, after) = match request.page_token.as_str() {
-            "" => (self.search_anchor(known).await?, None),
+        let (base, after) = match request.page_token.as_str() {
+            "" => (self.search_base(known).await?, None),
             token => {
-                let (anchor, seq) = self.resume(token).await?;
-                (anchor, Some(seq))
+                let (base, seq) = self.resolve_page_token(token).await?;
+                (base, Some(seq))
             }
         };
 
         let mut budget = Budget::default();
-        let page = self.search_page(call, &search, after, anchor.as_ref(), &mut budget);
+        let page = self.search_page(call, &search, after, base.as_ref(), &mut budget);
         let FindResult {
             entries,
             next_page_token,
         } = page.await?;
-        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        let checkpoint = base.map(|base| self.checkpoint_proof(&base, known));
         Ok(FindResponse {
             entries,
             checkpoint: checkpoint.transpose()?,
@@ -221,9 +221,9 @@ impl<E: Env> Api<E> {
             self.wait_for_seal(last_to_seal, None, call.deadline).await;
         }
 
-        let covers = last_to_seal.unwrap_or(seq);
-        let anchor = self.anchor(options.known, &[covers], None)?;
-        let (recorded, _) = self.describe_entry(submitted, anchor.as_ref())?;
+        let last_needed = last_to_seal.unwrap_or(seq);
+        let base = self.choose_base(options.known, &[last_needed], None)?;
+        let (recorded, _) = self.describe_entry(submitted, base.as_ref())?;
 
         let value = self
             .ledger
@@ -236,9 +236,10 @@ impl<E: Env> Api<E> {
         })?;
         Ok(ReadContentResponse {
             recorded: Some(recorded),
-            record: Some(self.proof(seq, Some(line), anchor.as_ref())?),
+            record: Some(self.proof(seq, Some(line), base.as_ref())?),
             value: value.into(),
-            checkpoint: self.proof_if(true, anchor, &options)?,
+            // The record is sealed, so this response always has a proof.
+            checkpoint: self.proof_if(true, base, &options)?,
         })
     }
 

@@ -99,9 +99,9 @@ impl<E: Env> Api<E> {
 
         let seq = Seq(request.seq);
         let known = TreeSize(request.known_size);
-        let anchor = self.anchor(known, &[seq], None)?;
-        let record = self.proof(seq, Some(line.clone()), anchor.as_ref())?;
-        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        let base = self.choose_base(known, &[seq], None)?;
+        let record = self.proof(seq, Some(line.clone()), base.as_ref())?;
+        let checkpoint = base.map(|base| self.checkpoint_proof(&base, known));
         Ok(Some(ReadContentResponse {
             recorded: None,
             record: Some(record),

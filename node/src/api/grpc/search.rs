@@ -14,7 +14,7 @@ use super::call::Call;
 use super::convert::parse_entry;
 use super::pages::{page_size, page_token};
 use super::period;
-use super::proofs::Anchor;
+use super::proofs::ProofBase;
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -83,13 +83,13 @@ impl<E: Env> Api<E> {
     ) -> Result<BatchFindResponse, ApiError> {
         let searches = parse_batch(&request.searches)?;
         let known = TreeSize(request.known_size);
-        let anchor = self.search_anchor(known).await?;
+        let base = self.search_base(known).await?;
 
         let mut results = Vec::new();
         let mut budget = Budget::default();
         for search in &searches {
             let page = self
-                .search_page(call, search, None, anchor.as_ref(), &mut budget)
+                .search_page(call, search, None, base.as_ref(), &mut budget)
                 .await?;
             if budget.is_late && page.entries.is_empty() && !results.is_empty() {
                 // It may have ended before its first entry, and then has no token.
@@ -101,7 +101,7 @@ impl<E: Env> Api<E> {
             }
         }
 
-        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        let checkpoint = base.map(|base| self.checkpoint_proof(&base, known));
         Ok(BatchFindResponse {
             results,
             checkpoint: checkpoint.transpose()?,
@@ -109,12 +109,12 @@ impl<E: Env> Api<E> {
     }
 
     /// Chooses the checkpoint for the first page of a search.
-    pub(super) async fn search_anchor(&self, known: TreeSize) -> Result<Option<Anchor>, ApiError> {
+    pub(super) async fn search_base(&self, known: TreeSize) -> Result<Option<ProofBase>, ApiError> {
         self.cluster.require_up_to_date().await?;
         // The results are only complete up to the checkpoint, so it must be recent.
         let now = self.cluster.env.wall();
         let recent = Micros(now.0.saturating_sub(RECENT_US));
-        self.anchor(known, &[], Some(recent))
+        self.choose_base(known, &[], Some(recent))
     }
 
     /// Returns the page of a search that follows the entry `after`.
@@ -123,7 +123,7 @@ impl<E: Env> Api<E> {
         call: &Call,
         search: &SearchQuery,
         mut after: Option<Seq>,
-        anchor: Option<&Anchor>,
+        base: Option<&ProofBase>,
         budget: &mut Budget,
     ) -> Result<FindResult, ApiError> {
         let tenant = &call.principal.tenant;
@@ -160,7 +160,7 @@ impl<E: Env> Api<E> {
                 }
                 if relative_to_period.is_eq() && matches_filters(&line, filters)? {
                     budget.bytes += line.len();
-                    entries.push(self.proof(seq, Some(line), anchor)?);
+                    entries.push(self.proof(seq, Some(line), base)?);
                 }
             }
         }
@@ -168,7 +168,7 @@ impl<E: Env> Api<E> {
         let resume_after = if has_more { after } else { None };
         Ok(FindResult {
             entries,
-            next_page_token: page_token(anchor, resume_after),
+            next_page_token: page_token(base, resume_after),
         })
     }
 

@@ -63,7 +63,7 @@ impl<E: Env> Api<E> {
         operation: Operation,
         waits_for: WaitsFor,
     ) -> Result<AppliedOperation, ApiError> {
-        let log = self.log();
+        let log = self.log_state();
         let operation = (operation, None);
         let queued = self.queue(
             call,
@@ -149,7 +149,7 @@ impl<E: Env> Api<E> {
 
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
-        let pending = match self.first_use_only(call, &request) {
+        let pending = match self.first_use_precondition(call, &request) {
             Some(condition) => self.cluster.proposer.enqueue(
                 Item::Client(request),
                 None,
@@ -164,7 +164,7 @@ impl<E: Env> Api<E> {
             is_new,
             op,
             span,
-            pending: pending.map_err(|error| self.with_leader(error.into()))?,
+            pending: pending.map_err(|error| self.with_leader_address(error.into()))?,
         })
     }
 
@@ -184,7 +184,7 @@ impl<E: Env> Api<E> {
             })?
             // Only the precondition of a change to the register denies access.
             .inspect_err(|error| self.record_denial(BATCH_ADD, Some(&call.principal), error))
-            .map_err(|error| self.with_leader(error))?;
+            .map_err(|error| self.with_leader_address(error))?;
 
         let subject = queued.subject.to_string();
         if queued.is_new && applied.line.is_some() && created.insert(queued.subject) {
@@ -256,7 +256,7 @@ impl<E: Env> Api<E> {
         }
 
         let max = self.limits.subjects_per_hour;
-        match self.new_subjects.wait(principal, max, now) {
+        match self.new_subjects.time_to_wait(principal, max, now) {
             None => Ok(true),
             Some(wait) => {
                 let seconds = wait.as_secs().saturating_add(1);

@@ -24,7 +24,7 @@ impl<E: Env> Api<E> {
     ) -> Result<GetRegisterResponse, ApiError> {
         // Unlike a search, this fails without a leader: a stale register would hide a key.
         self.cluster.require_ready_leader().await?;
-        let rules = self.log()?.rules;
+        let rules = self.log_state()?.rules;
         let changes = register::changes(&*self.ledger.state.read(), &call.principal.tenant)?;
         let seqs: Vec<Seq> = changes.into_iter().map(|(seq, _)| seq).collect();
         if let Some(&last) = seqs.last()
@@ -34,14 +34,14 @@ impl<E: Env> Api<E> {
         }
 
         let known = TreeSize(request.known_size);
-        let anchor = self.anchor(known, &seqs, None)?;
+        let base = self.choose_base(known, &seqs, None)?;
         let mut entries = Vec::with_capacity(seqs.len());
         for seq in seqs {
             let line = self.read_entry(call, seq).await?;
-            entries.push(self.proof(seq, Some(line), anchor.as_ref())?);
+            entries.push(self.proof(seq, Some(line), base.as_ref())?);
         }
 
-        let checkpoint = anchor.map(|anchor| self.checkpoint_proof(&anchor, known));
+        let checkpoint = base.map(|base| self.checkpoint_proof(&base, known));
         Ok(GetRegisterResponse {
             entries,
             checkpoint: checkpoint.transpose()?,
@@ -52,7 +52,7 @@ impl<E: Env> Api<E> {
 
     /// Returns the condition under which a caller without `write` may make this request, if it
     /// changes the register. Of two such callers with different keys, only one must succeed.
-    pub(super) fn first_use_only(
+    pub(super) fn first_use_precondition(
         &self,
         call: &Call,
         request: &Request,
