@@ -45,7 +45,7 @@ impl AuthorityClient {
     pub(super) async fn stamp(&self, note: &[u8], sealed: Micros) -> anyhow::Result<Vec<u8>> {
         let name = &self.name;
         let token = self.request(note, sealed).await;
-        self.metrics.token(name, token.is_ok());
+        self.metrics.count_token(name, token.is_ok());
         token.with_context(|| format!("no time stamp from `{name}`"))
     }
 

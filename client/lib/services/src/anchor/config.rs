@@ -112,7 +112,7 @@ impl Config {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let invalid = || format!("invalid configuration `{}`", path.display());
         let mut config = Self::parse(&read_text(path)?).with_context(invalid)?;
-        config.resolve(path.parent().unwrap_or(Path::new("")));
+        config.resolve_paths(path.parent().unwrap_or(Path::new("")));
         Ok(config)
     }
 
@@ -174,7 +174,7 @@ impl Config {
         Ok(())
     }
 
-    fn resolve(&mut self, base: &Path) {
+    fn resolve_paths(&mut self, base: &Path) {
         let resolve = |path: &mut PathBuf| *path = base.join(&*path);
         resolve(&mut self.client);
         resolve(&mut self.state);

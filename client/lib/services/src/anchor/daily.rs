@@ -48,13 +48,17 @@ impl DailyTask {
     }
 
     /// Writes those of the day's files that are missing.
-    async fn finish(&mut self, day: Day, newest: &VerifiedCheckpoint) -> anyhow::Result<()> {
-        let (note, sealed) = self.anchor(day, newest).await?;
-        self.metrics.anchored(day.start());
+    async fn write_missing_files(
+        &mut self,
+        day: Day,
+        newest: &VerifiedCheckpoint,
+    ) -> anyhow::Result<()> {
+        let (note, sealed) = self.write_checkpoint(day, newest).await?;
+        self.metrics.set_anchored_day(day.start());
 
         let mut problems = Vec::new();
         for authority in &self.authorities {
-            if let Err(error) = self.stamp(day, &note, sealed, authority).await {
+            if let Err(error) = self.write_token(day, &note, sealed, authority).await {
                 problems.push(format!("{error:#}"));
             }
         }
@@ -79,7 +83,7 @@ impl DailyTask {
     }
 
     /// Writes the day's checkpoint unless there is one. Returns the stored bytes and their time.
-    async fn anchor(
+    async fn write_checkpoint(
         &self,
         day: Day,
         newest: &VerifiedCheckpoint,
@@ -121,7 +125,8 @@ impl DailyTask {
         Ok((stored, checkpoint.sealed))
     }
 
-    async fn stamp(
+    /// Writes this authority's token for the day, unless there is one.
+    async fn write_token(
         &self,
         day: Day,
         note: &[u8],
@@ -140,14 +145,14 @@ impl DailyTask {
 impl Task for DailyTask {
     const NAME: &str = "daily";
 
-    async fn step(&mut self, _: bool) -> anyhow::Result<()> {
+    async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
         let sealed = checkpoint.sealed();
         require_past(sealed)?;
 
         let day = Day::of(sealed);
         if self.finished != Some(day) {
-            self.finish(day, &checkpoint).await?;
+            self.write_missing_files(day, &checkpoint).await?;
         }
 
         let now = now();

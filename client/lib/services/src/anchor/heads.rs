@@ -90,15 +90,16 @@ impl HeadsTask {
         })
     }
 
+    /// Reads from the stored heads how far each witness is, and when the next head is due.
     async fn resume(&mut self) -> anyhow::Result<Progress> {
         let stored = self.client.stored_heads(RESUME_RECORDS).await?;
         for (witness, size) in &mut self.witnesses {
             let newest = stored.iter().find(|head| {
                 let lines = head.note.signatures.iter();
-                witness.cosignature(&head.note.text, lines).is_some()
+                witness.find_cosignature(&head.note.text, lines).is_some()
             });
             *size = newest.map_or(TreeSize(0), |stored| stored.head.size);
-            self.metrics.witnessed(&witness.config.name, *size);
+            self.metrics.set_witnessed(&witness.config.name, *size);
         }
 
         let (target, wait) = match stored.first() {
@@ -116,7 +117,7 @@ impl HeadsTask {
     }
 
     /// Returns the size that every witness should have cosigned by now.
-    async fn target(&mut self, checkpoint: &VerifiedCheckpoint) -> anyhow::Result<TreeSize> {
+    async fn update_target(&mut self, checkpoint: &VerifiedCheckpoint) -> anyhow::Result<TreeSize> {
         let mut progress = match self.progress {
             Some(progress) => progress,
             None => self.resume().await?,
@@ -138,12 +139,12 @@ impl HeadsTask {
 impl Task for HeadsTask {
     const NAME: &str = "heads";
 
-    async fn step(&mut self, _: bool) -> anyhow::Result<()> {
+    async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
         let checkpoint = self.client.checkpoint(None).await?;
         let size = checkpoint.size();
-        let target = self.target(&checkpoint).await?;
+        let target = self.update_target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
-        self.metrics.sealed(size);
+        self.metrics.set_sealed(size);
 
         let client = &self.client;
         let metrics = &self.metrics;
@@ -151,10 +152,10 @@ impl Task for HeadsTask {
         let due = self
             .witnesses
             .iter_mut()
-            .filter(|(_, stored)| *stored < target);
-        let requests = due.map(|(witness, stored)| async move {
-            let outcome = cosign(client, witness, head, size, metrics).await;
-            (&witness.config.name, stored, outcome)
+            .filter(|(_, stored_size)| *stored_size < target);
+        let requests = due.map(|(witness, stored_size)| async move {
+            let outcome = request_cosignature(client, witness, head, size, metrics).await;
+            (&witness.config.name, stored_size, outcome)
         });
 
         // A head states no time, so it is sent even if ledger time is ahead.
@@ -165,11 +166,11 @@ impl Task for HeadsTask {
 
         let mut cosigned = Vec::new();
         let mut lines = Vec::new();
-        for (name, stored, outcome) in join_all(requests).await {
+        for (name, stored_size, outcome) in join_all(requests).await {
             match outcome {
                 Ok(line) => {
                     lines.push(line);
-                    cosigned.push((name, stored));
+                    cosigned.push((name, stored_size));
                 }
                 Err(refusal) => {
                     problems.push(format!("witness `{name}` did not cosign: {refusal}"));
@@ -181,16 +182,16 @@ impl Task for HeadsTask {
             .store_head(size, head, lines)
             .await
             .context("cannot store the cosignatures")?;
-        for (name, stored) in cosigned {
-            *stored = size;
-            metrics.witnessed(name, size);
+        for (name, stored_size) in cosigned {
+            *stored_size = size;
+            metrics.set_witnessed(name, size);
             tracing::info!("witness `{name}` cosigned {size} entries");
         }
         join_problems(&problems)
     }
 }
 
-async fn cosign(
+async fn request_cosignature(
     client: &Client,
     witness: &mut WitnessClient,
     head: &Note,
@@ -204,6 +205,6 @@ async fn cosign(
     let path_from = |old| client.consistency_path(old, size);
     let outcome = witness.submit(head, size, path_from).await;
     let label = outcome.as_ref().map_or_else(Refusal::label, |_| "cosigned");
-    metrics.submission(&witness.config.name, label);
+    metrics.count_submission(&witness.config.name, label);
     outcome
 }

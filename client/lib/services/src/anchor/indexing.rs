@@ -29,7 +29,7 @@ impl IndexTask {
 impl Task for IndexTask {
     const NAME: &str = "index";
 
-    async fn step(&mut self, _: bool) -> anyhow::Result<()> {
+    async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
         self.builder.step().await?;
         // Runs are dated in ledger time, and so are the proofs that use them.
         Ok(require_past(self.client.checkpoint(None).await?.sealed())?)

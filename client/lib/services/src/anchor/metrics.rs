@@ -57,7 +57,7 @@ impl Metrics {
     }
 
     /// Records a step, with its time if it succeeded.
-    pub(super) fn step(&self, task: &str, succeeded: Option<Micros>) {
+    pub(super) fn record_step(&self, task: &str, succeeded: Option<Micros>) {
         let label = [("task", task.to_owned())];
         let last_success = self.last_success.get_or_create(&label);
         match succeeded {
@@ -73,16 +73,16 @@ impl Metrics {
         }
     }
 
-    pub(super) fn sealed(&self, size: TreeSize) {
+    pub(super) fn set_sealed(&self, size: TreeSize) {
         self.sealed.set(size.0);
     }
 
-    pub(super) fn witnessed(&self, witness: &str, size: TreeSize) {
+    pub(super) fn set_witnessed(&self, witness: &str, size: TreeSize) {
         let label = [("witness", witness.to_owned())];
         self.witnessed.get_or_create(&label).set(size.0);
     }
 
-    pub(super) fn submission(&self, witness: &str, outcome: &str) {
+    pub(super) fn count_submission(&self, witness: &str, outcome: &str) {
         let labels = [
             ("witness", witness.to_owned()),
             ("outcome", outcome.to_owned()),
@@ -90,7 +90,7 @@ impl Metrics {
         self.submissions.get_or_create(&labels).inc();
     }
 
-    pub(super) fn token(&self, authority: &str, is_ok: bool) {
+    pub(super) fn count_token(&self, authority: &str, is_ok: bool) {
         let outcome = if is_ok { "ok" } else { "failed" };
         let labels = [
             ("authority", authority.to_owned()),
@@ -99,7 +99,7 @@ impl Metrics {
         self.tokens.get_or_create(&labels).inc();
     }
 
-    pub(super) fn anchored(&self, day: Micros) {
+    pub(super) fn set_anchored_day(&self, day: Micros) {
         self.anchored_day.set(day.as_seconds());
     }
 }
@@ -114,9 +114,9 @@ mod tests {
         for (lead_ms, is_kept) in [(0, true), (3_600_000, false)] {
             let metrics = Metrics::default();
             let time = now().plus_millis(lead_ms);
-            metrics.anchored(time);
-            metrics.step("daily", Some(time));
-            metrics.step("daily", None);
+            metrics.set_anchored_day(time);
+            metrics.record_step("daily", Some(time));
+            metrics.record_step("daily", None);
             let label = [("task", "daily".to_owned())];
             let last_success = metrics.last_success.get_or_create(&label).get();
             let expected = if is_kept { time.as_seconds() } else { 0 };

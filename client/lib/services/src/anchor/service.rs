@@ -41,7 +41,7 @@ pub async fn run_file(
 
     let _lock = lock(&config.state)?;
     let mut registry = Registry::default();
-    let tasks = tasks(&config, &client, once, &mut registry)?;
+    let tasks = build_tasks(&config, &client, once, &mut registry)?;
 
     let work = async {
         if once {
@@ -59,7 +59,8 @@ pub async fn run_file(
 }
 
 /// Returns the tasks in the order for a single run: the head then covers the new index run.
-fn tasks(
+/// Each yields whether it succeeded.
+fn build_tasks(
     config: &Config,
     client: &Client,
     once: bool,

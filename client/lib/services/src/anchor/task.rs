@@ -35,7 +35,7 @@ pub(super) fn run<T: Task>(
     let steps = async move {
         loop {
             let outcome = task.step(once).await;
-            metrics.step(T::NAME, outcome.is_ok().then(now));
+            metrics.record_step(T::NAME, outcome.is_ok().then(now));
             if let Err(error) = &outcome {
                 tracing::warn!("{}: {}", T::NAME, escaped(&format!("{error:#}")));
             }

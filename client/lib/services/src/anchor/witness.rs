@@ -143,7 +143,7 @@ impl WitnessClient {
     }
 
     /// Returns its valid cosignature among these lines.
-    pub(super) fn cosignature<'a>(
+    pub(super) fn find_cosignature<'a>(
         &self,
         text: &str,
         mut lines: impl Iterator<Item = &'a NoteSignature>,
@@ -181,7 +181,7 @@ impl WitnessClient {
                 .await
                 .map_err(Refusal::Unreachable)?;
             if response.status != reqwest::StatusCode::CONFLICT {
-                let cosignature = self.read(head, &response)?;
+                let cosignature = self.handle_response(head, &response)?;
                 self.cosigned_size = size;
                 self.busy = None;
                 return Ok(cosignature);
@@ -205,7 +205,12 @@ impl WitnessClient {
         Err(self.record_busy("its size keeps changing".to_owned()))
     }
 
-    fn read(&mut self, head: &Note, response: &Response) -> Result<NoteSignature, Refusal> {
+    /// Returns the cosignature in any response but a 409. A busy response also starts a pause.
+    fn handle_response(
+        &mut self,
+        head: &Note,
+        response: &Response,
+    ) -> Result<NoteSignature, Refusal> {
         let detail = response.describe();
         match response.status.as_u16() {
             200 => {
@@ -214,7 +219,7 @@ impl WitnessClient {
                     .lines()
                     .filter_map(|line| NoteSignature::parse(line).ok())
                     .collect();
-                let found = self.cosignature(&head.text, lines.iter()).cloned();
+                let found = self.find_cosignature(&head.text, lines.iter()).cloned();
                 found.ok_or_else(|| {
                     Refusal::Invalid("it has no valid cosignature by the configured `key`".into())
                 })

@@ -108,7 +108,7 @@ impl<'a> Audit<'a> {
 
     /// Requires a checkpoint as recent as a live log would have at `time`. Otherwise a stalled node
     /// could serve an old checkpoint indefinitely.
-    pub(super) fn require_checkpoint_of(&mut self, time: Micros) {
+    pub(super) fn require_fresh_checkpoint(&mut self, time: Micros) {
         if let Some(log) = self.replay.log() {
             let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
             let since = time.0.saturating_sub(silence_ms.saturating_mul(1_000));
@@ -123,7 +123,7 @@ impl<'a> Audit<'a> {
 
     /// Audits the next entry and any checkpoint that ends with it. Returns the values that the entry
     /// refers to.
-    pub(super) async fn entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
+    pub(super) async fn push_entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
         if !self.replay.push_entry(line, &mut |_, _, _| ()) {
             // The replay has stopped. Only finishing it, which consumes it, yields the findings.
             let fresh = Replay::new(self.policy);

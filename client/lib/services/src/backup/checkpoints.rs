@@ -10,7 +10,7 @@ use candor_ledger::entry::Params;
 use candor_ledger::note::Note;
 use candor_ledger::time::Micros;
 
-use super::encoding::notes;
+use super::encoding::decode_notes;
 use super::location::Location;
 use super::manifest::{CheckpointFile, Manifest, Tier};
 
@@ -47,7 +47,7 @@ impl ParsedCheckpoint {
         let Some(end) = manifest.end_at(size) else {
             return Ok(None);
         };
-        let note = notes(&location.load(&end.file).await?)?.pop();
+        let note = decode_notes(&location.load(&end.file).await?)?.pop();
         note.map(Self::parse).transpose()
     }
 }
@@ -125,7 +125,7 @@ impl<'a> CheckpointReader<'a> {
             let Some(due) = self.files.pop_if(|file| file.first <= next) else {
                 break;
             };
-            for note in notes(&self.location.load(&due.file).await?)? {
+            for note in decode_notes(&self.location.load(&due.file).await?)? {
                 let checkpoint = ParsedCheckpoint::parse(note)?;
                 if checkpoint.size > self.position {
                     self.loaded.entry(checkpoint.size).or_insert(checkpoint);

@@ -17,6 +17,7 @@ pub async fn is_continued(location: &Location, cluster: &Source) -> anyhow::Resu
     continues(cluster, location, &manifest.unwrap_or_default()).await
 }
 
+/// Does the same as [`is_continued`], for a manifest that is already loaded.
 pub(super) async fn continues(
     cluster: &Source,
     location: &Location,

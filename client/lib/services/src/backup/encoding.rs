@@ -44,7 +44,7 @@ pub(super) fn encode_notes<'a>(notes: impl ExactSizeIterator<Item = &'a Bytes>) 
     file.finish()
 }
 
-pub(super) fn notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
+pub(super) fn decode_notes(bytes: &Bytes) -> Result<Vec<Bytes>, Malformed> {
     decode_list("notes", bytes, |reader| {
         Ok(bytes.slice_ref(reader.varint_bytes()?))
     })
@@ -61,7 +61,7 @@ pub(super) fn encode_values(values: &[Value]) -> Vec<u8> {
     file.finish()
 }
 
-pub(super) fn values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
+pub(super) fn decode_values(bytes: &Bytes) -> Result<Vec<Value>, Malformed> {
     decode_list("outputs", bytes, |reader| {
         let tenant = reader.varint_text()?;
         let value = reader.varint_bytes()?;
@@ -99,7 +99,7 @@ pub(super) fn encode_references(references: &[Reference]) -> Vec<u8> {
     file.finish()
 }
 
-pub(super) fn references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
+pub(super) fn decode_references(bytes: &[u8]) -> Result<Vec<Reference>, Malformed> {
     decode_list("absent outputs", bytes, |reader| {
         Ok(Reference {
             name: (reader.varint_text()?, reader.array()?),

@@ -94,7 +94,7 @@ pub(super) fn digest(contents: &[u8]) -> String {
     hex::encode(sha3_256(contents))
 }
 
-/// Decompresses an archived object, or returns `None` if it is none.
+/// Decompresses an archived object, or returns `None` if it is invalid or too large.
 pub(super) fn unpack(object: &[u8]) -> Option<Bytes> {
     let mut contents = Vec::new();
     let mut decoder = MultiGzDecoder::new(object).take(UNPACKED_MAX);

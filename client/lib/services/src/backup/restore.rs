@@ -155,6 +155,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
+    /// Limits the audit to `size` entries because of a damaged file, and warns of it.
     fn end_audit_by(&mut self, size: u64, damage: &DamagedFile) {
         self.audited_size = self.audited_size.min(size);
         self.lacks_checkpoints = true;
@@ -208,7 +209,7 @@ impl<'a> Plan<'a> {
         node.redo(&redo)?;
         node.finish()?;
 
-        let losses = warnings(&redo, later.unseen(), on_hold.len());
+        let losses = loss_warnings(&redo, later.unseen(), on_hold.len());
         Ok(Restored {
             backup: Summary {
                 generation: self.generation.number,
@@ -236,7 +237,7 @@ impl<'a> Plan<'a> {
         let mut reader = EntryReader::new(self.location, files, 0..size);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
-                expected.add(audit.entry(line).await?);
+                expected.add(audit.push_entry(line).await?);
             }
             if genesis.is_none() {
                 genesis = lines.first().map(|line| line.to_vec());
@@ -252,7 +253,7 @@ impl<'a> Plan<'a> {
         while let Some(lines) = reader.next().await? {
             let first = audit.size();
             for line in &lines {
-                audit.entry(line).await?;
+                audit.push_entry(line).await?;
             }
             later.push_audited(first, &lines)?;
         }
@@ -282,7 +283,7 @@ impl<'a> Plan<'a> {
 }
 
 /// Returns the warnings that the operator must see before starting the node.
-fn warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
+fn loss_warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
     const ROLLBACK: &str = "auditors and clients that hold a later checkpoint will see a rollback";
     const UNDONE: &str = "erased contents, revoked results and revoked tokens can come back";
     let size = Count(redo.backup_size);

@@ -8,7 +8,7 @@ use candor_ledger::verify::{Fault, Outcome};
 
 use super::audit::{Audit, NotProved};
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
-use super::encoding::{Reference, Value, ValueName, references, values};
+use super::encoding::{Reference, Value, ValueName, decode_references, decode_values};
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::published::ManifestState;
@@ -81,7 +81,7 @@ pub(super) async fn verify_files(
     let mut entries = EntryReader::new(location, &manifest.entries, 0..manifest.size);
     while let Some(lines) = entries.next().await? {
         for line in lines {
-            expected.add(audit.entry(&line).await?);
+            expected.add(audit.push_entry(&line).await?);
         }
     }
 
@@ -150,7 +150,7 @@ impl ExpectedValues {
             .filter(|stored| stored.entries.start < size)
         {
             let mut awaited = Vec::new();
-            for value in values(&location.load(&stored.file).await?)? {
+            for value in decode_values(&location.load(&stored.file).await?)? {
                 match self.settle(&value.name) {
                     Some(State::Awaited) => awaited.push(value),
                     Some(State::Settled) => (),
@@ -188,7 +188,7 @@ impl ExpectedValues {
         }
 
         for list in &manifest.absent {
-            for reference in references(&location.load(&list.file).await?)? {
+            for reference in decode_references(&location.load(&list.file).await?)? {
                 self.settle(&reference.name);
             }
         }
@@ -203,7 +203,7 @@ impl ExpectedValues {
         }
     }
 
-    /// Returns the value's former state, or `None` if no entry refers to it.
+    /// Marks a value as settled. Returns its former state, or `None` if no entry refers to it.
     fn settle(&mut self, name: &ValueName) -> Option<State> {
         let state = self.0.get_mut(name)?;
         Some(std::mem::replace(state, State::Settled))

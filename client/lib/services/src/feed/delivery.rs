@@ -96,12 +96,13 @@ impl<'a> Delivery<'a> {
                     )));
                 }
                 Outcome::TooLarge(reason) | Outcome::Rejected(reason) => {
-                    return Err(rejected(&reason, batch, &self.cursor).into());
+                    return Err(explain_rejection(&reason, batch, &self.cursor).into());
                 }
             }
         }
     }
 
+    /// Moves the cursor past the delivered lines, and saves it.
     fn advance(&mut self, delivered: &[FeedLine]) -> anyhow::Result<()> {
         let cursor = &mut self.cursor;
         for line in delivered {
@@ -141,7 +142,7 @@ fn first_batch(lines: &[FeedLine], count_max: usize) -> &[FeedLine] {
     lines.split_at(fitting.count().max(1)).0
 }
 
-fn rejected(reason: &str, batch: &[FeedLine], cursor: &Cursor) -> Rejected {
+fn explain_rejection(reason: &str, batch: &[FeedLine], cursor: &Cursor) -> Rejected {
     let next = cursor.next();
     let last = batch.last();
     let (batch, otherwise) = match (last.and_then(FeedLine::seq), last.map(|line| &line.kind)) {

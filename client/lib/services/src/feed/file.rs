@@ -29,7 +29,7 @@ impl LineFile {
     pub(super) fn open(path: &Path, confirmed: Option<u64>) -> anyhow::Result<Self> {
         let open = || {
             let file = open_locked(path)?;
-            let (confirmed, unconfirmed) = split(&file, confirmed)?;
+            let (confirmed, unconfirmed) = split_unconfirmed(&file, confirmed)?;
             anyhow::Ok(Self {
                 path: path.to_owned(),
                 file,
@@ -97,7 +97,7 @@ fn open_locked(path: &Path) -> anyhow::Result<File> {
 }
 
 /// Returns the length of the delivered part of a file, and the bytes after it.
-fn split(file: &File, confirmed: Option<u64>) -> anyhow::Result<(u64, Vec<u8>)> {
+fn split_unconfirmed(file: &File, confirmed: Option<u64>) -> anyhow::Result<(u64, Vec<u8>)> {
     let len = file.metadata()?.len();
     let start = len.saturating_sub(TAIL_LEN_MAX);
     let mut tail = vec![0; usize::try_from(len - start)?];

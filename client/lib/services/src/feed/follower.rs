@@ -54,7 +54,7 @@ impl<'a> FeedRunner<'a> {
         let client = self.client;
         let options = self.options;
         let cursor = self
-            .retrying(async || self.open(stored.clone()).await)
+            .retrying(async || self.starting_cursor(stored.clone()).await)
             .await?;
         let first = cursor.next();
         (self.report)(Event::Started {
@@ -78,7 +78,9 @@ impl<'a> FeedRunner<'a> {
 
         loop {
             let passed = delivery.cursor().tree.size();
-            let checkpoint = self.retrying(async || self.latest(passed).await).await?;
+            let checkpoint = self
+                .retrying(async || self.latest_checkpoint(passed).await)
+                .await?;
             self.send_entries(&checkpoint, &mut delivery).await?;
             self.send_checkpoint(&checkpoint, &mut delivery).await?;
             if options.once {
@@ -88,12 +90,12 @@ impl<'a> FeedRunner<'a> {
             }
 
             let pause = tokio::time::sleep(options.poll_interval);
-            self.shutdown.guard(pause).await?;
+            self.shutdown.unless_stopped(pause).await?;
         }
     }
 
     /// Returns the cursor to start from, verified against the ledger.
-    async fn open(&self, stored: Option<Cursor>) -> anyhow::Result<Cursor> {
+    async fn starting_cursor(&self, stored: Option<Cursor>) -> anyhow::Result<Cursor> {
         let client = self.client;
         // `--from` positions only a new cursor.
         let from = if stored.is_none() {
@@ -104,7 +106,7 @@ impl<'a> FeedRunner<'a> {
         let mut cursor = stored.unwrap_or_else(|| Cursor::at_genesis(client.origin()));
 
         let passed = cursor.tree.size();
-        let checkpoint = self.latest(passed).await?;
+        let checkpoint = self.latest_checkpoint(passed).await?;
         ensure!(
             self.ledger.is_prefix(&cursor.tree, &checkpoint).await?,
             "the ledger's first {passed} entries are not those that the cursor has passed. {REMEDY}"
@@ -116,7 +118,8 @@ impl<'a> FeedRunner<'a> {
         Ok(cursor)
     }
 
-    async fn latest(&self, passed: TreeSize) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+    /// Fetches the latest checkpoint, which must cover the entries that the cursor has `passed`.
+    async fn latest_checkpoint(&self, passed: TreeSize) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
         let warn = |warning| (self.report)(Event::Warning(warning));
         self.ledger.latest(passed, warn).await?.map_err(|ledger| {
             let size = ledger.sealed;
@@ -198,7 +201,7 @@ impl<'a> FeedRunner<'a> {
     ) -> anyhow::Result<T> {
         let mut backoff = Backoff::new(&self.shutdown, self.report, self.options.retry_limit());
         loop {
-            match self.shutdown.guard(read()).await? {
+            match self.shutdown.unless_stopped(read()).await? {
                 Err(error)
                     if error
                         .downcast_ref()

@@ -170,8 +170,8 @@ pub async fn run(
         (None, None) => Sink::Stdout(Box::new(stdout)),
     };
 
-    let follower = FeedRunner::new(client, options, Shutdown::after(stop), &report);
-    follower.run(sink, file, stored).await
+    let runner = FeedRunner::new(client, options, Shutdown::after(stop), &report);
+    runner.run(sink, file, stored).await
 }
 
 fn has_data(path: &Path) -> bool {

@@ -44,7 +44,10 @@ impl Shutdown {
     }
 
     /// Awaits `future`, unless the request to stop comes first.
-    pub(super) async fn guard<T>(&self, future: impl Future<Output = T>) -> Result<T, Stopped> {
+    pub(super) async fn unless_stopped<T>(
+        &self,
+        future: impl Future<Output = T>,
+    ) -> Result<T, Stopped> {
         let mut receiver = self.0.clone();
         tokio::select! {
             biased;
@@ -90,6 +93,9 @@ impl<'a> Backoff<'a> {
 
         let warning = format!("{reason}; retrying in {}", HumanDuration(wait));
         (self.report)(Event::Warning(warning));
-        Ok(self.shutdown.guard(tokio::time::sleep(wait)).await?)
+        Ok(self
+            .shutdown
+            .unless_stopped(tokio::time::sleep(wait))
+            .await?)
     }
 }

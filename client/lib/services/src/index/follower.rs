@@ -48,7 +48,7 @@ impl Indexer {
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
         let directory = Directory::open(dir);
-        let follower = Self {
+        let indexer = Self {
             ledger: candor_client::Follower::new(client.clone()),
             client,
             directory: directory.with_context(|| format!("cannot open `{}`", dir.display()))?,
@@ -63,13 +63,13 @@ impl Indexer {
         registry.register(
             "candor_index_covered_entries",
             help,
-            follower.covered.clone(),
+            indexer.covered.clone(),
         );
         let help = "Runs that a proof shows";
-        registry.register("candor_index_runs", help, follower.runs.clone());
+        registry.register("candor_index_runs", help, indexer.runs.clone());
         let help = "Times that the index was damaged or of another history, and was rebuilt";
-        registry.register("candor_index_rebuilds", help, follower.rebuilds.clone());
-        Ok(follower)
+        registry.register("candor_index_rebuilds", help, indexer.rebuilds.clone());
+        Ok(indexer)
     }
 
     /// Marks the index as unusable, so that the next refresh rebuilds it from the ledger.
@@ -81,14 +81,14 @@ impl Indexer {
     /// Brings the index up to date and returns its runs. The work goes on if the caller gives up,
     /// so that a request with a short timeout cannot keep a long merge from ever finishing.
     pub(super) async fn refresh(self: &Arc<Self>, freshness: Freshness) -> anyhow::Result<Cover> {
-        let follower = Arc::clone(self);
+        let indexer = Arc::clone(self);
         let refresh = async move {
-            let mut builder = follower.builder.lock().await;
-            let result = follower.advance(&mut builder, freshness).await;
+            let mut builder = indexer.builder.lock().await;
+            let result = indexer.advance(&mut builder, freshness).await;
             match result.as_ref().err().and_then(|error| error.downcast_ref()) {
                 Some(reason @ (IndexError::Corrupt(_) | IndexError::OtherHistory { .. })) => {
-                    follower.discard(reason);
-                    follower.advance(&mut builder, freshness).await
+                    indexer.discard(reason);
+                    indexer.advance(&mut builder, freshness).await
                 }
                 _ => result,
             }
@@ -96,6 +96,7 @@ impl Indexer {
         tokio::spawn(refresh).await?
     }
 
+    /// Indexes new entries and records a run, as far as `freshness` requires. Returns the runs.
     async fn advance(
         &self,
         slot: &mut Option<Builder>,
@@ -103,13 +104,14 @@ impl Indexer {
     ) -> anyhow::Result<Cover> {
         let mut builder = self.take_builder(slot).await?;
         let min_size = match freshness {
+            // No index covers this size, so the ledger is always read.
             Freshness::NewEntries => TreeSize(u64::MAX),
             Freshness::Request(size) => size,
         };
 
         if builder.cover().size() < min_size {
-            let checkpoint = self.checkpoint(builder.size(), freshness).await?;
-            builder = self.read(builder, &checkpoint).await?;
+            let checkpoint = self.latest_checkpoint(builder.size(), freshness).await?;
+            builder = self.index_entries(builder, &checkpoint).await?;
 
             let until = builder.cover().runs().last().map(|run| run.until);
             let is_outdated =
@@ -126,6 +128,7 @@ impl Indexer {
         Ok(cover)
     }
 
+    /// Takes the open builder, or opens the files. A discarded index is cleared first.
     async fn take_builder(&self, slot: &mut Option<Builder>) -> anyhow::Result<Builder> {
         let must_rebuild = self.must_rebuild.swap(false, Ordering::Relaxed);
         if let Some(builder) = slot.take()
@@ -147,7 +150,7 @@ impl Indexer {
         .await
     }
 
-    async fn checkpoint(
+    async fn latest_checkpoint(
         &self,
         indexed: TreeSize,
         freshness: Freshness,
@@ -171,7 +174,7 @@ impl Indexer {
     }
 
     /// Feeds the builder the entries of a checkpoint, each verified against it.
-    async fn read(
+    async fn index_entries(
         &self,
         mut builder: Builder,
         checkpoint: &Arc<VerifiedCheckpoint>,

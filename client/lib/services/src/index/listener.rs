@@ -47,6 +47,7 @@ pub(super) fn bind(address: SocketAddr, settings: &Settings) -> anyhow::Result<I
         .boxed())
 }
 
+/// Does the TLS handshake, if TLS is configured. Returns `None` if it fails or times out.
 async fn secure(stream: TcpStream, tls: Option<Arc<Tls>>) -> Option<Stream<TcpStream>> {
     let Some(tls) = tls else {
         return Some(Stream::Plain(stream));

@@ -49,7 +49,7 @@ impl Settings {
 
 /// Keeps the index up to date. The service stops when this is dropped.
 pub(crate) struct Builder {
-    follower: Arc<Indexer>,
+    indexer: Arc<Indexer>,
     _service: JoinSet<()>,
 }
 
@@ -62,22 +62,22 @@ impl Builder {
         settings: &Settings,
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
-        let follower = Arc::new(Indexer::open(client, dir, registry)?);
+        let indexer = Arc::new(Indexer::open(client, dir, registry)?);
         let mut service = JoinSet::new();
         if let Some(address) = settings.listen {
             let incoming = listener::bind(address, settings)?;
-            service.spawn(service::serve(Arc::clone(&follower), incoming));
+            service.spawn(service::serve(Arc::clone(&indexer), incoming));
             tracing::info!(%address, "serving index proofs");
         }
 
         Ok(Self {
-            follower,
+            indexer,
             _service: service,
         })
     }
 
     /// Indexes up to the newest checkpoint. It adds no entry if there is nothing new.
     pub(crate) async fn step(&mut self) -> anyhow::Result<()> {
-        self.follower.refresh(Freshness::NewEntries).await.map(drop)
+        self.indexer.refresh(Freshness::NewEntries).await.map(drop)
     }
 }

@@ -107,6 +107,7 @@ async fn prove(
         if names.iter().any(Name::is_wildcard)
             && cover.any_entry(tenant, By::KeyedPerson)?.is_some()
         {
+            // No complete answer is possible without the tenant's key. This is refused below.
             return Ok(None);
         }
 
@@ -295,6 +296,7 @@ fn token_status(error: &Error) -> Status {
     }
 }
 
+/// Converts an error for the caller. If the index is corrupt, also marks it for a rebuild.
 fn to_status(indexer: &Indexer, error: &anyhow::Error) -> Status {
     match error.downcast_ref() {
         Some(error @ IndexError::TooManyMatches { .. }) => Status::out_of_range(format!(

@@ -81,6 +81,7 @@ impl Listing {
         Ok(Self { own, archived })
     }
 
+    /// Returns the stored length of a file, or `None` if it is missing.
     async fn len(&self, location: &Location, file: &File) -> anyhow::Result<Option<u64>> {
         let listed = if file.archived {
             &self.archived

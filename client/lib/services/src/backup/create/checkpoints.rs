@@ -56,6 +56,7 @@ impl Run<'_> {
         let mut size = self.manifest.sealed;
         // A checkpoint's tier depends on the next one, so the last of the previous run has none yet.
         let mut newest = ParsedCheckpoint::end_at(location, &self.manifest, size).await?;
+        // For each tier: the checkpoints that are not stored yet, and their size in bytes.
         let mut pending: BTreeMap<Tier, (Vec<ParsedCheckpoint>, usize)> = BTreeMap::new();
 
         loop {
@@ -73,11 +74,11 @@ impl Run<'_> {
                 };
 
                 let tier = tier(previous.sealed, next_sealed);
-                let (file, bytes) = pending.entry(tier).or_default();
+                let (batch, bytes) = pending.entry(tier).or_default();
                 *bytes += previous.note.len();
-                file.push(previous);
+                batch.push(previous);
                 if *bytes >= FILE_BYTES {
-                    self.store_checkpoints(tier, file).await?;
+                    self.store_checkpoints(tier, batch).await?;
                     pending.remove(&tier);
                 }
             }
@@ -90,8 +91,8 @@ impl Run<'_> {
              covers {size}"
         );
 
-        for (tier, (file, _)) in pending {
-            self.store_checkpoints(tier, &file).await?;
+        for (tier, (batch, _)) in pending {
+            self.store_checkpoints(tier, &batch).await?;
         }
 
         // Written even if nothing is new: the response shows whether the bucket keeps versions.

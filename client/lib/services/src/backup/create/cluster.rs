@@ -77,6 +77,7 @@ impl Cluster {
         Ok((fetched, wanted))
     }
 
+    /// Adds the node's intact values to `fetched`, and returns the references to the others.
     async fn values_from_current_node(
         &self,
         wanted: Vec<Reference>,

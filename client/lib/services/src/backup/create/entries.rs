@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::{Context as _, ensure};
 
 use super::archive::ArchivedObjects;
-use super::{FILE_BYTES, Run, SAVE_INTERVAL};
+use super::{FILE_BYTES, NEVER_CHECKED, Run, SAVE_INTERVAL};
 use crate::backup::audit::Audit;
 use crate::backup::encoding::{Reference, push_line};
 use crate::backup::location::{EntryReader, digest};
@@ -72,7 +72,7 @@ impl Run<'_> {
         let mut stored = EntryReader::new(location, &self.manifest.entries, unseen);
         while let Some(lines) = stored.next().await? {
             for line in lines {
-                audit.entry(&line).await?;
+                audit.push_entry(&line).await?;
             }
         }
 
@@ -80,7 +80,7 @@ impl Run<'_> {
         let mut batch = Batch::default();
         while audit.size() < end {
             for line in self.context.cluster.entries(audit.size()..end).await? {
-                let references = audit.entry(&line).await?;
+                let references = audit.push_entry(&line).await?;
                 batch.bytes += references
                     .iter()
                     .map(|reference| reference.len)
@@ -106,7 +106,8 @@ impl Run<'_> {
         batch: Batch,
         objects: &ArchivedObjects<'_>,
     ) -> anyhow::Result<()> {
-        self.copy_values(&entries, batch.references, 0).await?;
+        self.copy_values(&entries, batch.references, NEVER_CHECKED)
+            .await?;
         let run = self.manifest.number;
         let file = match objects.find(&entries, &batch.lines, run).await? {
             Some(archived) => archived,

@@ -40,6 +40,8 @@ mod values;
 const FILE_BYTES: usize = 32 << 20;
 /// An interrupted run loses about this much work. The manifest is too large to write for each file.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
+/// The value of [`File::checked`] that puts a file first in line for verification.
+const NEVER_CHECKED: u64 = 0;
 
 /// The settings of [`create`].
 #[derive(Clone, Debug)]
@@ -105,7 +107,7 @@ pub async fn create(
     let mut suspects = BTreeSet::new();
     loop {
         let mut run = Run::start(context).await?;
-        let error = match run.collect(&suspects).await {
+        let error = match run.copy_and_audit(&suspects).await {
             Ok(audited) => return run.complete(&audited).await,
             Err(error) => error,
         };
@@ -196,7 +198,10 @@ impl<'a> Run<'a> {
     }
 
     /// Repairs the backup, and copies and audits what is new. The published backup stays as it is.
-    async fn collect(&mut self, suspects: &BTreeSet<String>) -> anyhow::Result<AuditSummary> {
+    async fn copy_and_audit(
+        &mut self,
+        suspects: &BTreeSet<String>,
+    ) -> anyhow::Result<AuditSummary> {
         let Context {
             location,
             policy,
@@ -207,18 +212,18 @@ impl<'a> Run<'a> {
 
         self.require_same_ledger().await?;
         self.check_files(suspects).await?;
-        self.convert_absent().await?;
+        self.convert_format1_absent().await?;
         self.repair_entries().await?;
         self.repair_checkpoints().await?;
         self.copy_checkpoints().await?;
-        if self.lacks_values() {
+        if self.has_damaged_values() {
             // Only a full audit tells a lost value from an erased one.
             self.manifest.audit = None;
         }
 
         let mut audit = Audit::resume(policy, location, &self.manifest, progress).await?;
         self.copy_entries(&mut audit).await?;
-        audit.require_checkpoint_of(started);
+        audit.require_fresh_checkpoint(started);
         let audited = audit.finish().await?;
 
         self.keep_changes(&audited.changes).await?;
@@ -256,7 +261,7 @@ impl<'a> Run<'a> {
 
         let (bytes_read, bytes_written) = context.location.traffic();
         let new_entries = generation.entries.saturating_sub(self.size_before);
-        self.check_future(audited.sealed, new_entries)?;
+        self.check_time_ahead(audited.sealed, new_entries)?;
         let published = || format!("generation {} is published, but", generation.number);
         if !self.failures.is_empty() {
             bail!("{} {}", published(), self.failures.join("; and "));
@@ -337,7 +342,7 @@ impl<'a> Run<'a> {
 
     /// A checkpoint from the future passes for recent however long the cluster has stalled. Only new
     /// entries then show that it has not.
-    fn check_future(&mut self, sealed: Micros, new_entries: u64) -> anyhow::Result<()> {
+    fn check_time_ahead(&mut self, sealed: Micros, new_entries: u64) -> anyhow::Result<()> {
         match require_past(sealed) {
             Err(ahead) if new_entries == 0 => bail!(
                 "the backup is intact, but nothing was new and the cluster may have stalled: {ahead}"
@@ -367,6 +372,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
+    /// Returns whether another run has published a manifest since this one started.
     async fn is_overtaken(&self) -> bool {
         let published = ManifestState::find(&self.context.location.storage).await;
         published.is_ok_and(|published| published.number >= self.manifest.number)

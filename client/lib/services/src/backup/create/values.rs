@@ -5,11 +5,11 @@ use std::ops::Range;
 
 use candor_ledger::entry::Entry;
 
-use super::{FILE_BYTES, Run};
+use super::{FILE_BYTES, NEVER_CHECKED, Run};
 use crate::backup::audit;
 use crate::backup::encoding::{
-    Reference, Value, ValueName, decode_prefixes, digest_prefix, encode_prefixes,
-    encode_references, encode_values, references, values,
+    Reference, Value, ValueName, decode_prefixes, decode_references, decode_values, digest_prefix,
+    encode_prefixes, encode_references, encode_values,
 };
 use crate::backup::location::{EntryReader, overlap};
 use crate::backup::manifest::{AbsentFile, ValueFile};
@@ -17,7 +17,7 @@ use crate::backup::published::{DIGESTS, VALUES, run_number};
 
 impl Run<'_> {
     /// Copies the values that these entries refer to, and lists those that no node has. They are
-    /// requested again when the list is verified; `checked` says how soon.
+    /// requested again when the list is verified. It counts as last verified by the run `checked`.
     pub(super) async fn copy_values(
         &mut self,
         entries: &Range<u64>,
@@ -48,7 +48,7 @@ impl Run<'_> {
     }
 
     /// Whether the backup has to find out which values it has lost.
-    pub(super) fn lacks_values(&self) -> bool {
+    pub(super) fn has_damaged_values(&self) -> bool {
         let values = self.manifest.values.iter().map(|stored| &stored.file);
         let lists = self.manifest.absent.iter().map(|list| &list.file);
         values.chain(lists).any(|file| self.is_damaged(file))
@@ -117,7 +117,7 @@ impl Run<'_> {
             if !overlap(&stored.entries, entries) {
                 continue;
             }
-            let stored = values(&location.load(&stored.file).await?)?;
+            let stored = decode_values(&location.load(&stored.file).await?)?;
             known.extend(stored.into_iter().map(|value| value.name));
         }
 
@@ -125,7 +125,7 @@ impl Run<'_> {
             if !overlap(&list.entries, entries) {
                 continue;
             }
-            let absent = references(&location.load(&list.file).await?)?;
+            let absent = decode_references(&location.load(&list.file).await?)?;
             known.extend(absent.into_iter().map(|reference| reference.name));
         }
 
@@ -140,7 +140,7 @@ impl Run<'_> {
                 }
             }
         }
-        self.copy_values(entries, wanted, 0).await
+        self.copy_values(entries, wanted, NEVER_CHECKED).await
     }
 
     /// Rewrites the files that hold erased values, and adds the digests that a file lacks.
@@ -157,7 +157,7 @@ impl Run<'_> {
             };
 
             if !is_unaffected {
-                let mut values = values(&location.load(&stored.file).await?)?;
+                let mut values = decode_values(&location.load(&stored.file).await?)?;
                 if values.iter().any(|value| erased.contains(&value.name)) {
                     values.retain(|value| !erased.contains(&value.name));
                     self.store_values(&stored.entries, &values).await?;
@@ -180,7 +180,7 @@ impl Run<'_> {
         for list in std::mem::take(&mut self.manifest.absent) {
             let is_due = list.file.checked == run && run_number(&list.file.name) != Some(run);
             if is_due || !erased.is_empty() {
-                let mut absent = references(&self.context.location.load(&list.file).await?)?;
+                let mut absent = decode_references(&self.context.location.load(&list.file).await?)?;
                 absent.retain(|reference| !erased.contains(&reference.name));
                 if is_due {
                     self.copy_values(&list.entries, absent, run).await?;
@@ -229,7 +229,7 @@ impl Run<'_> {
 
     /// Moves the absent values that a manifest of format 1 lists into a file. It has no lengths, so
     /// each is taken to be large.
-    pub(super) async fn convert_absent(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn convert_format1_absent(&mut self) -> anyhow::Result<()> {
         const ASSUMED_LEN: u64 = 256 << 10;
 
         let absent: Vec<_> = std::mem::take(&mut self.manifest.format1_absent)
@@ -239,7 +239,7 @@ impl Run<'_> {
                 len: ASSUMED_LEN,
             })
             .collect();
-        self.store_absent(&(0..self.manifest.size), &absent, 0)
+        self.store_absent(&(0..self.manifest.size), &absent, NEVER_CHECKED)
             .await
     }
 }

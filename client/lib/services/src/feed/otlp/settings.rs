@@ -44,8 +44,8 @@ impl ExporterSettings {
 
         let mut headers = HeaderMap::new();
         if let Some((name, list)) = setting("HEADERS") {
-            for (key, value) in pairs(&name, &list)? {
-                insert(&mut headers, &key, &value)
+            for (key, value) in parse_pairs(&name, &list)? {
+                insert_header(&mut headers, &key, &value)
                     .with_context(|| format!("`${name}` has an invalid header"))?;
             }
         }
@@ -58,6 +58,7 @@ impl ExporterSettings {
             headers,
             headers_file: options.headers_file.clone(),
         };
+        // An unusable headers file fails the start, not the first request.
         settings.headers()?;
         Ok(settings)
     }
@@ -73,7 +74,7 @@ impl ExporterSettings {
         for (line, number) in text.lines().map(str::trim).zip(1..) {
             if !line.is_empty() && !line.starts_with('#') {
                 line.split_once(':')
-                    .and_then(|(name, value)| insert(&mut headers, name, value))
+                    .and_then(|(name, value)| insert_header(&mut headers, name, value))
                     .with_context(|| {
                         format!("line {number} of `{}` is not `Name: value`", path.display())
                     })?;
@@ -101,13 +102,14 @@ impl ExporterSettings {
 /// Returns the resource attributes that the environment sets. Later ones override earlier ones.
 pub(super) fn resource() -> anyhow::Result<Vec<(String, String)>> {
     const LIST: &str = "OTEL_RESOURCE_ATTRIBUTES";
-    let mut attributes = pairs(LIST, &variable(LIST).unwrap_or_default())?;
+    let mut attributes = parse_pairs(LIST, &variable(LIST).unwrap_or_default())?;
     if let Some(name) = variable("OTEL_SERVICE_NAME") {
         attributes.push(("service.name".to_owned(), name));
     }
     Ok(attributes)
 }
 
+/// Returns the URL for logs from the value of `--otlp` or, if that is empty, from the environment.
 fn endpoint(flag: &str, allows_http: bool) -> anyhow::Result<Url> {
     let (source, text) = if flag.is_empty() {
         if let Some((name, _)) = setting("PROTOCOL").filter(|(_, value)| value == "grpc") {
@@ -184,7 +186,8 @@ fn identity(certificate: &Path, key: &Path) -> anyhow::Result<Identity> {
     })
 }
 
-fn insert(headers: &mut HeaderMap, name: &str, value: &str) -> Option<()> {
+/// Adds a header as a sensitive one. Returns `None` if its name or value is invalid.
+fn insert_header(headers: &mut HeaderMap, name: &str, value: &str) -> Option<()> {
     let mut value = HeaderValue::from_str(value.trim()).ok()?;
     value.set_sensitive(true);
     headers.insert(HeaderName::try_from(name.trim()).ok()?, value);
@@ -192,7 +195,7 @@ fn insert(headers: &mut HeaderMap, name: &str, value: &str) -> Option<()> {
 }
 
 /// Parses a variable of the form `key=value,key=value` with percent-encoding.
-fn pairs(name: &str, list: &str) -> anyhow::Result<Vec<(String, String)>> {
+fn parse_pairs(name: &str, list: &str) -> anyhow::Result<Vec<(String, String)>> {
     let decode = |text: &str| Some(percent_decode_str(text.trim()).decode_utf8().ok()?.into());
     let pair = |item: &str| {
         let (key, value) = item.split_once('=')?;
