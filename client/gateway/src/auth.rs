@@ -118,7 +118,8 @@ impl Authenticator {
         let mut state = state.lock().await;
 
         if state.next_check.is_none_or(|time| time <= Instant::now()) {
-            let check = tokio::time::timeout(CHECK_TIMEOUT, self.check(token, &mut state)).await;
+            let check =
+                tokio::time::timeout(CHECK_TIMEOUT, self.request_verdict(token, &mut state)).await;
             let now = Instant::now();
             if let Ok(Some(verdict)) = check {
                 state.verdict = Some((now, verdict));
@@ -153,7 +154,7 @@ impl Authenticator {
     }
 
     /// Returns the cluster's verdict, or `None` if it gave none.
-    async fn check(
+    async fn request_verdict(
         &self,
         token: &str,
         state: &mut TokenState,
@@ -172,7 +173,7 @@ impl Authenticator {
             Ok(Some(caller)) if caller.tenant == client.tenant() => Ok(caller),
             Ok(Some(_)) => Err(OTHER_TENANT),
             Ok(None) => caller_by_lookup(&client).await?,
-            Err(error) => Err(rejection(&error)?),
+            Err(error) => Err(token_rejection(&error)?),
         };
 
         state.client = verdict.is_ok().then_some(client);
@@ -205,7 +206,7 @@ async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> 
             Some(Ok(caller))
         }
         Ok(Lookup::Hit(_)) => None,
-        Err(error) => rejection(&error).map(Err),
+        Err(error) => token_rejection(&error).map(Err),
     }
 }
 
@@ -223,7 +224,8 @@ fn candor_token(request: &Parts) -> Result<String, Rejection> {
     Err((ErrorCode::Unauthenticated, message))
 }
 
-fn rejection(error: &Error) -> Option<Rejection> {
+/// Returns the rejection that an error amounts to, or `None` if it is no verdict on the token.
+fn token_rejection(error: &Error) -> Option<Rejection> {
     let rejection = match error.error_code() {
         Some(NodeErrorCode::Unauthenticated) => (
             ErrorCode::Unauthenticated,

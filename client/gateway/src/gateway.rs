@@ -90,7 +90,7 @@ impl Gateway {
 
         let client_file = find_config(config.client.as_deref())?;
         let client = Client::from_config(&client_file)?;
-        let authenticator = authenticator(&client_file, &client, config.auth.as_ref())?;
+        let authenticator = build_authenticator(&client_file, &client, config.auth.as_ref())?;
 
         let folder = config.folder.display();
         let options = JournalOptions::default().max_bytes(config.max_journal_bytes);
@@ -125,7 +125,7 @@ impl Gateway {
     }
 
     /// Queues work that `semantic_pending` already counts, or drops it if the queue is full.
-    pub(crate) fn queue(&self, follow_up: FollowUp) {
+    pub(crate) fn queue_follow_up(&self, follow_up: FollowUp) {
         if self.follow_ups.try_send(follow_up).is_err() {
             self.metrics.semantic_pending.dec();
         }
@@ -214,7 +214,7 @@ impl Gateway {
     }
 }
 
-fn authenticator(
+fn build_authenticator(
     client_file: &Path,
     gateway_client: &Client,
     auth: Option<&AuthSettings>,

@@ -192,6 +192,7 @@ fn without_overlap<'p>(base: &str, path: &'p str) -> &'p str {
         .unwrap_or(path)
 }
 
+/// Returns the hex digits of a SHA-256 checksum, or `None` for any other text.
 fn checksum_hex(text: &str) -> Option<&str> {
     const SHA256_HEX_LEN: usize = 64;
 

@@ -24,7 +24,7 @@ use crate::mcp::McpRoutes;
 use crate::providers::Api;
 use crate::proxy::body::reject;
 use crate::proxy::handler::handle;
-use crate::proxy::worker::work;
+use crate::proxy::worker::run_follow_ups;
 use crate::{semantic, web_page};
 
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
@@ -67,7 +67,7 @@ pub async fn serve(
         let gateway = Arc::clone(&gateway);
         async move { gateway.recorder.run().await }
     });
-    background.spawn(work(Arc::clone(&gateway), queue));
+    background.spawn(run_follow_ups(Arc::clone(&gateway), queue));
     background.spawn(warn_of_missing_right(Arc::clone(&gateway)));
     for matcher in gateway
         .routes
@@ -79,7 +79,7 @@ pub async fn serve(
     }
 
     ready(address);
-    let app = mcp.add_to(app(&gateway));
+    let app = mcp.add_to(build_router(&gateway));
     let stop = mcp.end_streams_after(stop);
 
     // The next start records the calls that are still open after this.
@@ -114,7 +114,7 @@ async fn warn_of_missing_right(gateway: Arc<Gateway>) {
 /// Selects the actors that may use an endpoint.
 type ActorListSelector = fn(&AuthSettings) -> &[String];
 
-fn app(gateway: &Arc<Gateway>) -> Router {
+fn build_router(gateway: &Arc<Gateway>) -> Router {
     let restrict_to =
         |allowed: ActorListSelector| from_fn_with_state((Arc::clone(gateway), allowed), authorize);
 
@@ -170,7 +170,7 @@ async fn authorize(
         .await
         .and_then(|actor| {
             let action = "send records or read metrics";
-            web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, action)?;
+            web_page::refuse_remote_origin(Api::Other, actor.as_deref(), &parts.headers, action)?;
             Ok(actor)
         });
 

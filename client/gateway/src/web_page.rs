@@ -12,7 +12,7 @@ use crate::providers::Api;
 
 /// Fails if an unauthenticated request comes from a page that is not on loopback. `action` says what
 /// the gateway would do in its own name.
-pub(crate) fn refuse(
+pub(crate) fn refuse_remote_origin(
     api: Api,
     actor: Option<&str>,
     headers: &HeaderMap,

@@ -178,6 +178,7 @@ impl Cache {
         pinned.or_else(|| self.versions.current(&route.name, model))
     }
 
+    /// Reads the cached response of any age, without waiting for identical calls.
     pub(crate) async fn get(
         &self,
         route: &RouteSettings,
@@ -254,6 +255,7 @@ impl Cache {
         }
     }
 
+    /// Writes a response under the slot's key. Returns `None` if an earlier response stays there.
     async fn write(
         &self,
         route: &RouteSettings,

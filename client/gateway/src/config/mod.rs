@@ -214,6 +214,7 @@ fn parse_http_url(text: &str) -> Option<Url> {
         .filter(|url| matches!(url.scheme(), "http" | "https"))
 }
 
+/// Returns a function that turns a problem into an error about this file.
 fn invalid_file(path: &Path) -> impl FnOnce(String) -> ConfigError {
     let path = path.to_owned();
     |problem| ConfigError { path, problem }

@@ -27,14 +27,14 @@ const PROVIDER_ID_HEADERS: [&str; 3] = ["x-request-id", "request-id", "x-amzn-re
 
 pub(super) fn parse(body: &[u8], store_content: bool) -> Result<ParsedBatch, String> {
     let calls = objects(body)?;
-    let records = calls.iter().map(|call| record(call, store_content));
+    let records = calls.iter().map(|call| convert_call(call, store_content));
     Ok(ParsedBatch {
         records: records.collect(),
         rejected: Vec::new(),
     })
 }
 
-fn record(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
+fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord {
     let text = |name: &str| non_empty_text(call.get(name));
     let seconds = |name: &str| call.get(name).and_then(Value::as_f64);
     let millis_between = |from: &str, to: &str| {

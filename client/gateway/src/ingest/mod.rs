@@ -60,13 +60,13 @@ pub(crate) async fn otlp_http(gateway: Arc<Gateway>, signal: Signal, request: Re
         Some(value) if value.as_bytes().starts_with(b"application/json") => Encoding::Json,
         _ => Encoding::Protobuf,
     };
-    let reply = export(&gateway, signal, request, Transport::Http, encoding).await;
+    let reply = ingest_otlp(&gateway, signal, request, Transport::Http, encoding).await;
     reply.map(|body| encoding.response(body)).into_response()
 }
 
 /// Handles an OTLP export over gRPC. Its errors need [`error_as_status`].
 pub(crate) async fn otlp_grpc(gateway: Arc<Gateway>, signal: Signal, request: Request) -> Response {
-    let reply = export(
+    let reply = ingest_otlp(
         &gateway,
         signal,
         request,
@@ -77,7 +77,8 @@ pub(crate) async fn otlp_grpc(gateway: Arc<Gateway>, signal: Signal, request: Re
     reply.map(|body| grpc::response(&body)).into_response()
 }
 
-async fn export(
+/// Journals the records of an OTLP export, and returns the encoded response.
+async fn ingest_otlp(
     gateway: &Gateway,
     signal: Signal,
     request: Request,
@@ -97,7 +98,7 @@ async fn export(
 /// Handles `POST /v1/ingest/litellm`.
 pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let parse = |body: &[u8]| litellm::parse(body, gateway.config.store_ingested_content);
-    reply(
+    json_response(
         ingest(&gateway, "litellm", request, Transport::Http, parse).await,
         &BTreeSet::new(),
     )
@@ -119,7 +120,7 @@ pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Reques
     };
 
     let result = ingest(&gateway, "records", request, Transport::Http, parse).await;
-    reply(result, &warnings)
+    json_response(result, &warnings)
 }
 
 /// Parses a request and writes its records to the journal.
@@ -215,7 +216,7 @@ async fn read_decompressed(
     Err(ApiError::new(Api::Other, code, message))
 }
 
-fn reply(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {
+fn json_response(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {
     match result {
         Ok(ingested) => {
             let refused = shortened(&ingested.rejected);

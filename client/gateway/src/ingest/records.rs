@@ -29,14 +29,16 @@ pub(crate) fn parse(body: &[u8]) -> Result<ParsedBatch, String> {
         Cow::Owned(quoted) => parse_objects(&quoted)?.into_iter(),
     };
     Ok(ParsedBatch {
-        records: lines.map(|line| record(line, as_typed.next())).collect(),
+        records: lines
+            .map(|line| convert_line(line, as_typed.next()))
+            .collect(),
         rejected: Vec::new(),
     })
 }
 
 /// Converts a line. `as_typed` is the same line, with quotes around the numbers that a float
 /// would change.
-fn record(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> PendingRecord {
+fn convert_line(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> PendingRecord {
     let mut as_typed = as_typed.unwrap_or_default();
     if let Some(raw) = line.get(RAW_LINE_FIELD).and_then(Value::as_str) {
         as_typed.insert(

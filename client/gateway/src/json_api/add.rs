@@ -188,7 +188,7 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
-            let added = describe(&call, &recorded, request.evidence).await?;
+            let added = describe_added(&call, &recorded, request.evidence).await?;
             (AddStatus::Recorded, added)
         } else {
             let journaled = |record: &NewRecord| Added {
@@ -221,7 +221,7 @@ fn build_all(
             serde_json::from_str(input.fields.get()).unwrap_or_default();
         let names: Vec<_> = names.into_keys().collect();
 
-        match build(client, input) {
+        match build_record(client, input) {
             Ok(record) => {
                 let with_position = |warning| format!("records[{position}]: {warning}");
                 all_warnings.extend(
@@ -247,7 +247,7 @@ fn build_all(
     Ok((records, all_warnings))
 }
 
-fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation>> {
+fn build_record(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation>> {
     if input.contents.0.len() > MAX_CONTENTS {
         return Err(single_violation(
             "contents",
@@ -259,7 +259,7 @@ fn build(client: &Client, input: RecordInput) -> Result<NewRecord, Vec<Violation
         .contents
         .0
         .into_iter()
-        .map(|(Name(role), content)| decode(role, content))
+        .map(|(Name(role), content)| decode_content(role, content))
         .collect::<Result<_, _>>()?;
     let content_bytes = contents.iter().map(|content| content.value.len()).sum();
 
@@ -289,7 +289,7 @@ struct DecodedContent {
     value: Vec<u8>,
 }
 
-fn decode(role: String, content: ContentInput) -> Result<DecodedContent, Vec<Violation>> {
+fn decode_content(role: String, content: ContentInput) -> Result<DecodedContent, Vec<Violation>> {
     let invalid = |problem| Err(single_violation(format!("contents.{role}"), problem));
     if RESERVED_ROLES.contains(&role.as_str()) {
         return invalid("this role is reserved");
@@ -366,7 +366,7 @@ fn api_field_path(field: &str) -> String {
     }
 }
 
-async fn describe(
+async fn describe_added(
     call: &ApiCall,
     records: &[Recorded],
     with_evidence: bool,

@@ -280,6 +280,7 @@ async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Converts an error, and explains a missing case: its records may still be in the journal.
 fn unknown_case(subject: &Subject, error: Error) -> Problem {
     let mut problem = Problem::from(error);
     if problem.code == Code::NotFound {

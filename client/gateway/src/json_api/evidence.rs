@@ -36,7 +36,7 @@ pub(super) async fn prove_record(client: &Client, recorded: &Recorded) -> Result
         );
     }
 
-    render(client, builder.finish(), &AnchorOptions::default()).await
+    anchor_and_render(client, builder.finish(), &AnchorOptions::default()).await
 }
 
 /// Proves the sealed entries of a case.
@@ -45,10 +45,10 @@ pub(super) async fn prove_case(
     trail: &AuditTrail,
     options: &AnchorOptions,
 ) -> Result<String, Problem> {
-    render(client, trail.evidence(&[]), options).await
+    anchor_and_render(client, trail.evidence(&[]), options).await
 }
 
-async fn render(
+async fn anchor_and_render(
     client: &Client,
     evidence: Result<Evidence, EvidenceError>,
     options: &AnchorOptions,

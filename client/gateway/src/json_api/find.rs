@@ -190,6 +190,7 @@ impl Query {
             && self.model_version.as_ref().is_none_or(has_version)
     }
 
+    /// Checks whether a record was written so long before `from` that the search can end.
     fn predates_period(&self, item: &Recorded) -> bool {
         let latest = item.entry.time.0.saturating_add(MAX_LEAD_US);
         self.from.as_ref().is_some_and(|Time(from)| latest < from.0)

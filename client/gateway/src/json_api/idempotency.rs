@@ -50,6 +50,7 @@ impl IdempotencyKeys {
         })
     }
 
+    /// Returns a key's slot, and moves it to the newer generation or creates it there.
     fn slot(&self, key: Digest) -> Slot {
         let mut generations = self.0.lock();
         let Generations { newer, older } = &mut *generations;

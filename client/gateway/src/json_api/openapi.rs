@@ -116,6 +116,7 @@ fn path_parameter(segment: &str) -> Option<Value> {
             json!(17),
         ),
         "role" => ("One of the record's `contents`.", text, json!("prompt")),
+        // `subject`, the only other parameter.
         _ => (
             "A decision's ID, `decision:ID` or `model:NAME/VERSION`, percent-encoded.",
             text,

@@ -108,12 +108,12 @@ impl Server {
         session: SessionFacts,
     ) -> Result<JournaledCall, Refusal> {
         let unavailable = |message| Refusal::new(ErrorCode::AuditUnavailable, message);
-        if self.recording == Recording::Required && !self.is_ready().await {
+        if self.recording == Recording::Required && !self.wait_until_ready().await {
             let message = "the ledger is unavailable, so the call was not forwarded: retry later";
             return Err(unavailable(message));
         }
 
-        let mut call = self.describe(request, context, &session);
+        let mut call = self.new_call(request, context, &session);
         let mut start = call.fields.clone();
         start.insert("decision".to_owned(), call.decision.as_str().into());
         start.insert("kind".to_owned(), "tool".into());
@@ -136,7 +136,8 @@ impl Server {
         Ok(call)
     }
 
-    async fn is_ready(&self) -> bool {
+    /// Waits for the ledger to be available. Returns `false` if it is not after the last retry.
+    async fn wait_until_ready(&self) -> bool {
         for _ in 0..READY_RETRIES {
             if self.sink.recorder.is_ready().await {
                 return true;
@@ -146,7 +147,7 @@ impl Server {
         self.sink.recorder.is_ready().await
     }
 
-    fn describe(
+    fn new_call(
         &self,
         request: Message<'_>,
         context: &Context<'_>,
@@ -198,7 +199,7 @@ impl Server {
                 String::new()
             },
             started: Instant::now(),
-            identity: identity(request),
+            identity: call_identity(request),
             round: 1,
             _permits: context.permits.clone(),
         }
@@ -216,13 +217,13 @@ impl Server {
         self.sink.calls.get_or_create(&labels).inc();
 
         let number = call.number;
-        let record = self.record(call, outcome);
+        let record = self.build_record(call, outcome);
         if let Err(error) = self.sink.journal.end(number, vec![record]).await {
             tracing::error!(call = number, problem = %error, "failed to journal the outcome of a tool call; it waits in memory until the disk takes it");
         }
     }
 
-    fn record(&self, call: JournaledCall, outcome: &ToolOutcome<'_>) -> PendingRecord {
+    fn build_record(&self, call: JournaledCall, outcome: &ToolOutcome<'_>) -> PendingRecord {
         let result = outcome.result.map(Value::to_string);
         let result_hash = result.as_ref().map(|text| sha3_256(text.as_bytes()));
         let result = match result {
@@ -304,7 +305,8 @@ impl<'a> ToolOutcome<'a> {
     }
 }
 
-pub(super) fn identity(request: Message<'_>) -> TaggedDigest {
+/// Digests a call's tool and arguments, by which a later round of it is recognised.
+pub(super) fn call_identity(request: Message<'_>) -> TaggedDigest {
     let arguments = digest(request.at("/params/arguments")).to_string();
     digest(&json!([request.at("/params/name"), arguments]))
 }

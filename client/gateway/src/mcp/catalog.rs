@@ -58,6 +58,7 @@ impl Catalog {
         });
     }
 
+    /// Returns the digests of the complete list and of the tool `name`, as far as they are known.
     pub(super) fn digests(&self, name: &Value) -> CatalogDigests {
         let name = hash(name);
         let mut definitions = self.tools.range((name, [0; 32])..=(name, [u8::MAX; 32]));
@@ -70,6 +71,7 @@ impl Catalog {
     }
 }
 
+/// Digests a page cursor. Returns `None` for a missing or empty one.
 pub(super) fn cursor_digest(cursor: &Value) -> Option<[u8; 32]> {
     if cursor.is_null() || cursor == "" {
         return None;

@@ -179,7 +179,7 @@ async fn admit(
         return Err(error(ErrorCode::InvalidPath, message));
     }
 
-    web_page::refuse(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
+    web_page::refuse_remote_origin(Api::Other, actor.as_deref(), &parts.headers, "call tools")?;
     check_headers(Api::Other, &parts.headers)?;
 
     let permit = Arc::clone(&gateway.permits)
@@ -192,6 +192,7 @@ async fn admit(
 }
 
 impl AdmittedRequest {
+    /// Journals the request's tool calls, forwards it, and relays the response through `reply`.
     async fn serve(self, mcp: &McpRoutes, reply: oneshot::Sender<Response>) {
         let gateway = &*mcp.gateway;
         let Self { route, parts, .. } = &self;
@@ -211,6 +212,7 @@ impl AdmittedRequest {
         let id = parts.headers.get(SESSION_HEADER);
         let is_opening = id.is_none() && messages.has_method("initialize");
         let session = if is_opening {
+            // Stateful: it is stored below, if the server assigns a session ID.
             Session::new(&route.server, true)
         } else {
             route.session(self.session_key(id), id.is_some())

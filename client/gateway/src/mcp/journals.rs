@@ -37,7 +37,7 @@ impl Journals {
         let mut number = 0;
         loop {
             let path = self.path(number);
-            match open(&path).await {
+            match open_and_end_interrupted_calls(&path).await {
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => number += 1,
                 journal => return journal.map_err(GatewayError::system(&path.display())),
             }
@@ -53,7 +53,7 @@ impl Journals {
                 continue;
             }
 
-            match open(&path).await {
+            match open_and_end_interrupted_calls(&path).await {
                 Ok(journal) => {
                     let recorder = Recorder::new(client.clone(), Arc::clone(&journal));
                     tokio::select! { () = recorder.run() => {}, () = drained(&journal) => {} }
@@ -71,7 +71,7 @@ impl Journals {
     }
 }
 
-async fn open(path: &Path) -> io::Result<Arc<Journal>> {
+async fn open_and_end_interrupted_calls(path: &Path) -> io::Result<Arc<Journal>> {
     let journal = Journal::open(path)?;
     journal.end_interrupted_calls().await;
     Ok(Arc::new(journal))

@@ -148,6 +148,7 @@ impl Exchange<'_> {
 }
 
 impl HttpRelay<'_> {
+    /// Forwards the response's body, and shows the session the results in it first.
     async fn copy(&mut self) -> Result<(), InterruptionCode> {
         let media_type = header_text(self.response.headers(), "content-type")
             .unwrap_or_default()

@@ -9,7 +9,7 @@ use candor_ledger::digest::TaggedDigest;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use super::call::{JournaledCall, Server, SessionFacts, ToolOutcome, identity};
+use super::call::{JournaledCall, Server, SessionFacts, ToolOutcome, call_identity};
 use super::catalog::{Catalog, cursor_digest};
 use super::context::Context;
 use super::message::{Message, Messages, Refusal, at, digest};
@@ -97,13 +97,13 @@ impl Session {
 
     async fn on_request(&self, message: Message<'_>, context: &Context<'_>) -> Result<(), Refusal> {
         let request = match message.method() {
-            Some("tools/call") => Some(self.call(message, context).await?),
+            Some("tools/call") => Some(self.begin_or_continue_call(message, context).await?),
             Some("tools/list") => {
                 self.require_room()?;
                 Some(Request::List(cursor_digest(message.at("/params/cursor"))))
             }
             Some("tasks/result") => {
-                self.take(AwaitedMessage::Task(digest(message.at("/params/taskId"))))
+                self.take_awaiting(AwaitedMessage::Task(digest(message.at("/params/taskId"))))
             }
             Some("notifications/cancelled") => {
                 let id = message.at("/params/requestId");
@@ -121,19 +121,23 @@ impl Session {
         };
 
         if let Some(request) = request {
-            self.await_response(request, message.id(), context.exchange)
+            self.register_pending(request, message.id(), context.exchange)
                 .await;
         }
         Ok(())
     }
 
     /// Continues the call that waits for this input, or begins a new one.
-    async fn call(&self, message: Message<'_>, context: &Context<'_>) -> Result<Request, Refusal> {
+    async fn begin_or_continue_call(
+        &self,
+        message: Message<'_>,
+        context: &Context<'_>,
+    ) -> Result<Request, Refusal> {
         let state = message.at("/params/requestState");
         let is_continuation = !state.is_null() || !message.at("/params/inputResponses").is_null();
         if is_continuation
             && let Some(Request::Call(mut call)) =
-                self.take(AwaitedMessage::Input(identity(message), digest(state)))
+                self.take_awaiting(AwaitedMessage::Input(call_identity(message), digest(state)))
         {
             call.round = call.round.saturating_add(1);
             return Ok(Request::Call(call));
@@ -160,7 +164,8 @@ impl Session {
         Err(Refusal::new(ErrorCode::TooManyCalls, message))
     }
 
-    async fn await_response(&self, request: Request, id: Option<&Value>, exchange: u64) {
+    /// Keeps a request open until its response. A call with a missing or duplicate ID ends at once.
+    async fn register_pending(&self, request: Request, id: Option<&Value>, exchange: u64) {
         let Some(id) = id else {
             return self
                 .end([request], &ToolOutcome::unknown("no_result"))
@@ -204,6 +209,7 @@ impl Session {
         }
     }
 
+    /// Ends a call, unless the server asks for input or has started a task: then it stays open.
     async fn on_result(self: &Arc<Self>, call: Box<JournaledCall>, response: Message<'_>) {
         let result = response.at("/result");
         let state = at(result, "/requestState");
@@ -273,13 +279,14 @@ impl Session {
         }
     }
 
+    /// Removes and returns the open request with this JSON-RPC ID.
     fn take_request(&self, exchange: u64, id: &Value) -> Option<Request> {
         let awaits = AwaitedMessage::Response(digest(id));
         let is_in_scope = |open: &PendingRequest| self.is_stateful() || open.exchange == exchange;
         self.take_first(|open| open.awaits == awaits && is_in_scope(open))
     }
 
-    fn take(&self, awaits: AwaitedMessage) -> Option<Request> {
+    fn take_awaiting(&self, awaits: AwaitedMessage) -> Option<Request> {
         self.take_first(|open| open.awaits == awaits)
     }
 

@@ -173,9 +173,10 @@ async fn run_server(
         wait: Duration::from_secs(wait_s().into()),
         sink,
     });
+    // Stateful, because the process has a single client.
     let session = Session::new(&server, true);
 
-    let (client, output_flushed) = write_standard_output();
+    let (client, output_flushed) = spawn_stdout_writer();
     let relay = StdioRelay {
         server,
         session: Arc::clone(&session),
@@ -223,7 +224,7 @@ struct StdioRelay {
 impl StdioRelay {
     /// Forwards the client's lines in order. Returning closes the server's input.
     async fn forward_requests(self, mut server: ChildStdin, mut context: Context<'static>) {
-        let mut lines = read_standard_input();
+        let mut lines = spawn_stdin_reader();
         while let Some(line) = lines.recv().await {
             context.exchange = rand::random();
             match self.admit(&line, &context).await {
@@ -233,6 +234,7 @@ impl StdioRelay {
                     }
                 }
                 Err(Some(errors)) => drop(self.client.send(format!("{errors}\n").into()).await),
+                // The refused line has no request, so nothing expects a response.
                 Err(None) => {}
             }
         }
@@ -269,7 +271,7 @@ impl StdioRelay {
 }
 
 /// A read cannot be cancelled, so it runs on a thread that the runtime does not wait for.
-fn read_standard_input() -> mpsc::Receiver<Vec<u8>> {
+fn spawn_stdin_reader() -> mpsc::Receiver<Vec<u8>> {
     let (sender, lines) = mpsc::channel(1);
     std::thread::spawn(move || {
         let mut input = io::stdin().lock();
@@ -285,7 +287,7 @@ fn read_standard_input() -> mpsc::Receiver<Vec<u8>> {
 }
 
 /// Returns the sender of lines, and a receiver that resolves when the last one is written.
-fn write_standard_output() -> (mpsc::Sender<Vec<u8>>, oneshot::Receiver<()>) {
+fn spawn_stdout_writer() -> (mpsc::Sender<Vec<u8>>, oneshot::Receiver<()>) {
     let (sender, mut lines) = mpsc::channel::<Vec<u8>>(1);
     let (done, written) = oneshot::channel();
     std::thread::spawn(move || {

@@ -136,6 +136,7 @@ pub(super) fn cost(usage: &Usage<'_>) -> Option<Money> {
     Some(Money { picos })
 }
 
+/// Returns the sections of the list that apply to a provider's name or host.
 fn sections(provider: &str) -> Option<&'static [&'static str]> {
     let provider = provider.to_ascii_lowercase();
     let is_named = |pattern: &str| matches(pattern.as_bytes(), provider.as_bytes());

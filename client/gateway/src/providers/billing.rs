@@ -54,6 +54,8 @@ impl Billing {
         self.read_below("", usage);
     }
 
+    /// Collects the figures in `object` and its descendants. `prefix` is its path in the usage
+    /// object.
     fn read_below(&mut self, prefix: &str, object: &Value) {
         for (name, value) in object.as_object().into_iter().flatten() {
             if let Some(count) = object.count(name) {

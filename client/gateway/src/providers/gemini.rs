@@ -99,7 +99,7 @@ impl Provider for Gemini {
                 _ => ResponseFormat::Json,
             },
             is_deterministic: is_greedy(settings) || is_seeded(settings),
-            bypass_reason: check_request(body).err(),
+            bypass_reason: check_cacheable(body).err(),
             conversation: conversation(repeated(body, "contents")),
             ..RequestFacts::default()
         }
@@ -185,7 +185,8 @@ fn sets_only(object: &Value, known: &[&str]) -> bool {
     members.all(|(key, value)| value.is_null() || known.iter().any(|name| is_named(key, name)))
 }
 
-fn check_request(body: &Value) -> Result<(), &'static str> {
+/// Checks that the response depends only on the request, or returns the reason to bypass the cache.
+fn check_cacheable(body: &Value) -> Result<(), &'static str> {
     require(is_blank(member(body, "cachedContent")), STORED_STATE)?;
 
     let is_run_by_caller = |tool: &Value| sets_only(tool, &["functionDeclarations"]);

@@ -53,6 +53,7 @@ impl JobResults {
             ("GET", ["files", _, "content"] | ["messages", "batches", _, "results"]) => {
                 Some(EventSplitter::new(Framing::Lines))
             }
+            // A background response, which is not split into lines.
             ("GET", ["responses", _]) | ("POST", ["responses", _, "cancel"]) => None,
             _ => return None,
         };
@@ -130,6 +131,7 @@ fn parse_background_response(body: &[u8]) -> Option<JobResult> {
     parse_result(&OpenAi, Operation::Responses, &body, None)
 }
 
+/// Reads one result, unless it lacks an ID or a model. `request_id` stands in for a missing ID.
 fn parse_result(
     provider: &dyn Provider,
     operation: Operation,

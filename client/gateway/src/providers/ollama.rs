@@ -98,6 +98,7 @@ fn conversation(messages: &[Value]) -> Conversation {
             .to_ascii_lowercase();
         if role == "tool" {
             let name = message.text("tool_name").or_else(|| message.text("name"));
+            // This API does not mark a tool's result as an error.
             let result = ToolResult::new(message.at("content"), false);
             conversation.add_result(message.text("tool_call_id"), name, result);
         }

@@ -287,6 +287,8 @@ impl ParsedResponse {
         !self.choices.is_empty() && self.choices.values().all(is_finished)
     }
 
+    /// Returns the choice at `index`, which is added if it is new. Over the limit, notes a gap
+    /// instead.
     fn choice(&mut self, index: u64) -> Option<&mut Choice> {
         if self.choices.len() >= MAX_CHOICES && !self.choices.contains_key(&index) {
             self.add_gap();

@@ -159,6 +159,7 @@ impl StreamParser {
             && self.response.progress == Progress::Streaming
     }
 
+    /// Parses one event. Returns `None` for the usage event that only the gateway asked for.
     fn read_frame(&mut self, bytes: Bytes) -> Option<Frame> {
         let event = match self.framing {
             Framing::Sse => self.read_sse(&bytes),
@@ -184,6 +185,7 @@ impl StreamParser {
         Some(Frame { bytes, is_terminal })
     }
 
+    /// Adds a server-sent event to the response, and returns its JSON data, if that was read.
     fn read_sse(&mut self, bytes: &[u8]) -> Option<Value> {
         self.has_event_id |= events::has_id(bytes);
         let data = events::data(bytes);

@@ -42,7 +42,7 @@ pub(crate) async fn read_body(
 ) -> Result<Bytes, ApiError> {
     let announced_len = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
     let within_limits =
-        check_headers(gateway, api, headers).and(check_size(gateway, api, announced_len));
+        check_header_size(gateway, api, headers).and(check_body_size(gateway, api, announced_len));
     if let Err(api_error) = within_limits {
         discard(headers, body).await;
         return Err(api_error);
@@ -97,7 +97,7 @@ pub(crate) async fn discard(headers: &HeaderMap, body: Body) {
 
 impl Buffered {
     fn push(&mut self, gateway: &Gateway, api: Api, chunk: &[u8]) -> Result<(), ApiError> {
-        check_size(gateway, api, self.bytes.len().saturating_add(chunk.len()))?;
+        check_body_size(gateway, api, self.bytes.len().saturating_add(chunk.len()))?;
 
         let len = u32::try_from(chunk.len()).unwrap_or(u32::MAX);
         let permit = Arc::clone(&gateway.buffer)
@@ -117,7 +117,7 @@ impl Buffered {
     }
 }
 
-fn check_headers(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
+fn check_header_size(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
     let limit = gateway.config.max_header_bytes;
     let size: usize = headers
         .iter()
@@ -133,7 +133,7 @@ fn check_headers(gateway: &Gateway, api: Api, headers: &HeaderMap) -> Result<(),
     Err(ApiError::new(api, ErrorCode::HeadersTooLarge, message))
 }
 
-fn check_size(gateway: &Gateway, api: Api, size: usize) -> Result<(), ApiError> {
+fn check_body_size(gateway: &Gateway, api: Api, size: usize) -> Result<(), ApiError> {
     let limit = gateway.config.max_body_bytes;
     if size <= limit {
         return Ok(());

@@ -43,7 +43,7 @@ pub(crate) fn fit(mut contents: Vec<RawContent<'_>>) -> (Vec<(String, String, St
         let value = STANDARD.encode(bytes);
         fitted.push((
             content.role.to_owned(),
-            media_type(content.media_type),
+            media_type_or_default(content.media_type),
             value,
         ));
     }
@@ -78,7 +78,7 @@ fn without_files(bytes: &[u8], limit: usize) -> Vec<u8> {
     output
 }
 
-fn media_type(text: &str) -> String {
+fn media_type_or_default(text: &str) -> String {
     let is_valid = !text.is_empty()
         && text.len() <= MEDIA_TYPE_LEN_MAX
         && text

@@ -37,17 +37,17 @@ impl Call {
         self.update_metrics(gateway, outcome);
 
         // Before `remember`, because some models reuse a tool call's ID in the next step.
-        let mut records = self.returned_tools(gateway);
+        let mut records = self.returned_tool_records(gateway);
         outcome.parsed.link_to(&self.parsed);
         gateway
             .traces
             .remember(&self.caller, &outcome.parsed, &self.trace);
         self.expect_tool_calls(gateway, &outcome.parsed);
 
-        let hosted = self.hosted_tools(gateway, &outcome.parsed);
+        let hosted = self.hosted_tool_records(gateway, &outcome.parsed);
         let job_results = self.record_job_results(gateway, outcome).await;
         let call_record_index = records.len();
-        records.push(self.record(gateway, outcome));
+        records.push(self.build_record(gateway, outcome));
         records.extend(hosted);
 
         // If the journal fails, a route that requires recording withholds the response. The record
@@ -87,7 +87,7 @@ impl Call {
 
     /// Notes the model's version, and caches the response if it qualifies. The work continues in
     /// the background, and identical calls wait for it.
-    pub(super) fn store(mut self, gateway: Arc<Gateway>, outcome: Outcome) {
+    pub(super) fn update_cache(mut self, gateway: Arc<Gateway>, outcome: Outcome) {
         let route = Arc::clone(&self.route);
         let is_usable = outcome.status == Status::Ok && outcome.other_weights.is_none();
         if !is_usable || route.settings.cache == CacheMode::Off {
@@ -115,12 +115,13 @@ impl Call {
         let write = self
             .cache_slot
             .take()
-            .and_then(|slot| Some((slot, self.cacheable(outcome)?)));
+            .and_then(|slot| Some((slot, self.cacheable_response(outcome)?)));
         let mut follow_up = text.and_then(|text| {
-            self.follow_up(
+            self.prepare_follow_up(
                 &gateway,
                 ModelResponse::Known {
                     text,
+                    // Set below, once the response is in the cache.
                     written: None,
                 },
             )
@@ -149,7 +150,7 @@ impl Call {
             }
 
             if let Some(follow_up) = follow_up {
-                gateway.queue(follow_up);
+                gateway.queue_follow_up(follow_up);
             }
             if let Some(change) = version_change
                 && let Err(error) = gateway
@@ -163,7 +164,7 @@ impl Call {
     }
 
     /// Queues a check for a sample of the semantic hits.
-    pub(super) fn sample(mut self, gateway: &Gateway) {
+    pub(super) fn sample_semantic_hit(mut self, gateway: &Gateway) {
         let Some(matcher) = &self.route.matcher else {
             return;
         };
@@ -176,13 +177,17 @@ impl Call {
             request: Box::new(self.request.clone()),
             body: self.body.clone(),
         };
-        if let Some(follow_up) = self.follow_up(gateway, response) {
-            gateway.queue(follow_up);
+        if let Some(follow_up) = self.prepare_follow_up(gateway, response) {
+            gateway.queue_follow_up(follow_up);
         }
     }
 
     /// Hands the semantic attempt over to background work, which counts as pending from now on.
-    fn follow_up(&mut self, gateway: &Gateway, response: ModelResponse) -> Option<FollowUp> {
+    fn prepare_follow_up(
+        &mut self,
+        gateway: &Gateway,
+        response: ModelResponse,
+    ) -> Option<FollowUp> {
         let attempt = self.attempt.take()?;
         gateway.metrics.semantic_pending.inc();
 
@@ -203,7 +208,7 @@ impl Call {
         })
     }
 
-    fn cacheable(&self, outcome: Outcome) -> Option<NewResponse> {
+    fn cacheable_response(&self, outcome: Outcome) -> Option<NewResponse> {
         if outcome.http_status != Some(StatusCode::OK) || outcome.parsed.check_cacheable().is_err()
         {
             return None;
@@ -217,7 +222,7 @@ impl Call {
         })
     }
 
-    fn record(&mut self, gateway: &Gateway, outcome: &Outcome) -> PendingRecord {
+    fn build_record(&mut self, gateway: &Gateway, outcome: &Outcome) -> PendingRecord {
         let mut fields = std::mem::take(&mut self.initial_fields);
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();

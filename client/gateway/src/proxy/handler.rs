@@ -75,7 +75,7 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
         ApiError::new(api, ErrorCode::UnknownRoute, message)
     })?;
     if route.has_credential() {
-        web_page::refuse(api, actor.as_deref(), &parts.headers, "use a route's key")?;
+        web_page::refuse_remote_origin(api, actor.as_deref(), &parts.headers, "use a route's key")?;
     }
 
     check_path(api, route, &parts.method, path)?;
@@ -116,6 +116,7 @@ fn check_path(api: Api, route: &ActiveRoute, method: &Method, path: &str) -> Res
     Err(ApiError::new(api, code, message))
 }
 
+/// Refuses a WebSocket upgrade, and an invalid `x-candor-decision`.
 pub(crate) fn check_headers(api: Api, headers: &HeaderMap) -> Result<(), ApiError> {
     let upgrade = headers
         .get(header::UPGRADE)
@@ -175,6 +176,7 @@ pub(super) async fn serve(
     }
 }
 
+/// Logs a journal error, and returns the message for the caller.
 pub(crate) fn describe_journal_error(error: &io::Error) -> &'static str {
     tracing::error!(problem = %error, "rejected a call because the journal is not writable");
     if error.kind() == io::ErrorKind::StorageFull {

@@ -59,6 +59,7 @@ impl Call {
         Ok(())
     }
 
+    /// Looks for the call that started a background response, in the ledger and among recent calls.
     async fn find_job_start(&self, gateway: &Gateway, result: &JobResult) -> JobStart {
         if result.is_batch {
             return JobStart::Unknown;
@@ -114,6 +115,7 @@ impl Call {
         decision: Option<String>,
     ) -> PendingRecord {
         let digest = sha3_256(result.id.as_bytes());
+        // Results are collected only from responses with status 200.
         let (status, error_type) = Status::from_ending(result.ending.clone(), true);
         let reasons = &result.finish_reasons;
         let mut fields = non_null_fields(json!({

@@ -39,7 +39,7 @@ pub(super) async fn serve_cached(
     let headers = response.headers_mut();
     call.add_headers(headers, outcome.cached.as_ref());
     headers.insert(header::CONTENT_TYPE, cached.media_type);
-    call.sample(gateway);
+    call.sample_semantic_hit(gateway);
     Ok(response)
 }
 
@@ -130,7 +130,7 @@ async fn return_response(
     *reply.status_mut() = response.status();
     *reply.headers_mut() = response_headers(response.headers());
     call.add_headers(reply.headers_mut(), None);
-    call.store(gateway, outcome);
+    call.update_cache(gateway, outcome);
     Ok(reply)
 }
 

@@ -131,12 +131,13 @@ impl Relay {
         };
 
         for frame in parser.push(&chunk) {
-            self.forward(frame).await?;
+            self.forward_or_withhold(frame).await?;
         }
         Ok(())
     }
 
-    async fn forward(&mut self, frame: Frame) -> Result<(), Interruption> {
+    /// Captures a frame, and sends it unless it is terminal or follows a terminal one.
+    async fn forward_or_withhold(&mut self, frame: Frame) -> Result<(), Interruption> {
         self.outcome.body.push(&frame.bytes);
         if self.withheld.len() > WITHHELD_BYTES_MAX {
             let withheld = std::mem::take(&mut self.withheld);
@@ -170,7 +171,7 @@ impl Relay {
     /// an error instead, so that the caller cannot mistake it for a complete one.
     async fn finish(mut self, gateway: Arc<Gateway>, result: Result<(), Interruption>) {
         let is_event_stream = self.parser.is_some();
-        let failure = match self.conclude(result).await {
+        let failure = match self.parse_rest_and_classify(result).await {
             Ok(()) => None,
             Err(Interruption::Caller) => {
                 self.outcome.interrupt(CALLER_DISCONNECTED);
@@ -200,7 +201,7 @@ impl Relay {
         }
 
         let Some(api_error) = failure else {
-            return self.call.store(gateway, self.outcome);
+            return self.call.update_cache(gateway, self.outcome);
         };
         if is_event_stream && !has_provider_error {
             let _ = self.send(api_error.to_event().into()).await;
@@ -216,7 +217,10 @@ impl Relay {
     }
 
     /// Parses what remains of the response, and classifies it.
-    async fn conclude(&mut self, result: Result<(), Interruption>) -> Result<(), Interruption> {
+    async fn parse_rest_and_classify(
+        &mut self,
+        result: Result<(), Interruption>,
+    ) -> Result<(), Interruption> {
         let api = self.call.parsed.api;
         let Some(parser) = self.parser.take() else {
             let media_type = &self.outcome.media_type;
@@ -232,7 +236,7 @@ impl Relay {
         // Some servers close the connection without a blank line after the last event or an error.
         let rest = match rest {
             Some(last) if last.is_terminal => {
-                self.forward(last).await?;
+                self.forward_or_withhold(last).await?;
                 None
             }
             rest => rest,
@@ -247,7 +251,7 @@ impl Relay {
         }
 
         match rest {
-            Some(rest) => self.forward(rest).await,
+            Some(rest) => self.forward_or_withhold(rest).await,
             None => Ok(()),
         }
     }

@@ -36,7 +36,7 @@ impl Call {
     }
 
     /// Builds the records of the results that the request carries.
-    pub(super) fn returned_tools(&self, gateway: &Gateway) -> Vec<PendingRecord> {
+    pub(super) fn returned_tool_records(&self, gateway: &Gateway) -> Vec<PendingRecord> {
         let uses = self.parsed.references.iter().filter_map(|reference| {
             let arguments = self.parsed.tool_arguments.get(&reference.id);
             Some(ToolUse {
@@ -51,7 +51,7 @@ impl Call {
     }
 
     /// Builds the records of the tools that the provider ran, which come with their results.
-    pub(super) fn hosted_tools(
+    pub(super) fn hosted_tool_records(
         &self,
         gateway: &Gateway,
         response: &ParsedResponse,

@@ -35,7 +35,7 @@ struct InternalCaller<'a> {
 }
 
 /// Works through the queue for ever.
-pub(crate) async fn work(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<FollowUp>) {
+pub(crate) async fn run_follow_ups(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<FollowUp>) {
     let mut running = JoinSet::new();
     while let Some(follow_up) = queue.recv().await {
         if running.len() >= CONCURRENCY {
@@ -44,13 +44,14 @@ pub(crate) async fn work(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<Follow
 
         let gateway = Arc::clone(&gateway);
         running.spawn(async move {
-            run(&gateway, follow_up).await;
+            learn_from_call(&gateway, follow_up).await;
             gateway.metrics.semantic_pending.dec();
         });
     }
 }
 
-async fn run(gateway: &Arc<Gateway>, follow_up: FollowUp) {
+/// Passes the model's own response to the learner. After a semantic hit, it is requested first.
+async fn learn_from_call(gateway: &Arc<Gateway>, follow_up: FollowUp) {
     let FollowUp {
         route,
         actor,

@@ -37,12 +37,12 @@ impl<C: Chat> Learner<'_, C> {
         let mut known_verdict = None;
         if let Ok(neighbour) = &self.attempt.result {
             let verdict = self.compare(&answer, &neighbour.row).await;
-            records.extend(self.check(neighbour, verdict).await);
+            records.extend(self.apply_verdict(neighbour, verdict).await);
             known_verdict = Some((neighbour.row.group, verdict));
         }
 
         if let Some((written, model_version)) = written
-            && let Some(mut row) = self.row(&written, model_version, answer)
+            && let Some(mut row) = self.build_row(&written, model_version, answer)
         {
             if let Some(group) = self.find_group(&row, known_verdict).await {
                 row.group = group;
@@ -104,7 +104,7 @@ impl<C: Chat> Learner<'_, C> {
     }
 
     /// Builds the prompt's row, as the first of a new group.
-    fn row(
+    fn build_row(
         &self,
         written: &Attested,
         model_version: String,
@@ -137,7 +137,7 @@ impl<C: Chat> Learner<'_, C> {
     }
 
     /// Acts on the verdict about a match, and returns the records of it.
-    async fn check(&self, neighbour: &Neighbour, verdict: Verdict) -> Vec<PendingRecord> {
+    async fn apply_verdict(&self, neighbour: &Neighbour, verdict: Verdict) -> Vec<PendingRecord> {
         let matcher = self.matcher;
         let row = &neighbour.row;
         // A match that nobody could judge is no evidence for the cache.

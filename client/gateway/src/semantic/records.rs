@@ -73,12 +73,14 @@ impl CallOrigin {
         }
     }
 
+    /// Returns the decision and the persons whose erasure covers this call's row.
     pub(super) fn owner(&self) -> Option<WaitingRecord> {
         let subject = candor_records::parse_subject(&self.decision).ok()?;
         Some(owner(subject, self.persons.clone(), self.occurred))
     }
 }
 
+/// Builds a stand-in for a prompt's record, which is only compared with erasures.
 fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRecord {
     let fields = non_null_fields(json!({ "person": persons::to_value(persons) }));
     let record = NewRecord {

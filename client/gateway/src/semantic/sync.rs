@@ -100,7 +100,8 @@ impl Synchronizer {
                 round = self.sweep().await.and(round);
                 swept_at = Instant::now();
             }
-            feed.finish(round, &self.matcher.freshness.erasures).await;
+            feed.end_round_and_wait(round, &self.matcher.freshness.erasures)
+                .await;
         }
     }
 
@@ -109,7 +110,8 @@ impl Synchronizer {
         loop {
             let round = feed.read(&self.client).await;
             self.adopt_mode(round.as_deref().unwrap_or_default());
-            feed.finish(round, &self.matcher.freshness.blocks).await;
+            feed.end_round_and_wait(round, &self.matcher.freshness.blocks)
+                .await;
         }
     }
 
@@ -120,7 +122,8 @@ impl Synchronizer {
             for (_, fields) in self.foreign_records(round.as_deref().unwrap_or_default()) {
                 self.apply_check(fields);
             }
-            feed.finish(round, &self.matcher.freshness.checks).await;
+            feed.end_round_and_wait(round, &self.matcher.freshness.checks)
+                .await;
         }
     }
 
@@ -151,7 +154,7 @@ impl Synchronizer {
             while loads.try_join_next().is_some() {}
 
             // New prompts only add matches, so serving does not depend on them.
-            feed.finish(round, &Heartbeat::default()).await;
+            feed.end_round_and_wait(round, &Heartbeat::default()).await;
         }
     }
 
@@ -172,6 +175,7 @@ impl Synchronizer {
     }
 
     /// Adds a prompt to the index. It retries until the prompt has expired.
+    /// With `is_awaited`, it counts in `initial_loads_pending`.
     async fn load(self: Arc<Self>, entry: Entry, fields: Object, mut is_awaited: bool) {
         let mut backoff = READ_BACKOFF;
         // Boxing the read keeps a task small while it waits for a permit.
@@ -327,7 +331,11 @@ impl Feed {
     }
 
     /// Notes the entries that a round has processed, or its failure, and waits for the next.
-    async fn finish(&mut self, round: Result<Vec<Entry>, Error>, heartbeat: &Heartbeat) {
+    async fn end_round_and_wait(
+        &mut self,
+        round: Result<Vec<Entry>, Error>,
+        heartbeat: &Heartbeat,
+    ) {
         heartbeat.record_round(round.is_ok());
         if let Ok(entries) = &round
             && let Some(newest) = entries.first()

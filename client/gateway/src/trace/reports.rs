@@ -87,7 +87,7 @@ impl ReportIndex {
 
     /// Returns the span ID of another record of the call that telemetry reports. Asking again gives
     /// the same answer, because senders retry.
-    pub(crate) fn earlier(
+    pub(crate) fn find_duplicate(
         &self,
         subject: &str,
         kind: &str,

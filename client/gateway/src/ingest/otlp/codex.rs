@@ -22,17 +22,19 @@ const HEADER_LINES_MAX: usize = 8;
 pub(super) fn convert(event: &Event<'_>) -> Option<Draft> {
     let attributes = event.attributes;
     match event.name {
-        "conversation_starts" => Some(run(event)),
+        "conversation_starts" => Some(agent_run_draft(event)),
         "user_prompt" => Some(event.prompt()),
         "api_request" => failed_request(event),
         // It arrives twice for each call, and only once with the outcome.
-        "sse_event" if attributes.text(&["event.kind"])? == "response.completed" => response(event),
+        "sse_event" if attributes.text(&["event.kind"])? == "response.completed" => {
+            response_draft(event)
+        }
         "tool_decision" => Some(
             event
                 .permission(&ALLOWED, &DENIED)
                 .with_defaults(tool_names(event)),
         ),
-        "tool_result" => Some(tool(event).with_defaults(tool_names(event))),
+        "tool_result" => Some(tool_draft(event).with_defaults(tool_names(event))),
         _ => None,
     }
 }
@@ -53,7 +55,7 @@ pub(super) fn mark_refused(drafts: &mut [Draft]) {
     }
 }
 
-fn run(event: &Event<'_>) -> Draft {
+fn agent_run_draft(event: &Event<'_>) -> Draft {
     let fields = json!({
         "agent_version": event.attributes.word(&["app.version"]),
         "approval_policy": event.attributes.word(&["approval_policy"]),
@@ -87,7 +89,7 @@ fn failed_request(event: &Event<'_>) -> Option<Draft> {
     )
 }
 
-fn response(event: &Event<'_>) -> Option<Draft> {
+fn response_draft(event: &Event<'_>) -> Option<Draft> {
     let attributes = event.attributes;
     if let Some(error) = attributes.text(&["error.message"]) {
         return Some(model_call(event, "error").with_error(Some(error)));
@@ -125,7 +127,7 @@ fn tool_names(event: &Event<'_>) -> Value {
     })
 }
 
-fn tool(event: &Event<'_>) -> Draft {
+fn tool_draft(event: &Event<'_>) -> Draft {
     let output = event.attributes.text(&["output"]);
 
     // `success` only means that a command was started. Its end is in the lines before its output.

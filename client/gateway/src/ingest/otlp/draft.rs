@@ -109,7 +109,7 @@ impl Draft {
     }
 
     /// Adds the cost of a model call, as the proxy computes it.
-    pub(super) fn price(&mut self, prices: &[PriceRule]) {
+    pub(super) fn add_cost(&mut self, prices: &[PriceRule]) {
         if self.tokens.input.is_none() && self.tokens.output.is_none() {
             return;
         }

@@ -13,16 +13,16 @@ const DENIED: [&str; 1] = ["reject"];
 
 pub(super) fn convert(event: &Event<'_>) -> Vec<Draft> {
     match event.name {
-        "config" => vec![run(event)],
+        "config" => vec![agent_run_draft(event)],
         "user_prompt" => vec![event.prompt()],
-        "api_response" => vec![response(event)],
-        "api_error" => vec![failure(event)],
-        "tool_call" => tool(event),
+        "api_response" => vec![response_draft(event)],
+        "api_error" => vec![failed_call_draft(event)],
+        "tool_call" => tool_drafts(event),
         _ => Vec::new(),
     }
 }
 
-fn run(event: &Event<'_>) -> Draft {
+fn agent_run_draft(event: &Event<'_>) -> Draft {
     let fields = json!({
         "approval_policy": event.attributes.word(&["approval_mode"]),
         "model": event.model(),
@@ -41,7 +41,7 @@ fn model_call(event: &Event<'_>) -> Draft {
     Draft::new("inference", fields)
 }
 
-fn response(event: &Event<'_>) -> Draft {
+fn response_draft(event: &Event<'_>) -> Draft {
     let attributes = event.attributes;
     let count = |name: &str| attributes.count(&[name]);
     let sum = |names: [&str; 2]| {
@@ -88,7 +88,7 @@ fn response(event: &Event<'_>) -> Draft {
         .with_content(ANSWER, attributes.text(&["response_text"]))
 }
 
-fn failure(event: &Event<'_>) -> Draft {
+fn failed_call_draft(event: &Event<'_>) -> Draft {
     let error_type = event.attributes.word(&["error.type", "error_type"]);
     model_call(event)
         .with_defaults(json!({ "error_type": error_type, "status": "error" }))
@@ -96,7 +96,7 @@ fn failure(event: &Event<'_>) -> Draft {
 }
 
 /// One event reports both the permission, if one was needed, and the result.
-fn tool(event: &Event<'_>) -> Vec<Draft> {
+fn tool_drafts(event: &Event<'_>) -> Vec<Draft> {
     let attributes = event.attributes;
     let names = json!({
         "mcp_server": attributes.word(&["mcp_server_name"]),

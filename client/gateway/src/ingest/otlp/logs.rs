@@ -22,7 +22,7 @@ pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<Str
         let resource = Attributes::from_resource(group.resource);
         for scope in group.scope_logs {
             for log in scope.log_records {
-                match records(&resource, log) {
+                match convert_log_record(&resource, log) {
                     Ok(records) => drafts.extend(records),
                     Err(error) => rejected.push(error),
                 }
@@ -34,7 +34,7 @@ pub(super) fn convert(request: ExportLogsServiceRequest) -> (Vec<Draft>, Vec<Str
     (drafts, rejected)
 }
 
-fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> {
+fn convert_log_record(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> {
     let attributes = Attributes::new(log.attributes);
     // Codex has a source location in the record's own field, and sets only the observed time.
     let name = attributes.text(&["event.name"]).unwrap_or(log.event_name);
@@ -76,7 +76,7 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
         .or(run.clone());
     let all_attributes = attributes.gather_as_json("").unwrap_or_default();
 
-    let complete = |draft: Draft| {
+    let add_common_fields = |draft: Draft| {
         // A log record has no ID. This one is the same when it is sent again, in either encoding.
         let id = digest(&format!("{}\n{nanos}\n{all_attributes}", draft.kind));
         let mut draft = draft.with_defaults(json!({
@@ -91,7 +91,7 @@ fn records(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft>, String> 
         draft.add_persons([attributes.persons(), resource.persons()].concat());
         draft
     };
-    Ok(drafts.into_iter().map(complete).collect())
+    Ok(drafts.into_iter().map(add_common_fields).collect())
 }
 
 fn model_call(attributes: &Attributes) -> Draft {

@@ -83,10 +83,10 @@ impl Signal {
         let records = drafts.into_iter().map(|mut draft| {
             match context
                 .reports
-                .earlier(&draft.subject, draft.kind, &draft.fields)
+                .find_duplicate(&draft.subject, draft.kind, &draft.fields)
             {
                 Some(span_id) => draft.refer_to(&span_id),
-                None => draft.price(context.prices),
+                None => draft.add_cost(context.prices),
             }
             draft.into_record(context.store_content)
         });

@@ -87,6 +87,7 @@ pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<St
     (drafts, rejected)
 }
 
+/// Checks that a trace ID or span ID has this length, and is not all zeros.
 pub(super) fn is_id(id: &[u8], len: usize) -> bool {
     id.len() == len && id.iter().any(|byte| *byte != 0)
 }
@@ -157,9 +158,9 @@ impl ParsedSpan {
         let is_search = store.is_some_and(|name| VECTOR_STORES.contains(&&*name.to_lowercase()));
 
         Some(match operation.unwrap_or_default() {
-            "execute_tool" | "tool" | "tools/call" => self.tool(),
+            "execute_tool" | "tool" | "tools/call" => self.tool_draft(),
             "invoke_agent" | "create_agent" | "invoke_workflow" | "agent" | "chain"
-            | "workflow" => self.agent(),
+            | "workflow" => self.agent_draft(),
             "retrieval" | "retriever" | "reranker" | "resources/read" => self.step("retrieval"),
             "prompt" | "prompts/get" => self.step("prompt_template"),
             "guardrail" | "apply_guardrail" => self.step("guardrail"),
@@ -175,7 +176,7 @@ impl ParsedSpan {
         })
     }
 
-    fn tool(&self) -> Draft {
+    fn tool_draft(&self) -> Draft {
         let attributes = &self.attributes;
         let name = attributes.text(&["gen_ai.tool.name", "tool.name", "traceloop.entity.name"]);
         // An MCP client's span may have the tool only in its name.
@@ -193,7 +194,7 @@ impl ParsedSpan {
             .with_content(RESULT, result.or_else(|| self.output()))
     }
 
-    fn agent(&self) -> Draft {
+    fn agent_draft(&self) -> Draft {
         let attributes = &self.attributes;
         let name = attributes.text(&["gen_ai.agent.name", "gen_ai.workflow.name", "agent.name"]);
         let fields = json!({

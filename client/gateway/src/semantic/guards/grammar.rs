@@ -75,6 +75,8 @@ fn changes_aspect(first: &[Word], second: &[Word]) -> bool {
 }
 
 impl WordClass {
+    /// Checks whether this class's words differ by more than the module's table allows at
+    /// `overlap`.
     fn differs(&self, first: &[Word], second: &[Word], overlap: Overlap) -> bool {
         let mut left = self.function_words(first);
         let mut right = self.function_words(second);
@@ -186,6 +188,8 @@ impl WordClass {
 }
 
 impl FunctionWord<'_> {
+    /// Checks whether `other` stands before the same content word. Weak words, and those without a
+    /// head, count only between almost equal prompts.
     fn is_replaced_by(&self, other: &Self, overlap: Overlap) -> bool {
         let is_clear = self.head.is_some() && !is_in(WEAK, self.text) && !is_in(WEAK, other.text);
         self.head == other.head && (is_clear || overlap >= Overlap::Almost)

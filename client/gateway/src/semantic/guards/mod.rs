@@ -47,6 +47,7 @@ pub(super) fn refusal(first: &str, second: &str) -> Option<&'static str> {
     }
 }
 
+/// Checks whether `words` has a name that `other` lacks.
 fn lacks_a_name(words: &[Word], other: &[Word]) -> bool {
     let mut names = words.iter().filter(|word| word.is_name);
     names.any(|name| other.iter().all(|word| word.stem() != name.stem()))
