@@ -34,7 +34,7 @@ pub(crate) fn run(
     expected
         .add_subject(args.subject.as_deref().unwrap_or_default())
         .map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
-    complete::replay(args, &bundle.note, policy, &mut expected.index)?;
+    complete::replay_if_requested(args, &bundle.note, policy, &mut expected.index)?;
 
     let options = saved_heads::options(&args.since)?;
     let mut verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;

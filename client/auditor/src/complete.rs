@@ -38,7 +38,7 @@ pub(crate) fn run(
     let mut expected = args.index.expected(&file.tenant, args.subject.as_deref())?;
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
-    replay(args, &file.note, policy, &mut expected)?;
+    replay_if_requested(args, &file.note, policy, &mut expected)?;
 
     let mut report = verify_index_evidence(
         &file,
@@ -99,7 +99,7 @@ pub(crate) fn ledger_args(args: &VerifyArgs, source: &Path) -> Result<LedgerArgs
 
 /// Replays the ledger in `--replay`, which must contain the file's checkpoint, and notes the result
 /// in `expected`.
-pub(crate) fn replay(
+pub(crate) fn replay_if_requested(
     args: &VerifyArgs,
     note: &str,
     policy: &Policy,
@@ -135,6 +135,7 @@ pub(crate) fn replay(
 
     let mut replay = Replay::new(&policy);
     replay.ignore_clock();
+    // Nothing is skipped: recomputing the index is the purpose of this replay.
     Recomputation::attach(&mut replay, false);
 
     let report = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?.report;

@@ -74,7 +74,7 @@ impl LedgerDir {
 
         // A running node stores a checkpoint after its entries, so checkpoints are listed first.
         folder.list_checkpoints()?;
-        for name in folder.names("entries")? {
+        for name in folder.file_names("entries")? {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
             match (parse_padded(stem, INDEX_DIGITS), kind) {
                 (Some(first), "jsonl") => folder.entry_files.push(first),
@@ -86,7 +86,7 @@ impl LedgerDir {
         }
 
         // If this directory is missing, each of its files is reported as missing later.
-        for name in folder.names("tree").unwrap_or_default() {
+        for name in folder.file_names("tree").unwrap_or_default() {
             if let Some((level, first)) = name.split_once('-')
                 && let Some(level) = parse_padded(level, LEVEL_DIGITS)
                 && let Ok(level) = u8::try_from(level)
@@ -113,7 +113,7 @@ impl LedgerDir {
             return Ok(());
         }
 
-        for name in self.names("archived")? {
+        for name in self.file_names("archived")? {
             if let Some(stem) = name.strip_suffix(".index")
                 && let Some((first, root)) = stem.split_once('-')
                 && root.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -139,7 +139,7 @@ impl LedgerDir {
             return Ok(());
         }
 
-        for name in self.names("checkpoints")? {
+        for name in self.file_names("checkpoints")? {
             match parse_padded(&name, SIZE_DIGITS) {
                 Some(size) => self.checkpoints.push(size),
                 None => self
@@ -153,7 +153,7 @@ impl LedgerDir {
 
     /// Returns the current total size of the entry files.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        self.names("entries")
+        self.file_names("entries")
             .unwrap_or_default()
             .iter()
             .map(|name| self.path("entries").join(name))
@@ -179,7 +179,7 @@ impl LedgerDir {
         self.root.join(name)
     }
 
-    fn names(&self, folder: &str) -> Result<Vec<String>, ReadError> {
+    fn file_names(&self, folder: &str) -> Result<Vec<String>, ReadError> {
         let path = self.path(folder);
         let read_error = |error: io::Error| ReadError::new(&path, error);
 
@@ -208,6 +208,7 @@ pub(crate) fn tree_file(level: u8, first: u64) -> String {
     format!("tree/{level:0LEVEL_DIGITS$}-{first:0INDEX_DIGITS$}")
 }
 
+/// Parses a number that is written with zero padding to this width, and in no other way.
 fn parse_padded(name: &str, digits: usize) -> Option<u64> {
     let number = name.parse().ok()?;
     (format!("{number:0digits$}") == name).then_some(number)
@@ -291,6 +292,7 @@ pub(crate) enum Difference {
 }
 
 impl DerivedFile {
+    /// Opens the file. If that fails, also returns the failure, and nothing is compared later.
     pub(crate) fn open(folder: &LedgerDir, name: String) -> (Self, Option<Difference>) {
         let (file, difference) = match File::open(folder.path(&name)) {
             Ok(file) => (
@@ -319,7 +321,7 @@ impl DerivedFile {
     }
 
     /// Compares the next item. Only the first difference is reported.
-    pub(crate) fn expect<const LEN: usize>(&mut self, item: [u8; LEN]) -> Option<Difference> {
+    pub(crate) fn compare_next<const LEN: usize>(&mut self, item: [u8; LEN]) -> Option<Difference> {
         let index = self.items;
         self.items += 1;
         if self.differs {
@@ -347,7 +349,7 @@ impl DerivedFile {
     }
 
     /// Checks that the file ends here.
-    pub(crate) fn end(mut self) -> Option<(String, Difference)> {
+    pub(crate) fn check_end(mut self) -> Option<(String, Difference)> {
         if self.differs {
             return None;
         }

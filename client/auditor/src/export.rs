@@ -158,6 +158,7 @@ fn read_original(
     }
 }
 
+/// Passes each entry to `on_line` and to the check, until the file ends or the check stops.
 fn read_lines(
     path: &Path,
     check: &mut ExportCheck<'_>,

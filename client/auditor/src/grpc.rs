@@ -46,9 +46,10 @@ pub(crate) fn audit(
     let size = stated_size(&newest).map_err(|error| node.read_error(error))?;
 
     let progress = Progress::for_entries(size.0);
+    // A running node prunes old checkpoints during the audit.
     replay.excuse_unkept();
     while replay.size() < size && replay.stopped().is_none() {
-        let page = node.entries(replay.size())?;
+        let page = node.fetch_entries(replay.size())?;
         if page.is_empty() {
             break;
         }
@@ -131,6 +132,7 @@ impl Node {
         })
     }
 
+    /// Blocks until the node has responded to a request.
     fn call<R>(&self, request: impl Future<Output = Result<R, Error>>) -> Result<R, ReadError> {
         self.runtime
             .block_on(request)
@@ -138,7 +140,7 @@ impl Node {
     }
 
     /// Fetches a page of entries starting at sequence number `size`.
-    fn entries(&self, size: TreeSize) -> Result<Vec<impl AsRef<[u8]> + use<>>, ReadError> {
+    fn fetch_entries(&self, size: TreeSize) -> Result<Vec<impl AsRef<[u8]> + use<>>, ReadError> {
         for _ in 1..ATTEMPTS {
             let page = self.call(self.source.entries(Seq(size.0)))?;
             if !page.is_empty() {

@@ -158,6 +158,7 @@ impl IndexArgs {
         Ok(expected)
     }
 
+    /// Adds the keys of `--tenant-key` to `person`. They must belong to `tenant`.
     #[cfg(feature = "online")]
     fn add_keys(&self, person: &mut ExpectedPerson, tenant: &str) -> Result<(), ReadError> {
         const RING_LEN_MAX: usize = 1 << 20;

@@ -44,6 +44,7 @@ const TOKEN_LEN_MAX: usize = 1_024;
 
 pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
     let verdict = VerdictArgs {
+        // `run_with` applies this command's own `--max-age` through the replay.
         max_age: None,
         verbose: args.verbose,
     };
@@ -61,7 +62,7 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
 
     let mut replay = Replay::with_mode(&policy, mode);
     if let Some(since) = &args.since {
-        let (place, note) = saved_heads::note(since)?;
+        let (place, note) = saved_heads::read_note(since)?;
         replay.since(&place, &note);
     }
 
@@ -212,7 +213,7 @@ fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records)
         }
     };
 
-    let (mut report, outside) = audit(&folder, archive.as_ref(), replay, records);
+    let (mut report, outside) = replay_directory(&folder, archive.as_ref(), replay, records);
     for finding in &mut report.findings {
         if let Some(archive) = &archive
             && let Some(seq) = finding.seq
@@ -230,7 +231,7 @@ fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records)
     })
 }
 
-fn audit<'a>(
+fn replay_directory<'a>(
     folder: &'a LedgerDir,
     archive: Option<&'a Arc<Archive>>,
     replay: Replay<'a>,
@@ -289,7 +290,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
                 let found = entry_file(*first);
                 let message =
                     format!("expected a file that starts at entry {size}, but found {found}");
-                self.stop("entries-missing", message, |finding| {
+                self.stop_as_tampered("entries-missing", message, |finding| {
                     finding.but(expected, found)
                 });
             }
@@ -340,7 +341,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
                 }
                 Next::End(End::Torn | End::TooLong) => {
                     let message = "the line is truncated or exceeds the maximum entry size";
-                    self.stop("entry-malformed", message, |finding| finding);
+                    self.stop_as_tampered("entry-malformed", message, |finding| finding);
                     return Ok(());
                 }
                 Next::Entries(chunk) => {
@@ -352,7 +353,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             }
         }
 
-        if let Some((name, difference)) = offsets.end() {
+        if let Some((name, difference)) = offsets.check_end() {
             self.report_difference(&name, &difference, |index| Seq(first + index));
         }
         Ok(())
@@ -362,7 +363,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
     fn report_overfull_file(&mut self, first: u64) {
         let file = entry_file(first);
         let message = format!("the entry is stored in {file}, which should end before it");
-        self.stop("entry-out-of-order", message, |finding| finding);
+        self.stop_as_tampered("entry-out-of-order", message, |finding| finding);
     }
 
     /// Replays a chunk that starts at byte `start` of a file, and returns the offset of its end.
@@ -401,7 +402,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
         let tree = &mut self.tree;
         let folder = self.folder;
         let mut compare = |level, index, hash| {
-            tree.expect(folder, per_file, level, index, hash, |name, difference| {
+            tree.compare_next(folder, per_file, level, index, hash, |name, difference| {
                 differences.push((name, difference, last_covered(level, index)));
             });
         };
@@ -413,11 +414,12 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             self.report_difference(&name, &difference, |_| seq);
         }
         self.read_checkpoints_here();
-        if let Some(difference) = offsets.expect(end.to_le_bytes()) {
+        if let Some(difference) = offsets.compare_next(end.to_le_bytes()) {
             self.report_difference(&offsets.name, &difference, |index| Seq(first + index));
         }
     }
 
+    /// Verifies the stored checkpoints up to the replay's current size.
     fn read_checkpoints_here(&mut self) {
         let size = self.replay.size().0;
         while let Some(size) = self
@@ -427,6 +429,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             let name = checkpoint_file(size);
             match read::file(&self.folder.path(&name), NOTE_LEN_MAX) {
                 Ok(note) => self.replay.push_checkpoint(&name, &note),
+                // A running node may have pruned it since it was listed.
                 Err(error) if !self.folder.path(&name).exists() => {
                     self.deferred_findings.push(unreadable(&name, &error));
                 }
@@ -435,6 +438,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
         }
     }
 
+    /// Passes the replay the checkpoints that cover more entries than the directory has.
     fn read_checkpoints_beyond(&mut self) {
         if !self.folder.has_checkpoints() {
             let message = "the directory does not exist";
@@ -469,13 +473,14 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             self.report_difference(&name, &difference, |_| Seq(size.0));
         }
 
-        for (name, difference) in current.into_iter().filter_map(DerivedFile::end) {
+        for (name, difference) in current.into_iter().filter_map(DerivedFile::check_end) {
             self.report_difference(&name, &difference, |_| Seq(size.0));
         }
     }
 
     /// Reports a difference in a derived file. A file that is short only for unsealed entries is
     /// not a finding: a crash leaves this state, and the node repairs it on startup.
+    /// `item_seq` maps the index of an item in the file to the entry that the finding names.
     fn report_difference(
         &mut self,
         name: &str,
@@ -545,7 +550,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
     }
 
     /// Reports tampering at the next entry and stops the replay.
-    fn stop(
+    fn stop_as_tampered(
         &mut self,
         code: &'static str,
         message: impl Into<String>,
@@ -609,7 +614,7 @@ struct StoredTree {
 impl StoredTree {
     /// Compares the next node of a level. If the previous node filled its file, the end of that
     /// file is checked too.
-    fn expect(
+    fn compare_next(
         &mut self,
         folder: &LedgerDir,
         per_file: u64,
@@ -620,7 +625,11 @@ impl StoredTree {
     ) {
         let current = self.current.get(usize::from(level));
         if current.is_none_or(|current| current.items == per_file) {
-            for (name, difference) in self.open(folder, level, index).into_iter().flatten() {
+            for (name, difference) in self
+                .open_next_file(folder, level, index)
+                .into_iter()
+                .flatten()
+            {
                 report_difference(name, difference);
             }
         }
@@ -629,7 +638,7 @@ impl StoredTree {
             .current
             .get_mut(usize::from(level))
             .expect("invariant: a level begins after the one below it");
-        if let Some(difference) = derived.expect(hash.0) {
+        if let Some(difference) = derived.compare_next(hash.0) {
             report_difference(derived.name.clone(), difference);
         }
     }
@@ -637,7 +646,7 @@ impl StoredTree {
     /// Opens the next file of a level. Returns any difference in opening it, and any at the end of
     /// the previous file.
     #[cold]
-    fn open(
+    fn open_next_file(
         &mut self,
         folder: &LedgerDir,
         level: u8,
@@ -647,7 +656,7 @@ impl StoredTree {
         let difference = difference.map(|difference| (derived.name.clone(), difference));
         self.compared.insert((level, first));
         if let Some(current) = self.current.get_mut(usize::from(level)) {
-            return [difference, std::mem::replace(current, derived).end()];
+            return [difference, std::mem::replace(current, derived).check_end()];
         }
         self.current.push(derived);
         [difference, None]

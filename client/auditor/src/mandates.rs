@@ -45,7 +45,7 @@ struct Verdicts {
 
 pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let mut tenants = BTreeMap::new();
-    let checked = export::check(&args.export, &mut |line| add(&mut tenants, line))?;
+    let checked = export::check(&args.export, &mut |line| collect_record(&mut tenants, line))?;
     let verdict = checked.to_text(&args.export);
     let export::CheckedExport {
         report: export,
@@ -69,6 +69,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     let is_partial = export.from != Seq(0) || export.hidden > 0;
     let governed = match worst {
         Some(worst) if worst == Rating::No || !is_partial => worst,
+        // There is no case, or the export is partial and shows no violation.
         _ => Rating::NotEvidenced,
     };
 
@@ -86,7 +87,9 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
             });
             format!("{report:#}\n")
         }
-        Output::Text if is_proved => verdict + &text(&cases, &retracted, governed, is_partial),
+        Output::Text if is_proved => {
+            verdict + &render_text(&cases, &retracted, governed, is_partial)
+        }
         Output::Text => verdict,
     });
 
@@ -100,7 +103,8 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
     })
 }
 
-fn add(tenants: &mut BTreeMap<String, Tenant>, line: &[u8]) {
+/// Files a record or an erasure under its case, or else with its tenant's approvals.
+fn collect_record(tenants: &mut BTreeMap<String, Tenant>, line: &[u8]) {
     // Any other line is the hash of a hidden entry, or is reported by the export's check.
     let Ok(entry) = Entry::parse(line) else {
         return;
@@ -160,7 +164,7 @@ fn count_with_rating(cases: &[Case], rating: Rating) -> usize {
         .count()
 }
 
-fn text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) -> String {
+fn render_text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) -> String {
     let mut page = TextReport::default();
     page.gap();
 

@@ -75,7 +75,7 @@ pub(crate) fn run(args: &MisbehaviourArgs, output: Output) -> CommandResult {
     let file = parse(&text).map_err(|error| ReadError::new(&args.file, error))?;
     let keys = match (&args.trust, &args.log) {
         (Some(path), _) => TrustedKeys::Policy(Box::new(policy_after_changes(
-            &trust::policy(path)?,
+            &trust::read_policy(path)?,
             &file.changes,
         ))),
         (None, key) => TrustedKeys::Log(Box::new(
@@ -157,7 +157,12 @@ fn judge(file: &Misbehaviour, keys: &TrustedKeys) -> Result<Judgement, Judgement
         } => {
             let (smaller, _) = keys.accept(smaller, &file.origin)?;
             let (larger, _) = keys.accept(larger, &file.origin)?;
-            judge_fork(&smaller, &larger, hash(root)?, &hashes(path)?)
+            judge_fork(
+                &smaller,
+                &larger,
+                require_hash(root)?,
+                &require_hashes(path)?,
+            )
         }
         Proof::Entry {
             note,
@@ -170,7 +175,7 @@ fn judge(file: &Misbehaviour, keys: &TrustedKeys) -> Result<Judgement, Judgement
                 checkpoint.ok_or_else(|| proves_nothing("the note is not a checkpoint"))?;
             let line =
                 parse_base64(entry).ok_or_else(|| proves_nothing("the entry is not base64"))?;
-            judge_entry(&checkpoint, Seq(*index), &line, &hashes(path)?)
+            judge_entry(&checkpoint, Seq(*index), &line, &require_hashes(path)?)
         }
     }
 }
@@ -295,10 +300,10 @@ pub(crate) fn parse_hash(text: &str) -> Option<NodeHash> {
     parse_base64(text)?.try_into().ok().map(NodeHash)
 }
 
-fn hash(text: &str) -> Result<NodeHash, Judgement> {
+fn require_hash(text: &str) -> Result<NodeHash, Judgement> {
     parse_hash(text).ok_or_else(|| proves_nothing("a hash is not 32 bytes in base64"))
 }
 
-fn hashes(path: &[String]) -> Result<Vec<NodeHash>, Judgement> {
-    path.iter().map(|text| hash(text)).collect()
+fn require_hashes(path: &[String]) -> Result<Vec<NodeHash>, Judgement> {
+    path.iter().map(|text| require_hash(text)).collect()
 }

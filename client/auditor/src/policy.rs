@@ -20,25 +20,25 @@ pub(crate) fn run(args: &PolicyArgs, output: Output) -> CommandResult {
     if let Some(path) = &args.export_c2sp_heads {
         let problem =
             "a tlog-proof needs a `head` line and a witness: `candor anchor policy` adds both";
-        let heads = trust::policy(path)?.export_c2sp_heads();
+        let heads = trust::read_policy(path)?.export_c2sp_heads();
         print_export(&heads.ok_or_else(|| ReadError::new(path, problem))?, output);
     } else if let Some(path) = &args.export_c2sp {
-        print_export(&trust::policy(path)?.export_c2sp(), output);
+        print_export(&trust::read_policy(path)?.export_c2sp(), output);
     }
     Ok(0)
 }
 
 /// Prints what the policy trusts, for comparison with what the operator publishes.
 fn check(path: &Path, output: Output) -> CommandResult {
-    let policy = trust::policy(path)?;
+    let policy = trust::read_policy(path)?;
     read::print(&match output {
-        Output::Json => check_json(&policy),
-        Output::Text => check_text(path, &policy),
+        Output::Json => render_json(&policy),
+        Output::Text => render_text(path, &policy),
     });
     Ok(0)
 }
 
-fn check_text(path: &Path, policy: &Policy) -> String {
+fn render_text(path: &Path, policy: &Policy) -> String {
     let mut page = TextReport::default();
     page.line(
         "policy",
@@ -81,7 +81,7 @@ fn check_text(path: &Path, policy: &Policy) -> String {
     let nodes = policy.required_nodes();
     page.line(
         "quorum",
-        format_args!("requires {}", trust::cosignatures(nodes)),
+        format_args!("requires {}", trust::describe_quorum(nodes)),
     );
     if nodes < 2 {
         page.line(
@@ -130,7 +130,7 @@ fn describe_outside(policy: &Policy, page: &mut TextReport) {
     }
 }
 
-fn check_json(policy: &Policy) -> String {
+fn render_json(policy: &Policy) -> String {
     let keysets = policy.keysets().iter().map(|keys| {
         json!({ "origin": keys.origin(), "keyset": hex::encode(keys.id()), "vkeys": keys.vkeys(),
                 "until": policy.last_size(&keys.id()).map(|size| size.0) })

@@ -69,6 +69,8 @@ impl Recomputation {
 }
 
 impl CheckerState {
+    /// Checks the next entry. Returns a finding, once, if an index run is false or cannot be
+    /// checked.
     fn push(&mut self, read: &ReadEntry) -> Option<Finding> {
         if let Self::Checking(checker) = self {
             match checker.push_read(read) {

@@ -195,10 +195,10 @@ pub(crate) fn export_details(
     page.line(
         "disclosed",
         match report.hidden {
-            0 => format!("all {}", entries(report.shown)),
+            0 => format!("all {}", format_entry_count(report.shown)),
             hidden => format!(
                 "{} of tenant {} and of the log itself; {hidden} others as hashes only",
-                entries(report.shown),
+                format_entry_count(report.shown),
                 escaped(&report.tenant)
             ),
         },
@@ -245,7 +245,7 @@ pub(crate) fn export_json(
     })
 }
 
-fn entries(number: u64) -> String {
+fn format_entry_count(number: u64) -> String {
     match number {
         1 => "1 entry".to_owned(),
         number => format!("{number} entries"),
@@ -270,6 +270,7 @@ impl TextReport {
             .expect("invariant: writing to a string cannot fail");
     }
 
+    /// Prints a blank line.
     pub(crate) fn gap(&mut self) {
         self.text.push('\n');
     }
@@ -340,6 +341,7 @@ impl TextReport {
         }
     }
 
+    /// Prints the verdicts on the three tests: tamper-evident, independently verifiable, complete.
     pub(crate) fn tests(&mut self, tests: &Tests, outcome: Outcome) {
         self.gap();
         for (name, judgement) in named_tests(tests) {

@@ -22,7 +22,7 @@ pub(crate) fn options(since: &[PathBuf]) -> Result<AuditOptions, ReadError> {
     let mut options = AuditOptions::default();
     options.timestamps = TIMESTAMP_VERIFIER;
     for path in since {
-        options.since.push(note(path)?);
+        options.since.push(read_note(path)?);
     }
     Ok(options)
 }
@@ -31,7 +31,7 @@ pub(crate) fn options(since: &[PathBuf]) -> Result<AuditOptions, ReadError> {
 pub(crate) fn push_heads(paths: &[PathBuf], replay: &mut Replay<'_>) -> Result<(), ReadError> {
     for path in paths {
         for file in head_files(path)? {
-            let (place, note) = note(&file)?;
+            let (place, note) = read_note(&file)?;
             replay.push_head(&place, &note);
         }
     }
@@ -39,7 +39,7 @@ pub(crate) fn push_heads(paths: &[PathBuf], replay: &mut Replay<'_>) -> Result<(
 }
 
 /// Reads a signed note, and returns it after its name for reports.
-pub(crate) fn note(path: &Path) -> Result<(String, Vec<u8>), ReadError> {
+pub(crate) fn read_note(path: &Path) -> Result<(String, Vec<u8>), ReadError> {
     let place = escaped(&path.display().to_string()).to_string();
     Ok((place, read::text(path, NOTE_LEN_MAX)?.into_bytes()))
 }

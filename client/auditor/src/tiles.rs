@@ -52,15 +52,16 @@ pub(crate) fn audit(
     replay: Replay<'_>,
     records: &mut Records,
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
-    let (size, note) = remote.newest()?;
+    let (size, note) = remote.fetch_newest_note()?;
     let mut audit = TileAudit::new(remote, replay, size);
+    // A running node prunes old checkpoints during the audit.
     audit.replay.excuse_unkept();
 
     for index in 0.. {
         let Some(tile) = TileId::at(TileKind::Entries, index, size) else {
             break;
         };
-        let bundle = remote.require(&tile.to_string(), BUNDLE_LEN_MAX)?;
+        let bundle = remote.get_required(&tile.to_string(), BUNDLE_LEN_MAX)?;
         if !audit.replay_bundle(tile, &bundle, records)? {
             break;
         }
@@ -82,7 +83,7 @@ pub(crate) fn rebuild(
     remote: &Remote,
     mut replay: Replay<'_>,
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
-    let (size, note) = remote.newest()?;
+    let (size, note) = remote.fetch_newest_note()?;
     if replay.begin_hashes("checkpoint", &note).is_none() {
         return Ok(replay.finish_hashes_with_outside());
     }
@@ -93,7 +94,7 @@ pub(crate) fn rebuild(
             break;
         };
 
-        let leaves = remote.tile(tile)?;
+        let leaves = remote.fetch_hash_tile(tile)?;
         for leaf in &leaves {
             let mut completed = Vec::new();
             audit
@@ -156,16 +157,16 @@ impl Remote {
     }
 
     /// Fetches the latest checkpoint note and its stated size. The replay verifies its signatures.
-    fn newest(&self) -> Result<(TreeSize, Vec<u8>), ReadError> {
-        let note = self.require("checkpoint", NOTE_LEN_MAX)?;
+    fn fetch_newest_note(&self) -> Result<(TreeSize, Vec<u8>), ReadError> {
+        let note = self.get_required("checkpoint", NOTE_LEN_MAX)?;
         let size = stated_size(&note).map_err(|message| self.read_error("checkpoint", &message))?;
         Ok((size, note))
     }
 
-    fn tile(&self, tile: TileId) -> Result<Vec<NodeHash>, ReadError> {
+    fn fetch_hash_tile(&self, tile: TileId) -> Result<Vec<NodeHash>, ReadError> {
         let width = usize::from(tile.width);
         let path = tile.to_string();
-        let bytes = self.require(&path, width * HASH_LEN)?;
+        let bytes = self.get_required(&path, width * HASH_LEN)?;
         let (hashes, rest) = bytes.as_chunks::<HASH_LEN>();
         if hashes.len() == width && rest.is_empty() {
             return Ok(hashes.iter().copied().map(NodeHash).collect());
@@ -180,7 +181,8 @@ impl Remote {
         ))
     }
 
-    fn require(&self, path: &str, len_max: usize) -> Result<Vec<u8>, ReadError> {
+    /// Fetches a path, and treats a 404 response as an error.
+    fn get_required(&self, path: &str, len_max: usize) -> Result<Vec<u8>, ReadError> {
         let body = self.get(path, len_max)?;
         body.ok_or_else(|| self.read_error(path, &"not found (404)"))
     }
@@ -352,7 +354,7 @@ impl<'a> TileAudit<'a> {
                 continue;
             }
 
-            let served = self.remote.tile(tile)?;
+            let served = self.remote.fetch_hash_tile(tile)?;
             let first_difference = computed
                 .iter()
                 .zip(&served)

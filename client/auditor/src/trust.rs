@@ -30,12 +30,12 @@ struct KeySetSummary {
 ///
 /// # Errors
 /// Fails if the file cannot be read or parsed. A parse error names the line.
-pub(crate) fn policy(path: &Path) -> Result<Policy, ReadError> {
+pub(crate) fn read_policy(path: &Path) -> Result<Policy, ReadError> {
     Policy::parse(&read::text(path, POLICY_LEN_MAX)?).map_err(|error| ReadError::new(path, error))
 }
 
 /// Describes the required quorum, to follow the word "requires".
-pub(crate) fn cosignatures(nodes: usize) -> String {
+pub(crate) fn describe_quorum(nodes: usize) -> String {
     match nodes {
         0 => "no node cosignatures".to_owned(),
         1 => "a cosignature from at least 1 node".to_owned(),
@@ -50,7 +50,7 @@ impl TrustSummary {
             Some(text) => {
                 Policy::parse(text).map_err(|error| ReadError::new(&args.policy, error))?
             }
-            None => policy(&args.policy)?,
+            None => read_policy(&args.policy)?,
         };
         let distrusted = args.distrusted();
         for algorithm in &distrusted {
@@ -88,7 +88,10 @@ impl TrustSummary {
         lines.push(("", format!("as specified by your trust policy `{source}`")));
         lines.push((
             "",
-            format!("the policy requires {}", cosignatures(self.required_nodes)),
+            format!(
+                "the policy requires {}",
+                describe_quorum(self.required_nodes)
+            ),
         ));
         if let Some(name) = &self.witnessed {
             let name = escaped(name);

@@ -108,11 +108,11 @@ impl AnchorArgs {
 }
 
 impl Coverage {
-    /// Adds a finding for each run of days without an anchor. `founded` is the time of the genesis.
+    /// Adds a finding for each run of days without an anchor.
     pub(crate) fn finish(&self, report: &mut LedgerReport, genesis_time: Option<Micros>) {
         report
             .findings
-            .extend(self.anchors.missing(genesis_time, self.to));
+            .extend(self.anchors.missing_day_findings(genesis_time, self.to));
         report.outcome = Outcome::of(&report.findings);
     }
 }
@@ -130,7 +130,7 @@ impl Anchors {
     ) -> Result<Self, String> {
         let mut anchors =
             Self::read(location, authorities, None, None).map_err(|error| error.to_string())?;
-        let missing = anchors.missing(None, Day::of(now).previous());
+        let missing = anchors.missing_day_findings(None, Day::of(now).previous());
         anchors.findings.extend(missing);
 
         // A replay makes this comparison itself.
@@ -143,6 +143,8 @@ impl Anchors {
         Ok(anchors)
     }
 
+    /// Reads and checks the anchors up to the day `to`, or all of them. `from` is the first day
+    /// that must have one.
     fn read(
         location: &Path,
         authorities: &[TimestampAuthority],
@@ -177,7 +179,9 @@ impl Anchors {
         Ok(anchors)
     }
 
-    fn missing(&self, genesis_time: Option<Micros>, to: Day) -> Vec<Finding> {
+    /// Returns a finding for each gap up to `to`. Unless `self.from` is set, the period starts with
+    /// the genesis or the first anchor, whichever is earlier.
+    fn missing_day_findings(&self, genesis_time: Option<Micros>, to: Day) -> Vec<Finding> {
         let genesis_day = genesis_time.map(|time| Day::of(time.plus_millis(GRACE_MS)));
         let problems = match self.days.first() {
             None => vec!["there is no anchor, so nothing was checked".to_owned()],
@@ -249,7 +253,7 @@ impl AnchorCheck<'_> {
         let mut notes = Vec::new();
         let mut tokens = Vec::new();
         for versions in files.chunk_by(|left, right| left.name == right.name) {
-            for (file, bytes) in self.distinct(versions) {
+            for (file, bytes) in self.distinct_versions(versions) {
                 if file.is_token {
                     tokens.push((file, bytes));
                 } else if self.add_checkpoint(file, bytes) {
@@ -264,7 +268,10 @@ impl AnchorCheck<'_> {
     }
 
     /// Returns the different contents that a name has had, and reports any change.
-    fn distinct<'f>(&mut self, versions: &'f [AnchorFile]) -> Vec<(&'f AnchorFile, &'f [u8])> {
+    fn distinct_versions<'f>(
+        &mut self,
+        versions: &'f [AnchorFile],
+    ) -> Vec<(&'f AnchorFile, &'f [u8])> {
         let mut distinct: Vec<(_, &[u8])> = Vec::new();
         for file in versions {
             let at_time = match file.uploaded {
@@ -334,6 +341,7 @@ impl AnchorCheck<'_> {
         true
     }
 
+    /// Verifies a token over `note`, which is the day's checkpoint if it has one.
     fn add_token(&mut self, file: &AnchorFile, token: &[u8], note: Option<&[u8]>) {
         let Some(note) = note else {
             let problem = "the checkpoint that this token stamps is missing".to_owned();

@@ -98,6 +98,7 @@ fn read_bucket(
     const CONCURRENT_READS: usize = 16;
 
     let list = async {
+        // Checksums are off, because they concern only uploads.
         let bucket = &candor_storage::Bucket::open(address, false)?;
         let anchors = bucket
             .versions()

@@ -113,7 +113,7 @@ pub(super) fn print(
     let details = || {
         let mut page = TextReport::default();
         for (entry, _) in &entries {
-            describe(entry, &mut page);
+            write_entry(entry, &mut page);
         }
         page.text + &checked.details(trust)
     };
@@ -123,7 +123,7 @@ pub(super) fn print(
     args.verdict.print(&summary, output, details, json)
 }
 
-fn describe(entry: &Entry, page: &mut TextReport) {
+fn write_entry(entry: &Entry, page: &mut TextReport) {
     let line = format!(
         "{} {} {} by {}",
         entry.time,

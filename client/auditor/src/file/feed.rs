@@ -140,8 +140,8 @@ impl FeedCheck<'_> {
         let line = text::read(line).map_err(unreadable)?;
         match line.trim() {
             "" => Ok(()),
-            line if line.starts_with(CHECKPOINT) => self.checkpoint(place, &parse(line)?),
-            line if line.starts_with(GAP) => self.gap(place, &parse(line)?),
+            line if line.starts_with(CHECKPOINT) => self.push_checkpoint(place, &parse(line)?),
+            line if line.starts_with(GAP) => self.push_gap(place, &parse(line)?),
             // An export's hashes have no position.
             line if line.starts_with(HIDDEN) && !self.is_started && !line.contains("\"seq\"") => {
                 Err(unreadable(NO_START))
@@ -149,17 +149,17 @@ impl FeedCheck<'_> {
             line if line.starts_with(HIDDEN) => {
                 let HiddenLine { leaf, seq } = parse(line)?;
                 self.hidden += 1;
-                self.leaf(place, seq, hash(&leaf)?)
+                self.push_leaf(place, seq, parse_hash(&leaf)?)
             }
             line => {
                 let EntryLine { seq } = parse(line)?;
                 self.disclosed += 1;
-                self.leaf(place, seq, leaf_hash(line.as_bytes()))
+                self.push_leaf(place, seq, leaf_hash(line.as_bytes()))
             }
         }
     }
 
-    fn leaf(&mut self, place: &str, seq: u64, leaf: NodeHash) -> Result<(), LineError> {
+    fn push_leaf(&mut self, place: &str, seq: u64, leaf: NodeHash) -> Result<(), LineError> {
         self.continue_at(seq)?;
         if self.tree.size() == Frontier::SIZE_MAX {
             return Err(unreadable("no ledger is this long"));
@@ -210,7 +210,8 @@ impl FeedCheck<'_> {
         Err(unreadable("the lines name different logs"))
     }
 
-    fn gap(&mut self, place: &str, gap: &GapLine) -> Result<(), LineError> {
+    /// Skips entries: restarts the tree from the gap's frontier, which the next checkpoint proves.
+    fn push_gap(&mut self, place: &str, gap: &GapLine) -> Result<(), LineError> {
         self.require_one_log(&gap.origin)?;
         if self.is_started {
             self.continue_at(gap.skipped_from)?;
@@ -227,7 +228,7 @@ impl FeedCheck<'_> {
         let nodes = gap
             .frontier
             .iter()
-            .map(|node| hash(node))
+            .map(|node| parse_hash(node))
             .collect::<Result<_, _>>()?;
         self.tree = Frontier::from_nodes(TreeSize(gap.size), nodes).map_err(unreadable)?;
 
@@ -237,7 +238,8 @@ impl FeedCheck<'_> {
         Ok(())
     }
 
-    fn checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), LineError> {
+    /// Verifies a checkpoint, and that the lines so far rebuild its root.
+    fn push_checkpoint(&mut self, place: &str, line: &CheckpointLine) -> Result<(), LineError> {
         notes::require_dash(&line.checkpoint).map_err(unreadable)?;
         let proofs = OutsideProofs::default();
         let options = AuditOptions::default();
@@ -328,7 +330,7 @@ fn parse<'a, T: Deserialize<'a>>(line: &'a str) -> Result<T, LineError> {
     serde_json::from_str(line).map_err(|error| unreadable(format!("not a line of a feed: {error}")))
 }
 
-fn hash(text: &str) -> Result<NodeHash, LineError> {
+fn parse_hash(text: &str) -> Result<NodeHash, LineError> {
     match TaggedDigest::parse_tagged(text) {
         Some(digest) if digest.algorithm == DigestAlgorithm::Sha256 => Ok(NodeHash(digest.bytes)),
         _ => Err(unreadable("expected `sha-256:` and 64 hex digits")),

@@ -203,9 +203,9 @@ impl Kind {
             } else {
                 Self::Report
             }
-        } else if is_proof(text) {
+        } else if is_tlog_proof(text) {
             Self::TlogProof
-        } else if text.lines().nth(1).is_some_and(is_proof) || is_feed_line(text.as_bytes()) {
+        } else if text.lines().nth(1).is_some_and(is_tlog_proof) || is_feed_line(text.as_bytes()) {
             Self::Receipt
         } else if text.starts_with('{') {
             return Self::detect_json(text);
@@ -241,7 +241,7 @@ impl Kind {
             (Some("candor.evidence"), ..) => return Ok((Self::Evidence, None)),
             (Some("candor.index-evidence"), ..) => return Ok((Self::CompleteAnswer, None)),
             (Some("candor.misbehaviour"), ..) => return Ok((Self::Misbehaviour, None)),
-            (_, Some(proof), _) if is_output && is_proof(&proof) => {
+            (_, Some(proof), _) if is_output && is_tlog_proof(&proof) => {
                 return Ok((Self::TlogProof, Some(proof)));
             }
             (_, receipt @ Some(_), _) if is_output => return Ok((Self::Receipt, receipt)),
@@ -258,7 +258,7 @@ impl Kind {
     }
 }
 
-fn is_proof(text: &str) -> bool {
+fn is_tlog_proof(text: &str) -> bool {
     text.starts_with("c2sp.org/tlog-proof@")
 }
 

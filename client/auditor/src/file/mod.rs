@@ -54,7 +54,7 @@ const MEMBER_ONLY: &str = "this is the JSON output of a command: only the signed
 pub type BackupVerifier = fn(&Path, &Policy) -> Result<(String, Option<Micros>), Box<Finding>>;
 
 /// Verifies a file, prints the report, and returns one of the [`crate::EXIT_STATUS`] values.
-pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
+pub fn run(args: FileArgs, verify_backup: BackupVerifier, output: Output) -> ExitCode {
     let status = args.resolve().and_then(|request| {
         let (policy, trust) = TrustSummary::read(&request.args.trust)?;
         let check = FileCheck {
@@ -64,9 +64,9 @@ pub fn run(args: FileArgs, backup: BackupVerifier, output: Output) -> ExitCode {
             output,
         };
         if check.path().is_dir() {
-            check.directory(backup)
+            check.verify_directory(verify_backup)
         } else {
-            check.file()
+            check.verify_file()
         }
     });
 
@@ -93,11 +93,11 @@ struct FileCheck {
 }
 
 impl FileCheck {
-    fn directory(&self, backup: BackupVerifier) -> CommandResult {
+    fn verify_directory(&self, verify_backup: BackupVerifier) -> CommandResult {
         let dir = self.path();
         let args = &self.request.args;
         let kind = Kind::detect_directory(dir).map_err(|problem| self.error(problem))?;
-        if let Some(status) = self.begin(kind)? {
+        if let Some(status) = self.refuse_bad_flags_or_policy(kind)? {
             return Ok(status);
         }
 
@@ -125,7 +125,7 @@ impl FileCheck {
             Kind::Backup => {
                 let mut verdict =
                     Verdict::new("the backup holds a signed ledger that follows the rules");
-                match backup(dir, &self.policy) {
+                match verify_backup(dir, &self.policy) {
                     Ok((contents, sealed)) => {
                         verdict.claim = format!("{}; {contents}", verdict.claim);
                         verdict.age = Some(Age::new(sealed, &[], &OutsideReport::default()));
@@ -134,14 +134,15 @@ impl FileCheck {
                 }
                 verdict
             }
-            _ => notes::anchors(dir, self.unpinned()?)?,
+            // The only other kind of directory is `Kind::Anchors`.
+            _ => notes::verify_anchors(dir, self.policy_without_genesis_pin()?)?,
         };
         Ok(self.print(kind, verdict))
     }
 
-    fn file(&self) -> CommandResult {
+    fn verify_file(&self) -> CommandResult {
         let path = self.path();
-        let mut input = self.open()?;
+        let mut input = self.open_input()?;
         let mut start = Vec::new();
         input
             .by_ref()
@@ -155,10 +156,10 @@ impl FileCheck {
         let Some(kind) = kind else {
             let bytes = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
             let text = text::read(&bytes).map_err(|error| self.error(error))?;
-            return self.text(text.trim_start());
+            return self.verify_text(text.trim_start());
         };
 
-        if let Some(status) = self.begin(kind)? {
+        if let Some(status) = self.refuse_bad_flags_or_policy(kind)? {
             return Ok(status);
         }
 
@@ -167,19 +168,20 @@ impl FileCheck {
             feed::verify(
                 BufReader::new(input),
                 &self.policy,
-                self.unpinned()?,
+                self.policy_without_genesis_pin()?,
                 require_complete,
             )
             .map_err(|error| self.error(error))?
         } else {
+            // The only other kind that the start reveals is `Kind::Timestamp`.
             let token = read::read_limited(input, path, EVIDENCE_LEN_MAX)?;
             let checkpoint = self.request.checkpoint.as_deref();
-            notes::timestamp(&token, path, checkpoint, self.unpinned()?)?
+            notes::verify_timestamp(&token, path, checkpoint, self.policy_without_genesis_pin()?)?
         };
         Ok(self.print(kind, verdict))
     }
 
-    fn text(&self, text: &str) -> CommandResult {
+    fn verify_text(&self, text: &str) -> CommandResult {
         let args = &self.request.args;
         let (kind, member) = Kind::detect_text(text).map_err(|problem| self.error(problem))?;
         let caveat = member.is_some().then(|| MEMBER_ONLY.to_owned());
@@ -187,37 +189,42 @@ impl FileCheck {
         if !candor_report::is_html(text) {
             notes::require_dash(text).map_err(|problem| self.error(problem))?;
         }
-        if let Some(status) = self.begin(kind)? {
+        if let Some(status) = self.refuse_bad_flags_or_policy(kind)? {
             return Ok(status);
         }
 
         let mut verdict = match kind {
             Kind::Receipt | Kind::Timeline | Kind::TlogProof => {
-                return self.embedded(kind, text, caveat);
+                return self.verify_embedded(kind, text, caveat);
             }
-            Kind::Checkpoint => {
-                notes::checkpoint(text, self.unpinned()?, &saved_heads::options(&args.since)?)
-            }
-            Kind::Head => notes::head(text, &self.policy),
-            Kind::Misbehaviour => self.misbehaviour(text)?,
+            Kind::Checkpoint => notes::verify_lone_checkpoint(
+                text,
+                self.policy_without_genesis_pin()?,
+                &saved_heads::options(&args.since)?,
+            ),
+            Kind::Head => notes::verify_head(text, &self.policy),
+            Kind::Misbehaviour => self.judge_misbehaviour(text)?,
+            // Evidence, a complete answer or a report.
             _ => return verify::run_on(text, args, &self.policy, &self.trust, self.output),
         };
         verdict.caveats.extend(caveat);
         Ok(self.print(kind, verdict))
     }
 
-    fn embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
+    /// Verifies the evidence inside a receipt, a tlog-proof or a timeline page.
+    fn verify_embedded(&self, kind: Kind, text: &str, caveat: Option<String>) -> CommandResult {
         let mut mismatch = None;
         let file = match kind {
             Kind::Receipt => embedded::from_receipt(text),
             Kind::TlogProof => embedded::from_tlog_proof(text, &mut mismatch),
+            // `Kind::Timeline`.
             _ => embedded::from_page(text),
         };
         let file = file.map_err(|error| self.error(error))?;
 
         let lacks_genesis = kind == Kind::Receipt && file.evidence.entry(Seq(0)).is_none();
         let unpinned = if lacks_genesis {
-            Some(self.unpinned()?)
+            Some(self.policy_without_genesis_pin()?)
         } else {
             None
         };
@@ -257,9 +264,10 @@ impl FileCheck {
     }
 
     /// Judges a watcher's or a client's proof. It never succeeds: a valid one shows tampering.
-    fn misbehaviour(&self, text: &str) -> Result<Verdict, ReadError> {
+    fn judge_misbehaviour(&self, text: &str) -> Result<Verdict, ReadError> {
         let (outcome, reason) = match serde_json::from_str::<candor_client::Misbehaviour>(text) {
             Ok(proof) => self.judge_proof_of_client(&proof),
+            // Not a client's proof, so read it as a watcher's.
             Err(_) => {
                 misbehaviour::judge_text(text, &self.policy).map_err(|error| self.error(error))?
             }
@@ -292,9 +300,10 @@ impl FileCheck {
         (outcome, reason.to_owned())
     }
 
-    /// Checks the flags and, with `--verbose`, prints the kind. Returns an exit status if the
-    /// policy came with the data.
-    fn begin(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
+    /// Fails if a flag does not apply to this kind, and with `--verbose` prints the kind. If the
+    /// policy came with the data, prints a refusal and returns its exit status. `None` means that
+    /// verification can proceed.
+    fn refuse_bad_flags_or_policy(&self, kind: Kind) -> Result<Option<u8>, ReadError> {
         self.request.require_applicable(kind)?;
         if self.output == Output::Text && self.request.args.verdict.verbose {
             let mut page = TextReport::default();
@@ -331,7 +340,7 @@ impl FileCheck {
         verdict.print(kind, self.request.args.verdict, &self.trust, self.output)
     }
 
-    fn open(&self) -> Result<Box<dyn Read>, ReadError> {
+    fn open_input(&self) -> Result<Box<dyn Read>, ReadError> {
         match self.path().to_str() {
             Some("-") => Ok(Box::new(io::stdin())),
             Some(address) if address.contains("://") => Err(self.error(
@@ -344,7 +353,8 @@ impl FileCheck {
         }
     }
 
-    fn unpinned(&self) -> Result<UnpinnedPolicy, ReadError> {
+    /// Returns the policy for files that cannot show the genesis entry, which its pin would demand.
+    fn policy_without_genesis_pin(&self) -> Result<UnpinnedPolicy, ReadError> {
         UnpinnedPolicy::new(&self.policy, &self.request.args.trust)
     }
 

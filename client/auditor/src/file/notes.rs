@@ -79,7 +79,12 @@ pub(super) fn check(
     checked
 }
 
-pub(super) fn checkpoint(note: &str, unpinned: UnpinnedPolicy, options: &AuditOptions) -> Verdict {
+/// Verifies a checkpoint that comes without entries or outside evidence.
+pub(super) fn verify_lone_checkpoint(
+    note: &str,
+    unpinned: UnpinnedPolicy,
+    options: &AuditOptions,
+) -> Verdict {
     let mut verdict = Verdict::new(format!("the log signed {}", describe(note)));
     let checked = check(note, &OutsideProofs::default(), &unpinned.policy, options);
     verdict.add_checkpoint("checkpoint", checked);
@@ -88,7 +93,8 @@ pub(super) fn checkpoint(note: &str, unpinned: UnpinnedPolicy, options: &AuditOp
     verdict
 }
 
-pub(super) fn head(note: &str, policy: &Policy) -> Verdict {
+/// Verifies that the log's head key or a witness signed a head, and that it meets the policy.
+pub(super) fn verify_head(note: &str, policy: &Policy) -> Verdict {
     let mut verdict = Verdict::new(format!("keys in your policy signed {}", describe(note)));
     let verified = match read_head("head", note.as_bytes(), policy) {
         Ok(verified) => verified,
@@ -157,7 +163,7 @@ pub(super) fn contradicted_pin(head: &Head, policy: &Policy) -> Option<Finding> 
 }
 
 /// Verifies a token together with the checkpoint that it stamps.
-pub(super) fn timestamp(
+pub(super) fn verify_timestamp(
     token: &[u8],
     path: &Path,
     checkpoint_path: Option<&Path>,
@@ -214,7 +220,7 @@ fn anchor_beside(token: &Path) -> Option<PathBuf> {
 }
 
 /// Verifies the signatures, dates and tokens of daily anchors, and that no day between is missing.
-pub(super) fn anchors(dir: &Path, unpinned: UnpinnedPolicy) -> Result<Verdict, ReadError> {
+pub(super) fn verify_anchors(dir: &Path, unpinned: UnpinnedPolicy) -> Result<Verdict, ReadError> {
     let files = daily_anchors(dir).map_err(|error| ReadError::new(dir, error))?;
     let anchors = count(u64::try_from(files.len()).unwrap_or(u64::MAX), "anchor");
     let mut verdict = Verdict::new(format!("the log signed {anchors}, one for each day"));
@@ -276,8 +282,9 @@ fn timestamp_report(
     outside
 }
 
+/// Returns a file's name for reports, and the note in it as text.
 fn read_note(path: &Path) -> Result<(String, String), ReadError> {
-    let (place, note) = saved_heads::note(path)?;
+    let (place, note) = saved_heads::read_note(path)?;
     Ok((place, String::from_utf8_lossy(&note).into_owned()))
 }
 

@@ -117,7 +117,9 @@ impl Renewable {
             Self::CompleteAnswer(file) => {
                 let mut expected = ExpectedIndex::default();
                 expected.allow_partial = true;
-                findings(verify_index_evidence(file, policy, &expected, &options).report)?
+                findings_unless_refuted(
+                    verify_index_evidence(file, policy, &expected, &options).report,
+                )?
             }
             Self::Evidence(file) => evidence_findings(file, policy, &options)?,
             Self::Export(..) => {
@@ -135,7 +137,9 @@ impl Renewable {
             Self::Report(page) => {
                 let bundle = Bundle::parse(page)?;
                 let expected = Expected::default();
-                findings(candor_report::verify(page, &bundle, policy, &expected, &options)?.report)?
+                findings_unless_refuted(
+                    candor_report::verify(page, &bundle, policy, &expected, &options)?.report,
+                )?
             }
             Self::TlogProof(proof) => {
                 let mut findings = evidence_findings(&proof.evidence, policy, &options)?;
@@ -152,10 +156,10 @@ fn evidence_findings(
     options: &AuditOptions,
 ) -> Result<Vec<Finding>, Error> {
     let (report, _) = verify_evidence_file(file, policy, &ExpectedEvidence::default(), options);
-    findings(report)
+    findings_unless_refuted(report)
 }
 
-fn findings(report: Report) -> Result<Vec<Finding>, Error> {
+fn findings_unless_refuted(report: Report) -> Result<Vec<Finding>, Error> {
     // A claim can be refuted without a finding.
     if report.outcome == Outcome::Tampered && Outcome::of(&report.findings) != report.outcome {
         return Err("it fails verification: one of its claims is refuted".into());
@@ -198,6 +202,7 @@ fn not_renewable(kind: Kind) -> Error {
              the range with `candor export`"
         }
         Kind::Ledger => "which each new checkpoint covers: copy it from a node again",
+        // `Kind::Misbehaviour`: all other kinds can be renewed.
         _ => "whose point is what the old keys signed: keep it, and have it time-stamped",
     };
     format!("it is {kind}, {advice}").into()

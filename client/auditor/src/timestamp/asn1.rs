@@ -101,7 +101,7 @@ impl Digest {
 }
 
 /// Encodes a `TimeStampReq`.
-pub(super) fn request(sha256: &[u8], nonce: u64) -> Vec<u8> {
+pub(super) fn encode_request(sha256: &[u8], nonce: u64) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|request| {
             request.next().write_u8(VERSION);
@@ -120,7 +120,7 @@ pub(super) fn request(sha256: &[u8], nonce: u64) -> Vec<u8> {
     })
 }
 
-pub(super) fn response(bytes: &[u8]) -> ASN1Result<Response> {
+pub(super) fn parse_response(bytes: &[u8]) -> ASN1Result<Response> {
     yasna::parse_ber(bytes, |reader| {
         reader.read_sequence(|response| {
             let (status, reasons) = read_sequence_prefix(response.next(), |info| {
@@ -143,15 +143,16 @@ impl Token {
         let token = yasna::parse_ber(bytes, |reader| {
             reader.read_sequence(|info| {
                 expect_oid(info.next(), SIGNED_DATA)?;
-                info.next()
-                    .read_tagged(Tag::context(0), |reader| reader.read_sequence(signed_data))
+                info.next().read_tagged(Tag::context(0), |reader| {
+                    reader.read_sequence(read_signed_data)
+                })
             })
         });
         token.map_err(|_| "the token is not a well-formed RFC 3161 time-stamp token".to_owned())
     }
 }
 
-fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
+fn read_signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
     let _version = data.next().read_u8()?;
     let _hashes = data.next().read_der()?;
     let content = data.next().read_sequence(|content| {
@@ -162,10 +163,10 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
     })?;
     let certificates = data.read_optional(|reader| tagged_set(reader, 0))?;
     let _revocation_lists = data.read_optional(|reader| tagged_set(reader, 1))?;
-    let signer = exactly_one(data.next().collect_set_of(signer_info)?)?;
+    let signer = exactly_one(data.next().collect_set_of(read_signer_info)?)?;
 
-    let info = yasna::parse_ber(&content, tst_info)?;
-    let attributes = attributes(&signer.attributes)?;
+    let info = yasna::parse_ber(&content, read_tst_info)?;
+    let attributes = parse_attributes(&signer.attributes)?;
     let attribute = |oid: &[u64]| {
         let values = attributes
             .iter()
@@ -200,7 +201,7 @@ fn signed_data(data: &mut BERReaderSeq<'_, '_>) -> ASN1Result<Token> {
     })
 }
 
-fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
+fn read_signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
     read_sequence_prefix(reader, |info| {
         // The signer is identified by a signed attribute instead, which cannot be swapped.
         let _version = info.next().read_u8()?;
@@ -224,7 +225,7 @@ fn signer_info(reader: BERReader<'_, '_>) -> ASN1Result<SignerInfo> {
 }
 
 /// Returns each attribute's type with each of its encoded values.
-fn attributes(bytes: &[u8]) -> ASN1Result<Vec<(ObjectIdentifier, Vec<u8>)>> {
+fn parse_attributes(bytes: &[u8]) -> ASN1Result<Vec<(ObjectIdentifier, Vec<u8>)>> {
     let mut attributes = Vec::new();
     yasna::parse_ber(bytes, |reader| {
         reader.read_set_of(|reader| {
@@ -256,7 +257,7 @@ fn signing_certificate(bytes: &[u8], default: Hash) -> ASN1Result<Digest> {
     })
 }
 
-fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
+fn read_tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
     read_sequence_prefix(reader, |info| {
         if info.next().read_u8()? != VERSION {
             return Err(malformed());
@@ -274,8 +275,8 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
         let time = info
             .next()
             .read_tagged_implicit(TAG_GENERALIZEDTIME, |reader| reader.read_bytes())?;
-        let (time, resolution_us) = generalized_time(&time).ok_or_else(malformed)?;
-        let accuracy_us = info.read_optional(accuracy)?.unwrap_or(0);
+        let (time, resolution_us) = parse_generalized_time(&time).ok_or_else(malformed)?;
+        let accuracy_us = info.read_optional(read_accuracy)?.unwrap_or(0);
         let _ordering = info.read_optional(|reader| reader.read_bool())?;
 
         // Other programs choose nonces of any length.
@@ -290,7 +291,7 @@ fn tst_info(reader: BERReader<'_, '_>) -> ASN1Result<TstInfo> {
 }
 
 /// Reads an `Accuracy` as microseconds.
-fn accuracy(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
+fn read_accuracy(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
     reader.read_sequence(|parts| {
         let seconds = parts.read_default(0, |reader| reader.read_u32())?;
         let mut part = |tag| {
@@ -307,7 +308,7 @@ fn accuracy(reader: BERReader<'_, '_>) -> ASN1Result<u64> {
 
 /// Parses `YYYYMMDDhhmmss[.fraction]Z`. Also returns the value of its last digit in microseconds,
 /// because the authority may have cut off the rest.
-fn generalized_time(bytes: &[u8]) -> Option<(Micros, u64)> {
+fn parse_generalized_time(bytes: &[u8]) -> Option<(Micros, u64)> {
     let text = str::from_utf8(bytes).ok()?.strip_suffix('Z')?;
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
@@ -327,6 +328,7 @@ fn generalized_time(bytes: &[u8]) -> Option<(Micros, u64)> {
     Some((Micros::parse(&text).ok()?, 10_u64.pow(missing_digits)))
 }
 
+/// Reads the `AlgorithmIdentifier` of a hash function.
 fn hash(reader: BERReader<'_, '_>) -> ASN1Result<Hash> {
     let oid = read_sequence_prefix(reader, |algorithm| algorithm.next().read_oid())?;
     Ok(match oid.components().as_slice() {

@@ -16,7 +16,7 @@ mod signer;
 /// Returns the DER request for a token over `note`. It asks for the signer's certificates, so that
 /// the token can be verified from a pinned root alone.
 pub fn request(note: &[u8], nonce: u64) -> Vec<u8> {
-    asn1::request(digest::digest(&digest::SHA256, note).as_ref(), nonce)
+    asn1::encode_request(digest::digest(&digest::SHA256, note).as_ref(), nonce)
 }
 
 /// Extracts the token from the response to the request with this nonce. Pass it to [`verify`].
@@ -24,7 +24,7 @@ pub fn request(note: &[u8], nonce: u64) -> Vec<u8> {
 /// # Errors
 /// Describes why the response holds no token for that request.
 pub fn token_of(response: &[u8], nonce: u64) -> Result<Vec<u8>, String> {
-    let response = asn1::response(response)
+    let response = asn1::parse_response(response)
         .map_err(|_| "the response is not an RFC 3161 time-stamp response".to_owned())?;
     let token = match (response.status, response.token) {
         // Granted, or granted with modifications.
@@ -64,10 +64,10 @@ pub fn verify(
         return Err(invalid("the token's content differs from what was signed"));
     }
 
-    let certificate = signer::find(&token, authorities)?;
+    let certificate = signer::find_certificate(&token, authorities)?;
     signer::check_signature(&token, certificate)?;
     signer::check_usage(certificate)?;
-    let authority = signer::authority(&token, certificate, authorities)?;
+    let authority = signer::find_authority(&token, certificate, authorities)?;
     Ok(VerifiedTimestamp::new(&authority.name, token.latest))
 }
 

@@ -18,7 +18,7 @@ const TIME_STAMPING: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x08];
 const SIGNING_USAGES: u16 = 0b11;
 
 /// Returns the certificate that the token names as its signer's.
-pub(super) fn find<'a>(
+pub(super) fn find_certificate<'a>(
     token: &'a Token,
     authorities: &'a [TimestampAuthority],
 ) -> Result<&'a [u8], TimestampError> {
@@ -113,7 +113,7 @@ pub(super) fn check_usage(certificate: &[u8]) -> Result<(), TimestampError> {
 }
 
 /// Returns the pinned authority that is the signer, or that had certified it at the token's time.
-pub(super) fn authority<'a>(
+pub(super) fn find_authority<'a>(
     token: &Token,
     signer: &[u8],
     authorities: &'a [TimestampAuthority],
@@ -145,6 +145,7 @@ pub(super) fn authority<'a>(
     Err(untrusted(problem))
 }
 
+/// Verifies the chain from `signer` to `root` at the token's time, without revocation lists.
 fn check_chain(token: &Token, signer: &[u8], root: &[u8]) -> Result<(), webpki::Error> {
     let signer = CertificateDer::from(signer);
     let root = CertificateDer::from(root);

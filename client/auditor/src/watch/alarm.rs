@@ -71,7 +71,7 @@ impl Alarms {
         self.raised.lock().get(origin).cloned()
     }
 
-    pub(super) fn file(&self, origin: &str) -> PathBuf {
+    pub(super) fn proof_path(&self, origin: &str) -> PathBuf {
         self.dir.path(&file_name(origin))
     }
 
@@ -101,22 +101,22 @@ impl Alarms {
             // The proof may be impossible to obtain again.
             eprintln!("candor-audit: cannot save the proof, so it follows here: {error}\n{text}");
         }
-        self.log(origin, &file.explanation);
+        self.print_alarm(origin, &file.explanation);
     }
 
     /// Reports every misbehaviour that is on record.
-    pub(super) fn log_all(&self) {
+    pub(super) fn print_all(&self) {
         for (origin, explanation) in &*self.raised.lock() {
-            self.log(origin, explanation);
+            self.print_alarm(origin, explanation);
         }
     }
 
-    fn log(&self, origin: &str, explanation: &str) {
+    fn print_alarm(&self, origin: &str, explanation: &str) {
         eprintln!(
             "candor-audit: MISBEHAVIOUR of {}: {}; it is no longer cosigned, and the proof is in {}",
             escaped(origin),
             escaped(explanation),
-            self.file(origin).display()
+            self.proof_path(origin).display()
         );
     }
 }

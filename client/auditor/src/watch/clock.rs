@@ -52,7 +52,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Takes a replayed entry.
+    /// If a replayed entry stores a cosigned head, compares its times with the ledger's clock.
     pub(super) fn push(&mut self, entry: &Entry) {
         if let Some(head) = stored_head(entry, &self.policy) {
             let dated = (entry.seq, entry.time);
@@ -62,7 +62,7 @@ impl ClockMonitor {
         }
     }
 
-    /// Takes a checkpoint that the watcher has verified.
+    /// Reports a verified checkpoint that is dated ahead of the watcher's own clock.
     pub(super) fn push_checkpoint(&mut self, checkpoint: &Checkpoint) {
         if let Some(seal_seq) = checkpoint.size.last() {
             self.report(ahead((seal_seq, checkpoint.sealed), "this watcher", now()));

@@ -73,6 +73,7 @@ impl Download<'_> {
         Ok((end, root))
     }
 
+    /// Returns the source's checkpoint of this size, if it stores one that the policy accepts.
     fn accepted_at(&self, size: TreeSize) -> Result<Option<SignedCheckpoint>, WatchError> {
         let note = self.source.stored_note(size)?;
         let signed = note.and_then(|note| SignedCheckpoint::parse(&note).ok());

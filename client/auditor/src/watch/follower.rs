@@ -152,6 +152,7 @@ impl Follower {
         }
     }
 
+    /// Downloads, replays and publishes batches up to the source's newest checkpoint.
     fn advance(&mut self) -> Result<(), StopReason> {
         if self.ledger.position().is_none() {
             self.resume()?;
@@ -184,6 +185,7 @@ impl Follower {
             return Err(accusation.into());
         }
         match (self.ledger.position(), &self.signed) {
+            // Nothing is published, so report why the policy refuses the stored checkpoint.
             (None, Some(signed)) => Ok(self.policy.check_replayed(signed)?),
             _ => Ok(()),
         }
@@ -217,7 +219,7 @@ impl Follower {
             .map_or(TreeSize(0), |signed| signed.checkpoint.size)
     }
 
-    fn spool(&self) -> PathBuf {
+    fn spool_path(&self) -> PathBuf {
         self.dir.path("replay/spool")
     }
 
@@ -240,7 +242,7 @@ impl Follower {
             policy: &self.policy,
             tree: &self.ledger.tree,
         };
-        let (signed, root) = download.run(self.signed_size(), newest, &self.spool())?;
+        let (signed, root) = download.run(self.signed_size(), newest, &self.spool_path())?;
         if root != signed.checkpoint.root {
             let scratch = self.dir.path("replay/other-tree");
             if let Some(ours) = &self.signed
@@ -280,7 +282,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Replays the spool up to its checkpoint.
+    /// Replays the spool up to its checkpoint. With `is_resumed`, the spool was found on disk
+    /// instead of just downloaded, so each line is also compared with the tree.
     fn replay(&mut self, signed: &SignedCheckpoint, is_resumed: bool) -> Result<(), StopReason> {
         if let Some(newest_replayed) = &self.newest_replayed
             && let Some(accusation) = self.contradiction(newest_replayed)?
@@ -288,25 +291,26 @@ impl Follower {
             return Err(accusation.into());
         }
 
-        let log = rules::log(&self.store).map_err(WatchError::from)?;
+        let log = rules::log_state(&self.store).map_err(WatchError::from)?;
         let (applied, old_members) = log.map(|log| (log.size, log.members)).unwrap_or_default();
         if applied < signed.checkpoint.size {
             let changes = self.replay_spool(signed, applied, is_resumed)?;
             if !changes.is_empty() {
-                let log = rules::log(&self.store).map_err(WatchError::from)?;
+                let log = rules::log_state(&self.store).map_err(WatchError::from)?;
                 let new_members = log.map(|log| log.members).unwrap_or_default();
-                self.follow(signed, changes, &old_members, &new_members);
-                self.store.put(CHANGES_KEY, Some(self.policy.stored()));
+                self.follow_changes(signed, changes, &old_members, &new_members);
+                self.store
+                    .put(CHANGES_KEY, Some(self.policy.encode_steps()));
             }
             self.commit()?;
             // The entries belong to the tenants, so no copy stays behind.
-            std::fs::write(self.spool(), b"").map_err(WatchError::damaged)?;
+            std::fs::write(self.spool_path(), b"").map_err(WatchError::damaged)?;
         }
         Ok(())
     }
 
     /// Carries the policy over the changes under a checkpoint that it accepted.
-    fn follow(
+    fn follow_changes(
         &mut self,
         signed: &SignedCheckpoint,
         changes: Vec<String>,
@@ -345,7 +349,7 @@ impl Follower {
         applied: TreeSize,
         is_resumed: bool,
     ) -> Result<Vec<String>, StopReason> {
-        let mut spool = SpoolReader::open(&self.spool()).map_err(WatchError::damaged)?;
+        let mut spool = SpoolReader::open(&self.spool_path()).map_err(WatchError::damaged)?;
         let mut line = Vec::new();
         let mut changes = Vec::new();
         let mut is_rotating = false;
@@ -434,6 +438,7 @@ impl Follower {
         Ok(Ok(entry))
     }
 
+    /// Builds the receipt of an entry under `signed`, from the watcher's own tree.
     fn receipt(
         &self,
         signed: &SignedCheckpoint,

@@ -77,6 +77,7 @@ pub(crate) fn run(args: &WatchArgs, output: Output) -> u8 {
     })
 }
 
+/// Creates the watcher's keys unless they exist, and prints the public ones.
 fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
     let keys = match WatcherKeys::read(state)? {
         Some(keys) => keys,
@@ -102,14 +103,14 @@ fn init(state: &Path, name: &str, output: Output) -> Result<u8, WatchError> {
 fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     let trusted = match &args.trust {
         Some(path) => {
-            let policy = trust::policy(path)?;
-            Some((origin(args, &policy)?, policy))
+            let policy = trust::read_policy(path)?;
+            Some((select_origin(args, &policy)?, policy))
         }
         None => None,
     };
-    let log_keys = log_keys(args, trusted.as_ref())?;
+    let log_keys = collect_log_keys(args, trusted.as_ref())?;
 
-    let runtime = runtime().map_err(|error| WatchError::Fatal(error.to_string()))?;
+    let runtime = build_runtime().map_err(|error| WatchError::Fatal(error.to_string()))?;
     let dir = Arc::new(StateDir::open(&args.state)?);
     let metrics = Arc::<Metrics>::default();
     let origins = log_keys.keys().map(String::as_str);
@@ -126,7 +127,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
             stall_reason: tokio::sync::watch::Sender::default(),
             wake,
         };
-        let source = source(args, &runtime)?;
+        let source = open_source(args, &runtime)?;
         let own_keys = WatcherKeys::read(&args.state)?;
         let clock = ClockMonitor::new(&policy, own_keys.as_ref(), metrics.clone());
         follower = Some(Follower::open(
@@ -141,7 +142,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     if args.once
         && let Some(follower) = &mut follower
     {
-        return once(follower, &alarms, output);
+        return catch_up_and_report(follower, &alarms, output);
     }
 
     exit_on_signal(&runtime).map_err(|error| WatchError::Fatal(error.to_string()))?;
@@ -152,10 +153,10 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
         });
     }
 
-    alarms.log_all();
+    alarms.print_all();
     if let Some(address) = args.listen {
         let ledger = follower.as_ref().map(|follower| follower.ledger.clone());
-        let witness = witness_keys(args, &log_keys)?
+        let witness = read_witness_keys(args, &log_keys)?
             .map(|keys| {
                 Witness::open(
                     keys,
@@ -179,7 +180,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     runtime.block_on(std::future::pending())
 }
 
-fn runtime() -> std::io::Result<Runtime> {
+fn build_runtime() -> std::io::Result<Runtime> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
@@ -198,7 +199,7 @@ fn exit_on_signal(runtime: &Runtime) -> std::io::Result<()> {
 }
 
 /// Returns the name of the ledger to follow.
-fn origin(args: &WatchArgs, policy: &Policy) -> Result<String, WatchError> {
+fn select_origin(args: &WatchArgs, policy: &Policy) -> Result<String, WatchError> {
     let is_wanted = |origin: &String| args.origin.as_ref().is_none_or(|wanted| wanted == origin);
     let mut origins: BTreeSet<_> = policy
         .keysets()
@@ -217,7 +218,10 @@ fn origin(args: &WatchArgs, policy: &Policy) -> Result<String, WatchError> {
 }
 
 /// Collects the keys of all logs, including the head keys of the followed ledger.
-fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<LogKeys, WatchError> {
+fn collect_log_keys(
+    args: &WatchArgs,
+    followed: Option<&(String, Policy)>,
+) -> Result<LogKeys, WatchError> {
     let mut origin_keys: Vec<_> = args
         .log
         .iter()
@@ -245,7 +249,7 @@ fn log_keys(args: &WatchArgs, followed: Option<&(String, Policy)>) -> Result<Log
 }
 
 /// Reads the watcher's keys, and explains if a log cannot be cosigned.
-fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<WatcherKeys>, WatchError> {
+fn read_witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<WatcherKeys>, WatchError> {
     let keys = WatcherKeys::read(&args.state)?;
     if keys.is_none() && logs.values().any(|keys| !keys.is_empty()) {
         let problem = "there are no keys to cosign with: create them with --init NAME";
@@ -261,7 +265,7 @@ fn witness_keys(args: &WatchArgs, logs: &LogKeys) -> Result<Option<WatcherKeys>,
     Ok(keys)
 }
 
-fn source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
+fn open_source(args: &WatchArgs, runtime: &Runtime) -> Result<Source, WatchError> {
     let is_node = |url: &String| url.starts_with("grpc://") || url.starts_with("grpcs://");
     match args.sources.as_slice() {
         [path] if !path.contains("://") => return Source::directory(Path::new(path)),
@@ -325,16 +329,16 @@ fn follow(
 ) -> Result<(), WatchError> {
     let origin = follower.ledger.origin.clone();
     let mut poller = Poller::new(interval, Backoff::new(RETRY_MIN, RETRY_MAX));
-    let mut is_reported = false;
+    let mut has_announced_following = false;
     while alarms.explanation(&origin).is_none() {
         match follower.catch_up(alarms) {
             Ok(()) => {
-                if !is_reported && let Some(position) = follower.ledger.position() {
+                if !has_announced_following && let Some(position) = follower.ledger.position() {
                     let origin = escaped(&origin);
                     let size = position.signed.checkpoint.size;
                     eprintln!("candor-audit: following {origin}: {size} entries are verified");
                 }
-                is_reported = true;
+                has_announced_following = true;
                 // Both a timeout and a request for a newer head lead to the next round.
                 let _ = wake_requests.recv_timeout(poller.pause(false));
             }
@@ -345,14 +349,19 @@ fn follow(
                 // A request for a head gets a new attempt, so that its refusal is not out of date.
                 std::thread::sleep(RETRY_MIN);
                 let _ = wake_requests.recv_timeout(retry.saturating_sub(RETRY_MIN));
-                is_reported = false;
+                has_announced_following = false;
             }
         }
     }
     Ok(())
 }
 
-fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, WatchError> {
+/// Runs `--once`: replays up to the newest checkpoint, prints the verdict, and returns its status.
+fn catch_up_and_report(
+    follower: &mut Follower,
+    alarms: &Alarms,
+    output: Output,
+) -> Result<u8, WatchError> {
     let origin = follower.ledger.origin.clone();
     if alarms.explanation(&origin).is_none() {
         follower.catch_up(alarms)?;
@@ -360,7 +369,7 @@ fn once(follower: &mut Follower, alarms: &Alarms, output: Output) -> Result<u8, 
 
     let explanation = alarms.explanation(&origin);
     let has_misbehaved = explanation.is_some();
-    let file = has_misbehaved.then(|| alarms.file(&origin).display().to_string());
+    let file = has_misbehaved.then(|| alarms.proof_path(&origin).display().to_string());
     let findings = &follower.clock.findings;
     let outcome = if has_misbehaved {
         Outcome::Tampered

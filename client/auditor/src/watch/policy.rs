@@ -88,7 +88,7 @@ fn member_keys(policy: &Policy) -> Vec<MemberKey> {
 }
 
 impl FollowedPolicy {
-    /// Applies the steps that [`FollowedPolicy::stored`] returned earlier.
+    /// Applies the steps that [`FollowedPolicy::encode_steps`] returned earlier.
     pub(super) fn restore(
         origin: &str,
         policy: &Policy,
@@ -113,7 +113,7 @@ impl FollowedPolicy {
         Ok(followed)
     }
 
-    pub(super) fn stored(&self) -> Vec<u8> {
+    pub(super) fn encode_steps(&self) -> Vec<u8> {
         serde_json::to_vec(&self.steps).expect("invariant: strings and numbers are valid JSON")
     }
 
@@ -166,6 +166,7 @@ impl FollowedPolicy {
         Some(self.check_under(&policy, signed).is_ok())
     }
 
+    /// Moves the policy past a step's changes of keys and members, and remembers the step.
     fn apply(&mut self, step: PolicyStep) {
         let mut follower = PolicyFollower::new(&self.policy);
         for receipt in &step.receipts {

@@ -46,7 +46,11 @@ impl ReplayedLedger {
     }
 
     /// Returns a position that covers `size`, if the replay gets there in time.
-    pub(super) async fn reach(&self, size: TreeSize, timeout: Duration) -> Option<Arc<Position>> {
+    pub(super) async fn wait_for_size(
+        &self,
+        size: TreeSize,
+        timeout: Duration,
+    ) -> Option<Arc<Position>> {
         let covers = |position: &Option<Arc<Position>>| {
             position
                 .as_ref()

@@ -21,7 +21,7 @@ struct View<'a> {
 }
 
 /// Returns the log's state; `None` before genesis.
-pub(super) fn log(store: &Store) -> Result<Option<LogState>, ViewError> {
+pub(super) fn log_state(store: &Store) -> Result<Option<LogState>, ViewError> {
     let holds = Holds::default();
     rules::log(&View { store, holds })
 }
@@ -100,6 +100,7 @@ impl StateView for View<'_> {
     }
 
     fn finds_again(&self) -> bool {
+        // No rule reads the secondary indexes, so the watcher stores none.
         false
     }
 

@@ -48,7 +48,7 @@ type WitnessState = State<(Arc<Witness>, Arc<Metrics>)>;
 async fn add_checkpoint(State((witness, metrics)): WitnessState, body: Bytes) -> Response {
     let response = match cosign(witness, &body).await {
         Ok(lines) => lines.into_response(),
-        Err(refusal) => refuse(refusal),
+        Err(refusal) => refusal_response(refusal),
     };
     let status = [("status", response.status().as_str().to_owned())];
     metrics.requests.get_or_create(&status).inc();
@@ -58,7 +58,11 @@ async fn add_checkpoint(State((witness, metrics)): WitnessState, body: Bytes) ->
 async fn cosign(witness: Arc<Witness>, body: &[u8]) -> Result<String, Refusal> {
     let request = witness.authenticate(body)?;
     let position = match witness.replayed_ledger(&request.head.origin) {
-        Some(ledger) => ledger.reach(request.head.size, REPLAY_TIMEOUT).await,
+        Some(ledger) => {
+            ledger
+                .wait_for_size(request.head.size, REPLAY_TIMEOUT)
+                .await
+        }
         None => None,
     };
 
@@ -74,7 +78,7 @@ async fn cosign(witness: Arc<Witness>, body: &[u8]) -> Result<String, Refusal> {
     Ok(text)
 }
 
-fn refuse(refusal: Refusal) -> Response {
+fn refusal_response(refusal: Refusal) -> Response {
     let (status, reason) = match refusal {
         Refusal::Malformed(reason) => (StatusCode::BAD_REQUEST, reason),
         Refusal::UnknownLog => (StatusCode::NOT_FOUND, "unknown origin".to_owned()),
@@ -111,6 +115,7 @@ fn refuse(refusal: Refusal) -> Response {
     (status, format!("{}\n", escaped(&reason))).into_response()
 }
 
+/// Serves the newest head of a log that the witness has cosigned.
 async fn checkpoint(
     State((witness, _)): WitnessState,
     Path(origin_hash): Path<String>,

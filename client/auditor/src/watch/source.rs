@@ -71,7 +71,7 @@ impl Source {
         match self {
             Self::Nodes(nodes, runtime) => {
                 let note = runtime.block_on(nodes.newest_note());
-                Ok(note.map_err(|error| refused(&error))?.to_vec())
+                Ok(note.map_err(|error| request_failed(&error))?.to_vec())
             }
             Self::Directory(path, dir) => {
                 *dir = LedgerDir::open(path).map_err(|error| unreadable(&error))?;
@@ -88,7 +88,7 @@ impl Source {
             Self::Nodes(nodes, runtime) => {
                 let note = runtime
                     .block_on(nodes.stored_note(size))
-                    .map_err(|error| refused(&error))?;
+                    .map_err(|error| request_failed(&error))?;
                 Ok(note.map(|note| note.to_vec()))
             }
             Self::Directory(_, dir) => stored_note(dir, size.0),
@@ -101,7 +101,7 @@ impl Source {
             Self::Nodes(nodes, runtime) => {
                 let page = runtime
                     .block_on(nodes.entries(Seq(start.0)))
-                    .map_err(|error| refused(&error))?;
+                    .map_err(|error| request_failed(&error))?;
                 page.into_iter().map(Vec::from).collect()
             }
             Self::Directory(path, dir) => {
@@ -163,7 +163,7 @@ fn unreadable(error: &ReadError) -> WatchError {
     WatchError::Source(error.to_string())
 }
 
-fn refused(error: &Error) -> WatchError {
+fn request_failed(error: &Error) -> WatchError {
     let advice = match error.error_code() {
         Some(ErrorCode::PermissionDenied | ErrorCode::Unauthenticated) => {
             ": pass a token with the `audit-all` right (--token-file)"

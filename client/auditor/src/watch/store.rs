@@ -103,6 +103,8 @@ impl Store {
         Ok(first)
     }
 
+    /// Returns the first pair with this prefix from `start` on. Uncommitted changes take
+    /// precedence.
     fn first(&self, prefix: &[u8], start: Bound<&[u8]>) -> Result<Option<Pair>, ViewError> {
         let range = (start, Bound::Unbounded);
         let first_uncommitted = self

@@ -58,6 +58,7 @@ pub(super) enum Refusal {
     /// The request does not start at this size, which the witness has.
     OtherSize(TreeSize),
     Inconsistent(String),
+    /// The replay has not reached the head. Without a reason, it is merely behind.
     NotReplayed(Option<StallReason>),
     Failed(WatchError),
 }
@@ -147,7 +148,7 @@ impl Witness {
             .filter(|ledger| ledger.origin == origin)
     }
 
-    fn log(&self, origin: &str) -> Result<&Log, Refusal> {
+    fn find_log(&self, origin: &str) -> Result<&Log, Refusal> {
         self.logs
             .get(&origin_hash(origin))
             .ok_or(Refusal::UnknownLog)
@@ -161,7 +162,7 @@ impl Witness {
         let (head, mut note) = parse_note(note).map_err(Refusal::Malformed)?;
 
         let mut verified = Vec::new();
-        for key in &self.log(&head.origin)?.keys {
+        for key in &self.find_log(&head.origin)?.keys {
             let lines: Vec<_> = note
                 .signatures
                 .iter()
@@ -216,7 +217,7 @@ impl Witness {
         position: Option<&Position>,
     ) -> Result<Vec<NoteSignature>, Refusal> {
         let origin = request.head.origin.clone();
-        let mut latest = self.log(&origin)?.latest.lock();
+        let mut latest = self.find_log(&origin)?.latest.lock();
         self.check_no_alarm(&origin)?;
         if request.head.size == TreeSize(0) && request.head.root != empty_root() {
             let problem = "a note of size 0 must have the root of the empty tree";
@@ -288,6 +289,7 @@ impl Witness {
 
         let (latest, note) = match latest {
             Some(latest) if size > TreeSize(0) => latest,
+            // Nothing but the empty tree was cosigned so far, and every head extends that.
             _ if path.is_empty() => return Ok(()),
             _ => {
                 let problem = "the proof from size 0 must be empty";
