@@ -147,6 +147,7 @@ impl Buffer {
 }
 
 impl Buffer {
+    // § Returns this process's spool, which is opened on first use.
     fn spool(&self, py: Python<'_>) -> PyResult<Arc<ProcessOwned<Spool>>> {
         if let Some(spool) = self.spool.existing() {
             return Ok(spool);

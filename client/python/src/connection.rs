@@ -237,6 +237,7 @@ impl Connection {
         deduplicate: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         let wait_for = if sealed {
+            // The client's own setting applies.
             None
         } else {
             Some(WaitFor::Committed)

@@ -49,7 +49,7 @@ pub(crate) fn flush_on_sigterm(
 
     let spools = SPOOLS.get(|| {
         let thread = thread::Builder::new().name("spool-sigterm".to_owned());
-        thread.spawn(watch)?;
+        thread.spawn(flush_and_exit_on_sigterm)?;
         Ok(Spools::default())
     })?;
     let mut spools = locked(&spools.value);
@@ -90,7 +90,7 @@ fn has_native_handler() -> bool {
     caught.is_some_and(|mask| mask & (1 << (SIGTERM - 1)) != 0)
 }
 
-fn watch() {
+fn flush_and_exit_on_sigterm() {
     while !IS_RECEIVED.load(Ordering::SeqCst) {
         thread::sleep(POLL_INTERVAL);
     }
@@ -108,7 +108,7 @@ fn watch() {
     terminate();
 }
 
-/// Warns on standard error, because this thread must not enter the interpreter.
+/// Flushes a spool. Warnings go to standard error: this thread must not enter the interpreter.
 fn flush(spool: &Spool, timeout: Duration) {
     let flushed = spool
         .start_flush()

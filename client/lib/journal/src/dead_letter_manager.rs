@@ -65,7 +65,7 @@ impl HeldSegment {
 /// The cached facts about a dead-letter file, so that it is read only once.
 struct FileSummary {
     bytes: u64,
-    /// `None` if the file is unreadable.
+    /// The record, and the time from which erasures cover it. `None` if the file is unreadable.
     record: Option<(WaitingRecord, Micros)>,
     /// The roles that were already erased from it.
     erased: Vec<String>,
@@ -106,7 +106,7 @@ impl DeadLetterManager {
         let files = DeadLetters::of(&journal.folder);
         // It exists only after a crash, and its record is still in the journal.
         let _ = std::fs::remove_file(files.temporary_file());
-        let mut keeper = Self {
+        let mut manager = Self {
             journal,
             files,
             summaries: BTreeMap::new(),
@@ -114,8 +114,8 @@ impl DeadLetterManager {
         };
 
         // The first maintenance reports an error.
-        let _ = keeper.scan();
-        keeper
+        let _ = manager.scan();
+        manager
     }
 
     /// Stores a dead letter. After an error, the caller must keep the record.
@@ -144,8 +144,8 @@ impl DeadLetterManager {
         // Every step runs even if an earlier one failed. The first error is reported.
         let mut result = self.scan();
         if let Some(sender) = sender {
-            result = result.and(self.erase(sender).await);
-            result = result.and(self.retry(sender).await);
+            result = result.and(self.apply_erasures(sender).await);
+            result = result.and(self.retry_queued(sender).await);
             result = result.and(self.store_held(sender).await);
         }
 
@@ -176,6 +176,7 @@ impl DeadLetterManager {
         self.journal.dead_letters.store(count, Ordering::Relaxed);
     }
 
+    // § Brings `held` and `summaries` up to date with the files on disk.
     fn scan(&mut self) -> io::Result<()> {
         let paths = held::list(&self.journal.folder)?;
         self.held.retain(|path, _| paths.contains(path));
@@ -211,7 +212,7 @@ impl DeadLetterManager {
         Ok(())
     }
 
-    async fn erase(&mut self, sender: &mut Sender) -> io::Result<()> {
+    async fn apply_erasures(&mut self, sender: &mut Sender) -> io::Result<()> {
         let records = self
             .summaries
             .values()
@@ -272,12 +273,13 @@ impl DeadLetterManager {
 
     /// Returns the sizes of the dead letters that are still held. If none is, deletes the segment.
     async fn send_held(&mut self, path: &Path, sender: &mut Sender) -> io::Result<Vec<u64>> {
-        let mut batches = BTreeSet::new();
+        let mut unstored = BTreeSet::new();
         let mut sizes = Vec::new();
         sender.clear_cache();
-        let sending = segment::send(path, sender, false, |number, letter| {
+        let is_first_attempt = false;
+        let sending = segment::send(path, sender, is_first_attempt, |number, letter| {
             if self.store_without_limit(&letter).is_err() {
-                batches.insert(number);
+                unstored.insert(number);
                 sizes.push(byte_count(&letter.to_bytes()));
             }
         });
@@ -289,16 +291,16 @@ impl DeadLetterManager {
         if attempt.is_damaged {
             preserve_damaged_lines(path, &self.journal.folder)?;
         }
-        if batches.is_empty() {
+        if unstored.is_empty() {
             std::fs::remove_file(path)?;
             sync_parent(path)?;
         } else {
-            held::blank_except(path, &batches)?;
+            held::blank_except(path, &unstored)?;
         }
         Ok(sizes)
     }
 
-    async fn retry(&mut self, sender: &mut Sender) -> io::Result<()> {
+    async fn retry_queued(&mut self, sender: &mut Sender) -> io::Result<()> {
         let queued = self.files.queued();
         for id in queued.ids()?.into_iter().take(RETRIES_AT_ONCE) {
             let letter = match queued.read(&id) {
@@ -316,7 +318,9 @@ impl DeadLetterManager {
                 schema: None,
                 records: vec![letter.to_record()],
             };
-            let round = sender.send(&[batch], true).await;
+            // A retry is checked for duplicates anyway, because of its origin.
+            let is_first_attempt = true;
+            let round = sender.send(&[batch], is_first_attempt).await;
             if let Some(error) = round.error {
                 return Err(io::Error::other(error));
             }

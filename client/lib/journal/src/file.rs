@@ -153,6 +153,7 @@ pub(crate) fn compact(path: &Path, recorded: &BTreeSet<u64>) -> io::Result<Size>
                     | Event::Ingested(number, _)
                     | Event::Spooled(number, _),
                 ) if !recorded.contains(&number) => batches += 1,
+                // The line is damaged, or the ledger has its records.
                 _ => continue,
             }
             out.write_all(line)?;

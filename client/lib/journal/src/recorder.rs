@@ -128,6 +128,7 @@ impl Recorder {
                         tokio::time::sleep(BATCH_DELAY).await;
                     }
                 }
+                // The journal is empty.
                 Ok(false) => {
                     is_in_sync = true;
                     sender.settle().await;

@@ -219,6 +219,7 @@ impl Sender {
         Ok(outgoing)
     }
 
+    // § Drops the records that the ledger already has.
     async fn without_duplicates<'a>(
         &mut self,
         mut outgoing: Vec<(OutgoingRecord<'a>, NewRecord)>,
@@ -304,6 +305,7 @@ impl<'a> OutgoingRecord<'a> {
         subjects.map(under).collect()
     }
 
+    // § Builds the record or its stand-in, before a derived decision ID is keyed.
     fn build_as_stored(&mut self, client: &Client) -> NewRecord {
         if self.stand_in.is_none() {
             match self.build_original(client) {
@@ -322,6 +324,7 @@ impl<'a> OutgoingRecord<'a> {
         record
     }
 
+    // § Builds the record itself, or returns the reason why it needs a stand-in.
     fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
         let pending = self.pending;
         let schema = self
@@ -445,6 +448,7 @@ impl<'a> OutgoingRecord<'a> {
         self.letter(self.pending, reason)
     }
 
+    // § Returns the batch's number, and a dead letter that holds `record`.
     fn letter(&self, record: &PendingRecord, reason: String) -> (u64, DeadLetter) {
         let mut letter = DeadLetter::new(record, reason, self.since);
         // The operator and erasures know a derived ID only as the ledger has it.

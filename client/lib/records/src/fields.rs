@@ -111,6 +111,7 @@ static KINDS: LazyLock<BTreeMap<&str, Types>> = LazyLock::new(|| {
         .collect()
 });
 
+/// Every field name and alias, in the form that [`fold_name`] gives.
 pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
     // No column or alias may stand for a field that only the SDK sets.
     let fields = KINDS

@@ -19,7 +19,7 @@ use crate::number;
 /// # Errors
 /// Describes the syntax error, or names a duplicate key.
 pub fn parse(text: &str) -> Result<Value, String> {
-    match serde_json::from_str(&replace_tokens(text, replacement)) {
+    match serde_json::from_str(&replace_tokens(text, lossless_token)) {
         Ok(Unique(value)) => Ok(value),
         // Quoting shifts columns, so report a syntax error at its position in the original.
         Err(error) => Err(serde_json::from_str::<Unique>(text)
@@ -143,7 +143,8 @@ fn string_len(bytes: &[u8]) -> usize {
     offset
 }
 
-fn replacement(token: &str) -> Option<String> {
+/// Rewrites a token that `serde_json` would round or reject. `None` leaves it as it is.
+fn lossless_token(token: &str) -> Option<String> {
     match token {
         "NaN" => return Some("null".to_owned()),
         "Infinity" | "-Infinity" => return Some(format!("\"{token}\"")),

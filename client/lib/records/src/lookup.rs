@@ -9,9 +9,9 @@ use crate::privacy::pseudonym;
 
 /// Returns a person in every spelling, without any key yet.
 pub fn person(typed: &str) -> ExpectedPerson {
-    let all = person_spellings(typed, true);
-    let exact = person_spellings(typed, false);
-    ExpectedPerson::new(typed, (&all, &exact), |text| {
+    let with_case_folding = person_spellings(typed, true);
+    let without_case_folding = person_spellings(typed, false);
+    ExpectedPerson::new(typed, (&with_case_folding, &without_case_folding), |text| {
         pseudonym(text, |digest| digest)
     })
 }
@@ -22,12 +22,12 @@ pub fn decision(typed: &str) -> Vec<Name> {
         Ok(Subject::Decision(id)) => id,
         _ => typed.to_owned(),
     };
-    possible(spellings(&id).iter().map(|id| Name::decision(id)))
+    keep_possible(spellings(&id).iter().map(|id| Name::decision(id)))
 }
 
 /// Returns the names of a trace. The spelling as typed is last.
 pub fn trace(typed: &str) -> Vec<Name> {
-    possible(spellings(typed).iter().map(|id| Name::trace(id)))
+    keep_possible(spellings(typed).iter().map(|id| Name::trace(id)))
 }
 
 /// Returns the names of a model, or of one version of it. The spelling as typed is last.
@@ -42,11 +42,11 @@ pub fn model(name: &str, version: Option<&str>) -> Vec<Name> {
                 .collect(),
             None => vec![Name::model(&name, None)],
         });
-    possible(names)
+    keep_possible(names)
 }
 
 /// Drops the spellings that no entry can have. If that is all of them, one stays to be refused.
-fn possible(names: impl Iterator<Item = Name>) -> Vec<Name> {
+fn keep_possible(names: impl Iterator<Item = Name>) -> Vec<Name> {
     let (possible, impossible): (Vec<_>, Vec<_>) = names.partition(Name::is_possible);
     if possible.is_empty() {
         return impossible.into_iter().take(1).collect();

@@ -73,7 +73,8 @@ impl Clock {
         orders: &[DateOrder],
         unit: Option<&str>,
     ) -> Result<ParsedTime, String> {
-        if let Some(time) = from_number(text, unit) {
+        // Unix time and RFC 3339 name an instant, so neither is a local time.
+        if let Some(time) = parse_unix_time(text, unit) {
             return to_parsed_time(time, false);
         }
         if !is_digits(text)
@@ -87,7 +88,7 @@ impl Clock {
                 "is a number of unknown unit: pass `--unit occurred=s`, `ms`, `us`, `ns` or `excel`"
                     .to_owned()
             }
-            None if self.parts(text, &ALL_ORDERS).is_some() => {
+            None if self.parse_parts(text, &ALL_ORDERS).is_some() => {
                 "is not a timestamp in the order that `--dates` or the other rows give".to_owned()
             }
             None => {
@@ -100,7 +101,7 @@ impl Clock {
             _ => None,
         };
         let TimestampParts { dates, time, zone } = local
-            .or_else(|| self.parts(text, orders))
+            .or_else(|| self.parse_parts(text, orders))
             .ok_or_else(invalid)?;
         let [date] = dates.as_slice() else {
             return Err(
@@ -142,12 +143,12 @@ impl Clock {
 
         let valid: Vec<_> = ALL_ORDERS
             .into_iter()
-            .filter(|order| self.date(date, *order).is_some())
+            .filter(|order| self.parse_date(date, *order).is_some())
             .collect();
         (!valid.is_empty()).then_some(valid)
     }
 
-    fn parts<'t>(&self, text: &'t str, orders: &[DateOrder]) -> Option<TimestampParts<'t>> {
+    fn parse_parts<'t>(&self, text: &'t str, orders: &[DateOrder]) -> Option<TimestampParts<'t>> {
         if is_digits(text) {
             // The compact form has a date, optionally with minutes or with seconds.
             let time = jiff::civil::DateTime::strptime("%Y%m%d%H%M%S", format!("{text:0<14}")).ok();
@@ -159,7 +160,7 @@ impl Clock {
         let (date, clock, zone) = split(text);
         let mut dates: Vec<Date> = orders
             .iter()
-            .filter_map(|order| self.date(date, *order))
+            .filter_map(|order| self.parse_date(date, *order))
             .collect();
         dates.dedup();
         if dates.is_empty() {
@@ -172,7 +173,7 @@ impl Clock {
         })
     }
 
-    fn date(&self, text: &str, order: DateOrder) -> Option<Date> {
+    fn parse_date(&self, text: &str, order: DateOrder) -> Option<Date> {
         let Some([first, second, third]) = numeric_parts(text) else {
             return self.date_with_month_name(text);
         };
@@ -187,7 +188,12 @@ impl Clock {
             }
             DateOrder::MonthFirst | DateOrder::YearFirst => return None,
         };
-        Date::new(self.year(year)?, month.parse().ok()?, day.parse().ok()?).ok()
+        Date::new(
+            self.parse_year(year)?,
+            month.parse().ok()?,
+            day.parse().ok()?,
+        )
+        .ok()
     }
 
     /// Reads `4 March 2026`, `Mar 4, 2026`, `04-Mar-26` or `Wed, 04 Mar 2026`.
@@ -202,13 +208,13 @@ impl Clock {
             _ => return None,
         };
 
-        let text = format!("{} {month} {day}", self.year(year)?);
+        let text = format!("{} {month} {day}", self.parse_year(year)?);
         ["%Y %b %d", "%Y %B %d"]
             .iter()
             .find_map(|format| Date::strptime(format, &text).ok())
     }
 
-    fn year(&self, text: &str) -> Option<i16> {
+    fn parse_year(&self, text: &str) -> Option<i16> {
         let year: i16 = text.parse().ok()?;
         let year = match text.len() {
             2 if 2000 + year <= self.this_year => 2000 + year,
@@ -337,7 +343,7 @@ fn parse_clock(text: &str) -> Option<Time> {
 }
 
 /// Reads Unix time. Without a unit, the number of digits decides.
-fn from_number(text: &str, unit: Option<&str>) -> Option<Timestamp> {
+fn parse_unix_time(text: &str, unit: Option<&str>) -> Option<Timestamp> {
     let text = text.replace(',', ".");
     let digits = number::normalize(&text, 0)?.split('.').next()?.len();
     // The power of ten that converts the unit to microseconds.

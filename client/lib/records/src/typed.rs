@@ -115,6 +115,7 @@ fn join_persons(lists: [Option<Vec<String>>; 2]) -> Value {
     lists.into_iter().flatten().flatten().collect()
 }
 
+/// Gives the numbers in text fields the spelling that they have in `as_typed`.
 fn restore_numbers(shape: &Shape, path: &str, value: &mut Value, as_typed: &Value) {
     match (value, as_typed) {
         (Value::Array(items), Value::Array(as_typed)) => {
@@ -135,6 +136,7 @@ fn restore_numbers(shape: &Shape, path: &str, value: &mut Value, as_typed: &Valu
     }
 }
 
+/// Normalises the names and digests at or below `path`, and turns numbers in text fields into text.
 fn respell(shape: &Shape, path: &str, value: &mut Value) {
     match (shape.get(path), &mut *value) {
         (_, Value::Array(items)) => items.iter_mut().for_each(|item| respell(shape, path, item)),

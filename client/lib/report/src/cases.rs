@@ -115,7 +115,7 @@ impl<'b> Selection<'b> {
             selection.mark_retracted();
         }
 
-        selection.cases.sort_by_cached_key(Case::order);
+        selection.cases.sort_by_cached_key(Case::newest_first_key);
 
         let used = selection.models();
         let is_used = |model: &Model| used.iter().any(|name| name.covers(model));
@@ -251,14 +251,15 @@ impl<'b> Selection<'b> {
             .collect();
 
         let unrelated = self.entries.by_seq.values().find(|entry| {
-            let is_own = if scope.person.is_some() {
+            // `None` if no person settles it. The entry's case or model then does.
+            let names_the_person = if scope.person.is_some() {
                 scope.is_own(entry)
             } else {
                 None
             };
             entry.tenant == self.bundle.tenant
                 && !self.is_register(entry)
-                && !is_own.unwrap_or_else(|| related.contains(&entry.seq))
+                && !names_the_person.unwrap_or_else(|| related.contains(&entry.seq))
         });
         unrelated.map(|entry| entry.seq)
     }
@@ -286,8 +287,9 @@ impl<'b> Selection<'b> {
         }
 
         let is_housekeeping = |record: &Record<'_>| {
-            let is_later = record.is(findings::KIND) || record.is(retraction::KIND);
-            record.is("erasure") || record.is("removal") || (is_later && !is_layout_1)
+            // Layout 1 does not treat these two kinds as housekeeping.
+            let is_later_kind = record.is(findings::KIND) || record.is(retraction::KIND);
+            record.is("erasure") || record.is("removal") || (is_later_kind && !is_layout_1)
         };
         let has_decision = case.records().any(|record| record.is("decision"));
 
@@ -342,7 +344,7 @@ impl<'b> Case<'b> {
         }
     }
 
-    fn order(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
+    fn newest_first_key(&self) -> Reverse<(Option<Micros>, Option<Seq>)> {
         let decided = self.decisions().map(Record::occurred).max();
         Reverse((decided, self.entries.last().map(|entry| entry.seq)))
     }

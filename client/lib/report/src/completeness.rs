@@ -79,6 +79,7 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     // A model's own events are among those that name it and no decision.
     for model in selection.models() {
         let name = match events_after {
+            // The ledger began under rules 4, so its index lists a model's events by themselves.
             Some(Seq(0)) => Name::lifecycle(&model.name, model.version.as_deref()),
             _ => Name::model(&model.name, model.version.as_deref()),
         };
@@ -139,6 +140,7 @@ fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<
     Ok(listed)
 }
 
+// § Returns the entries that the sorted `leaves` list within `bounds`.
 fn within(leaves: &[Leaf], bounds: &RangeInclusive<Leaf>) -> impl Iterator<Item = Seq> {
     let first = leaves.partition_point(|leaf| leaf < bounds.start());
     leaves

@@ -35,10 +35,11 @@ pub(crate) fn for_person(selection: &Selection<'_>, expected: &Expected) -> Opti
 pub(crate) fn has_unchecked_pseudonym(bundle: &Bundle, expected: &Expected) -> bool {
     let scope = &bundle.scope;
     let index = &expected.index;
+    let fold_case = true;
     let derived = index
         .person
         .as_ref()
-        .map(|person| person.names(&bundle.tenant, true));
+        .map(|person| person.names(&bundle.tenant, fold_case));
     let known = [derived.unwrap_or_default(), index.names.clone()].concat();
 
     let is_known =

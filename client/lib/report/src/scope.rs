@@ -182,10 +182,11 @@ impl Scope {
 
     /// Returns whether each alias follows from the person's name, as far as that shows without a key.
     pub(crate) fn has_only_own_aliases(&self) -> bool {
+        let fold_case = true;
         let own = self
             .person
             .iter()
-            .flat_map(|person| person_spellings(person, true))
+            .flat_map(|person| person_spellings(person, fold_case))
             .flat_map(|text| [pseudonym(&text, |digest| digest), text]);
         let own: Vec<_> = own.collect();
         let is_own =
@@ -233,6 +234,7 @@ impl Expected {
         Ok(())
     }
 
+    // § Adds one condition. Returns `None` if it is invalid.
     fn add_term(&mut self, term: &str) -> Option<()> {
         let names = &mut self.index.names;
         match (Subject::parse(term), term.split_once(':')?) {

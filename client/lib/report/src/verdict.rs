@@ -94,7 +94,7 @@ pub fn verify(
     expected: &Expected,
     options: &AuditOptions,
 ) -> Result<Verification, String> {
-    let (changes, proofs) = signed_parts(bundle)?;
+    let (changes, proofs) = parse_changes_and_proofs(bundle)?;
     let entries = Entries::from_bundle(bundle);
     let by_seq = entries.as_ref().ok().map(|entries| &entries.by_seq);
     let needed = by_seq.and_then(|by_seq| by_seq.last_key_value()?.0.size_including());
@@ -200,7 +200,7 @@ impl Verification {
         self.governed = Some(tally(current));
         self.as_of = Some(selection.as_of);
 
-        self.outdated = outdated(selection, current);
+        self.outdated = outdated_warning(selection, current);
         if let Some(warning) = &self.outdated {
             self.report.caveats.insert(0, warning.clone());
         }
@@ -214,12 +214,12 @@ fn check_contents(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Find
         findings.push(*finding);
     }
     findings.extend(selection.gaps());
-    findings.extend(selection.unrelated().map(unrelated));
+    findings.extend(selection.unrelated().map(unrelated_entry_finding));
     findings.extend(compare_page(page, selection, data));
     findings
 }
 
-fn signed_parts(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String> {
+fn parse_changes_and_proofs(bundle: &Bundle) -> Result<(Vec<Receipt>, OutsideProofs), String> {
     if bundle.changes.len() > CHANGES_MAX {
         return Err(format!("`changes` has more than {CHANGES_MAX} receipts"));
     }
@@ -261,7 +261,7 @@ fn check_listed(selection: &Selection<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unrelated(seq: Seq) -> Finding {
+fn unrelated_entry_finding(seq: Seq) -> Finding {
     let problem = "this entry is about another case, person or model than the report";
     Finding::tampered("entry-unrelated", seq, problem)
 }
@@ -453,8 +453,8 @@ fn tally(selection: &Selection<'_>) -> String {
     format!("{answer} ({}){retracted}", counts.join(", "))
 }
 
-/// Compares a report's answers with those of the current rules.
-fn outdated(original: &Selection<'_>, current: &Selection<'_>) -> Option<String> {
+/// Returns a warning if the current rules answer differently from the report's.
+fn outdated_warning(original: &Selection<'_>, current: &Selection<'_>) -> Option<String> {
     let changed = original
         .cases
         .iter()
@@ -478,13 +478,14 @@ fn answers(case: &Case<'_>) -> Option<[Rating; Question::ALL.len()]> {
     Some(Question::ALL.map(|question| judgement.rating_of(question)))
 }
 
+// § Returns the report's claims with their verdicts. `current` is judged by today's rules.
 fn statements(
     selection: &Selection<'_>,
     current: &Selection<'_>,
     tests: &Tests,
 ) -> Vec<(String, Judgement)> {
     let mut answer = format!("they give: Governed? {}", selection.governed());
-    if outdated(selection, current).is_some() {
+    if outdated_warning(selection, current).is_some() {
         answer = format!("{answer} by older rules; by today's: {}", tally(current));
     } else if let stated @ 1.. = current.count(Rating::AsStated) {
         answer = format!(

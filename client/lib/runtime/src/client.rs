@@ -31,7 +31,7 @@ pub fn builder_for(url: &Url, ca: Option<&Path>) -> io::Result<ClientBuilder> {
     }
 
     Ok(match ca {
-        Some(ca) => builder.tls_certs_only(certificates(ca).map_err(io::Error::other)?),
+        Some(ca) => builder.tls_certs_only(read_certificates(ca).map_err(io::Error::other)?),
         // A small container image may have no system certificates to load.
         None if url.scheme() == "http" => builder.tls_certs_only([]),
         None => builder,
@@ -80,7 +80,7 @@ fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
     Some(date.duration_since(now).unwrap_or_default())
 }
 
-fn certificates(path: &Path) -> Result<Vec<Certificate>, String> {
+fn read_certificates(path: &Path) -> Result<Vec<Certificate>, String> {
     match Certificate::from_pem_bundle(pem::read(path)?.as_bytes()) {
         Ok(bundle) if !bundle.is_empty() => Ok(bundle),
         _ => Err(pem::invalid(path, &"no PEM certificate found")),

@@ -186,6 +186,7 @@ impl Journal {
                     });
                 }
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                // There is no journal, or the gateway has deleted a segment meanwhile.
                 _ => {}
             }
         }
@@ -380,6 +381,7 @@ impl Journal {
         Err(io::Error::new(io::ErrorKind::StorageFull, error))
     }
 
+    // § Waits until the writer has run an operation. Returns its call number, or else 0.
     async fn write(&self, operation: Operation) -> io::Result<u64> {
         let (done, written) = oneshot::channel();
         let stopped = || io::Error::other("the journal's writer thread has stopped");

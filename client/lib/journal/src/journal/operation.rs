@@ -4,8 +4,9 @@ use crate::file::byte_count;
 
 /// A requested write. Callers encode their own lines if they can, because the writer is serial.
 pub(super) enum Operation {
-    /// Uses up a number only if the write succeeds, which keeps the numbering free of gaps.
+    /// A call's initial fields. It gets a number only if the write succeeds, which leaves no gaps.
     Begin(String),
+    // § A call's number, and the line with its outcome.
     End(u64, Vec<u8>),
     /// Lines, and their count.
     Ingest(Vec<u8>, usize),

@@ -74,7 +74,7 @@ impl Replay {
             trailing_damaged: 0,
         };
         for number in numbers {
-            replay.read(folder, number)?;
+            replay.read_segment(folder, number)?;
         }
 
         // Damaged lines at the end may have assigned numbers, which must not be reused.
@@ -85,7 +85,7 @@ impl Replay {
         Ok(replay)
     }
 
-    fn read(&mut self, folder: &Path, number: u64) -> io::Result<()> {
+    fn read_segment(&mut self, folder: &Path, number: u64) -> io::Result<()> {
         let mut lines = Lines::open(&segment_path(folder, number))?;
         let mut pending = BTreeSet::new();
         let mut segment = SegmentSummary::default();

@@ -159,7 +159,8 @@ impl Directory {
         }
     }
 
-    /// Must precede the takeover of a subdirectory, after which its segments are sent and gone.
+    /// Frees the series of numbers that a dead spool used. This must precede the takeover of its
+    /// subdirectory, after which its segments are sent and gone.
     fn settle_source(&self, dead: &Path) -> io::Result<()> {
         let name = file_name(dead);
         let mut segments = list(dead)?;

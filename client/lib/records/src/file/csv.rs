@@ -8,6 +8,8 @@ use crate::mapping::Mapper;
 
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 
+/// Detects the separator and the header in `head`, a copy of the start of `text`, and passes each
+/// row below the header to `sink`.
 pub(super) fn read(
     text: impl BufRead,
     head: &str,
@@ -82,12 +84,13 @@ struct QuoteCheck<R> {
     state: State,
     previous: u8,
     line: u64,
+    /// The line on which the latest quoted cell began.
     quote_line: u64,
     row_len: usize,
     /// The first lines of the rows that the parser has not returned yet. The parser's own line
     /// numbers are wrong after empty lines and with CR line ends.
     row_lines: std::collections::VecDeque<u64>,
-    skipped: usize,
+    skipped_header_rows: usize,
     /// The text has ended, without a line break.
     is_cut: bool,
 }
@@ -111,15 +114,16 @@ impl<R> QuoteCheck<R> {
             quote_line: 0,
             row_len: 0,
             row_lines: std::collections::VecDeque::new(),
-            skipped: 0,
+            skipped_header_rows: 0,
             is_cut: false,
         }
     }
 
+    /// Takes the line on which the next data row begins.
     fn next_row_line(&mut self, header_rows: usize) -> u64 {
-        while self.skipped < header_rows {
+        while self.skipped_header_rows < header_rows {
             self.row_lines.pop_front();
-            self.skipped += 1;
+            self.skipped_header_rows += 1;
         }
         self.row_lines.pop_front().unwrap_or(self.line)
     }
@@ -138,7 +142,7 @@ impl<R> QuoteCheck<R> {
         if self.row_len > ROW_BYTES_MAX {
             let is_open = self.state == State::Quoted && self.line > self.quote_line;
             return Err(if is_open {
-                self.open_quote()
+                self.unclosed_quote_error()
             } else {
                 row_too_long(self.line)
             });
@@ -154,7 +158,7 @@ impl<R> QuoteCheck<R> {
             _ if is_break || byte == self.separator => State::CellStart,
             // The opening quote of a later cell has closed this one.
             (State::AfterQuote, _) if self.line > self.quote_line && byte != b' ' => {
-                return Err(self.open_quote());
+                return Err(self.unclosed_quote_error());
             }
             _ => State::Unquoted,
         };
@@ -167,7 +171,7 @@ impl<R> QuoteCheck<R> {
         Ok(())
     }
 
-    fn open_quote(&self) -> io::Error {
+    fn unclosed_quote_error(&self) -> io::Error {
         invalid(format!(
             "line {}: a quote is opened and never closed",
             self.quote_line
@@ -179,7 +183,7 @@ impl<R: Read> Read for QuoteCheck<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let len = self.text.read(buffer)?;
         if len == 0 && self.state == State::Quoted {
-            return Err(self.open_quote());
+            return Err(self.unclosed_quote_error());
         }
 
         self.is_cut = len == 0 && self.row_len > 0;

@@ -6,8 +6,9 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
 use super::{BUFFER_BYTES, invalid};
 
-/// A byte order mark takes precedence over `label`.
-pub(super) fn utf8(bytes: impl Read, label: Option<&str>) -> io::Result<impl Read> {
+/// Returns a reader that decodes from the encoding named `label`, or else from a detected one. A
+/// byte order mark takes precedence over `label`.
+pub(super) fn utf8_reader(bytes: impl Read, label: Option<&str>) -> io::Result<impl Read> {
     let mut bytes = BufReader::with_capacity(BUFFER_BYTES, bytes);
     let encoding = match (label, bytes.fill_buf()?) {
         (Some(label), _) => {

@@ -48,7 +48,7 @@ pub(super) fn columns(value: Value) -> Result<Columns, String> {
     }
 }
 
-fn row(line: u64, text: &str) -> Row {
+fn parse_row(line: u64, text: &str) -> Row {
     let value = crate::json::parse(text).map_err(|error| format!("invalid JSON: {error}"));
     Row {
         line,
@@ -77,7 +77,7 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
         }
 
         // `cat` joins two lines where a file lacks its last line break.
-        let mut rows = vec![row(line, text)];
+        let mut rows = vec![parse_row(line, text)];
         if rows.iter().all(|row| row.columns.is_err()) && text.ends_with('}') {
             let mut parts = Vec::new();
             let split = read_values(text.as_bytes(), &mut |row, _| {
@@ -98,6 +98,7 @@ fn read_lines(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
     Ok(())
 }
 
+/// Reads the items of arrays, or objects that follow each other, wherever their lines break.
 fn read_values(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
     let mut splitter = Splitter {
         line: 1,
@@ -120,7 +121,7 @@ fn read_values(mut text: impl BufRead, sink: &mut Sink<'_>) -> io::Result<()> {
                 } else {
                     splitter.start_line
                 };
-                let row = row(position, &String::from_utf8_lossy(&splitter.value));
+                let row = parse_row(position, &String::from_utf8_lossy(&splitter.value));
                 splitter.value.clear();
                 if sink(row, layout).is_break() {
                     return Ok(());

@@ -146,7 +146,7 @@ impl RowReader {
         };
         let mut text = BufReader::with_capacity(
             BUFFER_BYTES,
-            decode::utf8(bytes, mapper.mapping().encoding.as_deref())?,
+            decode::utf8_reader(bytes, mapper.mapping().encoding.as_deref())?,
         );
 
         let head = String::from_utf8_lossy(text.fill_buf()?).into_owned();

@@ -91,12 +91,13 @@ impl Table {
 
         Some(Row {
             line,
-            columns: self.columns(cells, is_cut),
+            columns: self.name_cells(cells, is_cut),
             json: None,
             as_typed: None,
         })
     }
 
+    /// Whether more than half of the first cells are names from the current header.
     fn is_header(&self, cells: &[String]) -> bool {
         let is_name = |cell: &&String| {
             !cell.is_empty()
@@ -112,7 +113,7 @@ impl Table {
         2 * names > sample.len().min(self.header.len())
     }
 
-    fn columns(&self, cells: Vec<String>, is_cut: bool) -> Result<Columns, String> {
+    fn name_cells(&self, cells: Vec<String>, is_cut: bool) -> Result<Columns, String> {
         let len = cells.len();
         let expected = self.header.len();
         let has_extra = cells.iter().skip(expected).any(|cell| !cell.is_empty());

@@ -70,6 +70,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
         if index <= header_index + 1 {
             return ControlFlow::Continue(());
         }
+        // Unlike a text file, a worksheet cannot end in the middle of a row.
         match table.row(line, cells, false) {
             Some(row) => sink(row, Layout::default()),
             None => ControlFlow::Continue(()),
@@ -77,6 +78,7 @@ pub(super) fn read(file: &File, mapper: &Mapper, sink: &mut Sink<'_>) -> io::Res
     })
 }
 
+/// Calls `visit` with the number and the cells of each row that is not empty.
 fn each_row(
     file: &File,
     mapper: &Mapper,

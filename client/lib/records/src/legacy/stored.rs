@@ -10,6 +10,7 @@ use crate::file::Row;
 use crate::json;
 use crate::privacy::{encode_name, is_identifier};
 
+/// The fields whose texts that importer percent-encoded.
 const ENCODED: [&str; 8] = [
     "approved_by",
     "approver",
@@ -55,6 +56,7 @@ fn is_unnamed(name: &str) -> bool {
         .is_some_and(crate::number::is_digits)
 }
 
+/// Returns the fields of a record, given as JSON, that the earlier importer stored permanently.
 fn ledger_fields(text: &str) -> Option<Object> {
     let Value::Object(mut fields) = json::parse(text).ok()? else {
         return None;

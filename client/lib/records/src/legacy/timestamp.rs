@@ -81,6 +81,8 @@ fn parse_unix_time(text: &str) -> Option<Micros> {
     }
 }
 
+/// Normalizes a date to `yyyy-mm-dd`. Returns `None` if it is no date, and fails if it is
+/// ambiguous.
 fn iso_date(text: &str, order: Option<DateOrder>) -> Result<Option<String>, String> {
     let parts = |separator| {
         let parts: Vec<&str> = text.split(separator).collect();
@@ -165,6 +167,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
     Some((clock.trim_end(), sign * offset_min))
 }
 
+/// Returns the first two numbers of a date such as `31/12/2026`.
 fn slash_separated_pair(text: &str) -> Option<(u32, u32)> {
     let date = text.split([' ', 'T']).next()?;
     let mut parts = date.split('/');

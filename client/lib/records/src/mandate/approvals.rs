@@ -142,7 +142,7 @@ impl Approvals {
             return Err(later.objection(answer, reason));
         }
 
-        let other = approvals().rfind(|event| event.can_speak_for(record, reading));
+        let other = approvals().rfind(|event| event.can_count_for(record, reading));
         Err(match (other, category) {
             (Some(other), Some(category)) => {
                 let reason = format!("{model} is not approved for the category `{category}`");
@@ -152,7 +152,7 @@ impl Approvals {
                 let reason = format!("{model} is approved by category, and the record names none");
                 other.objection(Answer::NotEvidenced, reason)
             }
-            (None, _) => self.without_approval(record, reading),
+            (None, _) => self.no_approval_objection(record, reading),
         })
     }
 
@@ -197,7 +197,7 @@ impl Approvals {
                 objections.push(event.objection(Answer::No, reason));
             }
 
-            let can_pass = event.can_speak_for(record, reading);
+            let can_pass = event.can_count_for(record, reading);
             for (metric, passed) in &event.evaluations {
                 if can_pass || !passed {
                     latest_results.insert(metric, (*passed, event));
@@ -215,14 +215,14 @@ impl Approvals {
 
         if let Some(mandate) = approval.terms() {
             for kind in mandate.required_documents() {
-                objections.extend(self.missing_document(record, approval, kind, reading));
+                objections.extend(self.missing_document_objection(record, approval, kind, reading));
             }
         }
         objections
     }
 
     /// Objects unless the model version had a document of this kind before the use.
-    fn missing_document(
+    fn missing_document_objection(
         &self,
         record: Record<'_>,
         approval: &Event,
@@ -254,18 +254,18 @@ impl Approvals {
         Some(objection)
     }
 
-    fn without_approval(&self, record: Record<'_>, reading: Reading) -> Objection {
+    fn no_approval_objection(&self, record: Record<'_>, reading: Reading) -> Objection {
         let is_known = |name| {
             self.models
                 .get(name)
                 .into_iter()
                 .flat_map(BTreeMap::values)
                 .flatten()
-                .any(|event| event.can_speak_for(record, reading))
+                .any(|event| event.can_count_for(record, reading))
         };
 
-        let known = record.text("model").map(is_known);
-        let (answer, reason) = match (known, record.text("model_version")) {
+        let is_model_known = record.text("model").map(is_known);
+        let (answer, reason) = match (is_model_known, record.text("model_version")) {
             (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
             (Some(true), None) => (
                 Answer::NotEvidenced,
@@ -283,6 +283,7 @@ impl Approvals {
         }
     }
 
+    /// Returns the answer for an event that is not found: "no" only if no entries are missing.
     fn answer_if_absent(&self) -> Answer {
         if self.is_partial {
             Answer::NotEvidenced
@@ -291,6 +292,7 @@ impl Approvals {
         }
     }
 
+    /// Returns the events of the model version that a record names.
     fn events(&self, record: Record<'_>) -> &[Event] {
         let events = || {
             let versions = self.models.get(record.text("model")?)?;
@@ -350,7 +352,7 @@ impl Event {
     }
 
     /// An event that was recorded after a use can count against it, but as a rule not for it.
-    fn can_speak_for(&self, record: Record<'_>, reading: Reading) -> bool {
+    fn can_count_for(&self, record: Record<'_>, reading: Reading) -> bool {
         self.seq < record.entry.seq || reading == Reading::V1 || reading.believes(record)
     }
 

@@ -11,6 +11,7 @@ use crate::view::Record;
 /// A record that a mandate requires for a use.
 pub(super) struct DueRecord<'a> {
     pub(super) model_use: Record<'a>,
+    /// The time allowed after the use. `None` if there is no deadline.
     pub(super) hours: Option<u32>,
     /// The case's records of the required kind.
     pub(super) found: Vec<Record<'a>>,
@@ -29,6 +30,7 @@ pub(super) struct Shortfall {
 }
 
 impl DueRecord<'_> {
+    /// Returns why the requirement is not met at the time `as_of`, or `None` if it is met.
     pub(super) fn shortfall(&self, reading: Reading, as_of: Micros) -> Option<Shortfall> {
         let found = || self.found.iter().copied();
         let valid = || found().filter(|record| is_in_order(*record, self.model_use, reading));
@@ -67,11 +69,11 @@ impl DueRecord<'_> {
         let is_v1 = reading == Reading::V1;
         let limit = if is_v1 { due } else { with_allowance(due) };
         let is_believed = is_v1 || reading.believes(self.model_use);
-        let is_timed = |record: Record<'_>| record.field("occurred").is_some();
+        let states_time = |record: Record<'_>| record.field("occurred").is_some();
         let is_met = |record: Record<'_>| {
             let is_stated_in_time = record.occurred() <= due;
             (is_believed && is_stated_in_time)
-                || (record.entry.time <= limit && (is_stated_in_time || !is_timed(record)))
+                || (record.entry.time <= limit && (is_stated_in_time || !states_time(record)))
         };
         if valid().any(is_met) {
             return None;
@@ -80,7 +82,7 @@ impl DueRecord<'_> {
         let is_pending = first.is_none() && as_of <= limit;
         let (answer, state) = match first {
             // In an imported history, the time of recording says nothing about the event.
-            Some(record) if is_believed && self.model_use.is_late() && !is_timed(record) => {
+            Some(record) if is_believed && self.model_use.is_late() && !states_time(record) => {
                 (NotEvidenced, "the one recorded states no time".to_owned())
             }
             Some(record) if record.occurred() <= due => {

@@ -134,7 +134,7 @@ fn judge_all(
     as_of: Micros,
 ) -> Judgement {
     let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
-    let read = |reading| {
+    let findings_under = |reading| {
         let judge = Judge {
             case,
             records: &records,
@@ -147,14 +147,15 @@ fn judge_all(
     };
 
     let mut findings = match revision {
-        Revision::V1 => read(Reading::V1),
+        Revision::V1 => findings_under(Reading::V1),
         Revision::V2 => {
-            let mut findings = read(Reading::Stated);
+            let mut findings = findings_under(Reading::Stated);
             // Without a late record, that reading has believed nothing.
             if records.iter().any(|record| record.is_late()) {
-                apply_stricter(&mut findings, read(Reading::Timely), false);
+                apply_stricter(&mut findings, findings_under(Reading::Timely), false);
             }
-            apply_stricter(&mut findings, read(Reading::Recorded), true);
+            // Only this reading also adds its violations to the open answers, as remarks.
+            apply_stricter(&mut findings, findings_under(Reading::Recorded), true);
             findings
         }
     };
@@ -276,7 +277,7 @@ impl<'a> Judge<'a> {
     /// Answers "yes", unless there is another finding on this question and use. Terms that were
     /// recorded after the event can have been chosen to fit it, so they give no more than "as
     /// stated afterwards".
-    fn conclude(
+    fn answer_yes_by_default(
         &mut self,
         question: Question,
         model_use: &ModelUse<'_>,
@@ -301,7 +302,7 @@ impl<'a> Judge<'a> {
         self.push(finding);
     }
 
-    fn reviews(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
+    fn reviews_after(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
         let is_review = move |candidate: &Record<'a>| {
             candidate.is("review") && candidate.entry.seq > record.entry.seq
         };
@@ -312,6 +313,7 @@ impl<'a> Judge<'a> {
     fn check_stated_results(&mut self, record: Record<'_>, bounds: &[&Bound]) {
         let outcome = record.field(POLICY_OUTCOME).map(value_text);
         let checks = guardrails(record).map(|(name, verdict)| (Some(name), verdict));
+        // `guardrail` is `None` for the policy's outcome.
         for (guardrail, result) in checks.chain(outcome.map(|outcome| (None, outcome))) {
             let is_about = |bound: &Bound| match guardrail {
                 Some(_) => bound.guardrail.as_deref() == guardrail,
@@ -373,7 +375,7 @@ impl<'a> Judge<'a> {
         }
 
         let reason = format!("{} was approved", describe_model(record));
-        self.conclude(Approved, model_use, cites, &reason);
+        self.answer_yes_by_default(Approved, model_use, cites, &reason);
     }
 
     fn check_authorised(&mut self, model_use: &ModelUse<'a>, approvers: &[String]) {
@@ -415,13 +417,15 @@ impl<'a> Judge<'a> {
 
         let actor = &record.entry.actor;
         let reason = format!("`{approver}` approved, and `{actor}` may decide");
-        self.conclude(Authorised, model_use, cites, &reason);
+        self.answer_yes_by_default(Authorised, model_use, cites, &reason);
     }
 
+    /// Checks that the actors who decided and reviewed may do so under the authority that the
+    /// record states, or under any if it states none.
     fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
         let actor = &record.entry.actor;
         let stated = record.text("authority");
-        let authorities = || {
+        let applicable = || {
             mandate
                 .authorities
                 .iter()
@@ -429,14 +433,14 @@ impl<'a> Judge<'a> {
         };
         let under = stated.map_or(String::new(), |name| format!(" under `{name}`"));
 
-        if !authorities().any(|authority| authority.decide.contains(actor)) {
+        if !applicable().any(|authority| authority.decide.contains(actor)) {
             let reason = format!("`{actor}` may not decide{under}");
             self.add(Authorised, No, record, cites, reason);
         }
 
-        for review in self.reviews(record) {
+        for review in self.reviews_after(record) {
             let actor = &review.entry.actor;
-            if !authorities().any(|authority| authority.review.contains(actor)) {
+            if !applicable().any(|authority| authority.review.contains(actor)) {
                 let reason = format!("`{actor}` may not review{under}");
                 self.add(Authorised, No, review, cites, reason);
             }
@@ -447,7 +451,7 @@ impl<'a> Judge<'a> {
     fn check_own_review(&mut self, record: Record<'a>) {
         let is_set = |name| record.field(name) == Some(&Value::Bool(true));
         let is_valid = |review| is_in_order(review, record, self.reading);
-        if !is_set("review_required") || self.reviews(record).any(is_valid) {
+        if !is_set("review_required") || self.reviews_after(record).any(is_valid) {
             return;
         }
 
@@ -528,7 +532,7 @@ impl<'a> Judge<'a> {
                 .chain([&record])
                 .rfind(|candidate| candidate.body.content.contains_key(role));
             if let Some(holder) = holder {
-                erasures.extend(self.erasure(*holder, role));
+                erasures.extend(self.find_erasure(*holder, role));
             } else {
                 let reason = format!("the content `{role}` is missing");
                 self.add(Reconstructable, No, record, cites, reason);
@@ -555,11 +559,11 @@ impl<'a> Judge<'a> {
             "everything required was recorded, but contents have since been erased"
         };
         erasures.insert(0, approval);
-        self.conclude(Reconstructable, model_use, &erasures, reason);
+        self.answer_yes_by_default(Reconstructable, model_use, &erasures, reason);
     }
 
     /// Returns the entry that erased a content or its key.
-    fn erasure(&self, record: Record<'_>, role: &str) -> Option<Seq> {
+    fn find_erasure(&self, record: Record<'_>, role: &str) -> Option<Seq> {
         let contents = [role, "key"].map(|role| record.body.content.get(role));
         let is_own = |digest| {
             contents
@@ -602,7 +606,7 @@ impl<'a> Judge<'a> {
                 let due = DueRecord {
                     model_use: record,
                     hours: bound.review_within_hours,
-                    found: self.reviews(record).collect(),
+                    found: self.reviews_after(record).collect(),
                 };
                 let what = format!("{result}, so a review");
                 self.check_due(WithinBounds, &what, &due, approval);
@@ -612,7 +616,7 @@ impl<'a> Judge<'a> {
             }
         }
 
-        self.conclude(WithinBounds, model_use, cites, "all bounds are met");
+        self.answer_yes_by_default(WithinBounds, model_use, cites, "all bounds are met");
     }
 
     fn check_usual(&mut self, model_use: &ModelUse<'_>, mandate: &Mandate, approval: Seq) {
@@ -642,7 +646,7 @@ impl<'a> Judge<'a> {
                 self.add(Usual, No, record, cites, reason);
             }
         }
-        self.conclude(Usual, model_use, cites, "within the reference limits");
+        self.answer_yes_by_default(Usual, model_use, cites, "within the reference limits");
     }
 
     /// Adds a finding unless the record that is due arrived in time.

@@ -149,7 +149,7 @@ impl Mandate {
     }
 
     /// Returns the shortest deadline in hours.
-    fn first_deadline(&self) -> Option<u32> {
+    fn shortest_deadline_hours(&self) -> Option<u32> {
         let reviews = self.bounds.iter().map(|bound| bound.review_within_hours);
         let records = self
             .requires
@@ -226,6 +226,7 @@ fn json_text(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
+/// Parses a finite number.
 fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }

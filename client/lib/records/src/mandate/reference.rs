@@ -284,6 +284,7 @@ fn edges(sorted: &[f64]) -> Vec<Decimal> {
     starts.into_iter().skip(1).map(Decimal).collect()
 }
 
+/// Returns the distinct values, sorted. Fails if they do not belong in a permanent record.
 fn labels(values: &[String]) -> Result<Vec<String>, String> {
     let mut labels = values.to_vec();
     labels.sort();

@@ -107,8 +107,8 @@ pub fn is_alias_of(alias: &str, name: &str) -> bool {
 
 /// Returns the findings about tools that are not allowed, or not known to be.
 pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<Finding> {
-    let lists: BTreeMap<_, _> = uses.iter().filter_map(allowed_tools).collect();
-    if lists.is_empty() {
+    let tools_by_approval: BTreeMap<_, _> = uses.iter().filter_map(allowed_tools).collect();
+    if tools_by_approval.is_empty() {
         return Vec::new();
     }
 
@@ -127,7 +127,7 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<F
 
         // Without a known requester, every list of the case applies.
         let requester_terms = requester(*call, uses).and_then(ModelUse::terms);
-        for (approval, tools) in &lists {
+        for (approval, tools) in &tools_by_approval {
             if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
                 findings.extend(judge_call(*call, *approval, tools));
             }
@@ -146,7 +146,7 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<F
                 )
             };
             findings.extend(
-                gaps(model_use, tools, &calls)
+                describe_gaps(model_use, tools, &calls)
                     .into_iter()
                     .map(not_evidenced),
             );
@@ -170,6 +170,7 @@ fn requester<'u, 'a>(call: Record<'_>, uses: &'u [ModelUse<'a>]) -> Option<&'u M
     })
 }
 
+/// Returns a finding, unless the call is known to be allowed.
 fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding> {
     let name = call.text("tool");
     let server = call.text("mcp_server");
@@ -190,7 +191,7 @@ fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding>
 }
 
 /// Describes why the records may not show all tools that a use led to.
-fn gaps(model_use: &ModelUse<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
+fn describe_gaps(model_use: &ModelUse<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
     let record = model_use.record;
     let end = deadline(record.entry.time, LATE_HOURS);
     let timely = || calls.iter().filter(|call| call.entry.time <= end);

@@ -43,12 +43,13 @@ impl<'a> Window<'a> {
         let approval = approvals.latest(record, record.text("category"), reading);
         let hours = approval
             .ok()
-            .and_then(|event| event.terms()?.first_deadline());
+            .and_then(|event| event.terms()?.shortest_deadline_hours());
         let due = hours.map_or(Micros::MAX, |hours| deadline(record.occurred(), hours));
         let end = with_allowance(due.min(deadline(record.entry.time, LATE_HOURS)));
         Self { record, end }
     }
 
+    /// Returns whether `other` was recorded before the use, or before the window ended.
     fn admits(self, other: Record<'_>) -> bool {
         other.entry.seq <= self.record.entry.seq || other.entry.time <= self.end
     }
@@ -60,6 +61,7 @@ impl<'a> Window<'a> {
     }
 }
 
+/// Returns the decisions of a case and then its model calls, each with its approval.
 pub(super) fn uses<'a>(
     records: &[Record<'a>],
     approvals: &'a Approvals,
@@ -135,6 +137,7 @@ impl<'a> ModelUse<'a> {
         Some((approval.seq, approval.terms()?))
     }
 
+    /// Returns the record's own value of a field, or else the values that its calls have.
     pub(super) fn values(&self, path: &str) -> Vec<Cow<'a, str>> {
         if let Some(value) = self.record.field(path) {
             return vec![value_text(value)];

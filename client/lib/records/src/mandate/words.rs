@@ -43,7 +43,11 @@ impl Mandate {
             term("Who may act", authorities, "Nobody is named."),
             term("Limits on results", bounds, "No limit is stated."),
             term("Tools", tools, "No limit is stated."),
-            term("To be recorded", self.recording(), "Nothing is required."),
+            term(
+                "To be recorded",
+                self.requirements_in_words(),
+                "Nothing is required.",
+            ),
             term(
                 "Documents before use",
                 documents.collect(),
@@ -62,7 +66,7 @@ impl Mandate {
         self.bounds.iter().map(Bound::in_words).collect()
     }
 
-    fn recording(&self) -> Vec<String> {
+    fn requirements_in_words(&self) -> Vec<String> {
         let requires = &self.requires;
         let mut sentences = Vec::new();
         for (verb, names) in [("states", &requires.fields), ("stores", &requires.contents)] {

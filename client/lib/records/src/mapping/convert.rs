@@ -53,13 +53,15 @@ pub(crate) fn convert(
 
     let value = match field_type {
         FieldType::Label | FieldType::Plain => match structure() {
-            Value::String(text) => checked_text(text.trim())?.into(),
+            Value::String(text) => reject_spreadsheet_error(text.trim())?.into(),
             structure => structure,
         },
         FieldType::List(_) => parse_list(structure())?,
         FieldType::Tokens => parse_tokens(&structure())?,
         FieldType::Person => persons(value)?,
-        FieldType::Name | FieldType::Digest => checked_text(&scalar_text(value)?)?.into(),
+        FieldType::Name | FieldType::Digest => {
+            reject_spreadsheet_error(&scalar_text(value)?)?.into()
+        }
         FieldType::Choice(words) => choice(&scalar_text(value)?, words)?.into(),
         FieldType::Flag => parse_flag(&scalar_text(value)?)?.into(),
         FieldType::Count => parse_count(&scalar_text(value)?, format)?,
@@ -107,7 +109,7 @@ pub(crate) fn identifier(value: &Value) -> Result<String, String> {
         .strip_suffix(".0")
         .or_else(|| text.strip_suffix(",0"))
         .filter(|integer| is_digits(integer));
-    Ok(checked_text(integer.unwrap_or(&text))?.to_owned())
+    Ok(reject_spreadsheet_error(integer.unwrap_or(&text))?.to_owned())
 }
 
 fn scalar_text(value: &Value) -> Result<String, String> {
@@ -118,7 +120,7 @@ fn scalar_text(value: &Value) -> Result<String, String> {
         .into_owned())
 }
 
-fn checked_text(text: &str) -> Result<&str, String> {
+fn reject_spreadsheet_error(text: &str) -> Result<&str, String> {
     let errors = [
         "#DIV/0!", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!", "####",
     ];
@@ -151,6 +153,7 @@ fn parse_tokens(value: &Value) -> Result<Value, String> {
     Ok(counts.into())
 }
 
+/// Returns the one of `words` that the text means, in any spelling or as a synonym.
 pub(crate) fn choice(text: &str, words: &[String]) -> Result<String, String> {
     let word = snake_case(text);
     let synonym = match word.as_str() {
@@ -206,6 +209,7 @@ fn parse_share(text: &str, format: &Format<'_>) -> Result<Value, String> {
     }
 }
 
+/// Whether a normalized number is from 0 to 1.
 pub(crate) fn is_share_value(number: &str) -> bool {
     matches!(number, "0" | "1") || number.starts_with("0.")
 }
@@ -234,6 +238,7 @@ pub(crate) fn duration_shift(unit: &str) -> Option<i32> {
     }
 }
 
+/// Reads a number and multiplies it by `10^shift`. `mark` counts only if both marks give a number.
 fn parse_decimal(text: &str, mark: Option<DecimalMark>, shift: i32) -> Result<String, String> {
     let read = |mark| number::read(text, mark, shift);
     match (read(DecimalMark::Point), read(DecimalMark::Comma), mark) {

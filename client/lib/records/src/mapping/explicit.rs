@@ -52,6 +52,7 @@ pub(crate) fn move_explanation_reference(fields: &mut Map<String, Value>) {
     }
 }
 
+/// Converts an alias's value to the type of `field`. `None` means that the alias keeps its name.
 fn convert_aliased(kind: &str, field: &str, value: &Value) -> Option<Value> {
     match fields::type_of(kind, field) {
         Some(FieldType::Person) => persons(value).ok(),

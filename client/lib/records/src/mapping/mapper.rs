@@ -246,7 +246,7 @@ impl Mapper {
     pub fn map_as_released(&self, mut columns: Columns) -> Option<MappedRecord> {
         let vocabulary = Vocabulary::Former;
         let notes = &mut Vec::new();
-        let assignments = self.assignments(vocabulary, &mut columns, None, notes);
+        let assignments = self.take_assignments(vocabulary, &mut columns, None, notes);
         let records = build::records(self, vocabulary, assignments, columns, notes);
         records.ok()?.into_iter().next()
     }
@@ -293,7 +293,8 @@ impl Mapper {
         }
 
         let mut notes = Vec::new();
-        let mut assignments = self.assignments(self.vocabulary, &mut columns, number, &mut notes);
+        let mut assignments =
+            self.take_assignments(self.vocabulary, &mut columns, number, &mut notes);
         for assignment in &mut assignments {
             if let Some(text) = self.corrected_spelling(assignment, as_typed) {
                 assignment.value = text.into();
@@ -312,7 +313,7 @@ impl Mapper {
     }
 
     /// Takes the values for the fields out of a row.
-    fn assignments(
+    fn take_assignments(
         &self,
         vocabulary: Vocabulary,
         columns: &mut Columns,
@@ -351,7 +352,7 @@ impl Mapper {
         }
 
         if self.mapping.auto != Some(false) {
-            self.recognise(vocabulary, columns, &mut assignments, notes);
+            self.assign_by_name(vocabulary, columns, &mut assignments, notes);
         }
 
         for default in self.mapping.default.iter().map(constant) {
@@ -369,7 +370,8 @@ impl Mapper {
         self.mapping.generate_ids == Some(true)
     }
 
-    fn is_without(&self, field: &str) -> bool {
+    /// Whether the user has stated, with `--without`, that the file has no such field.
+    fn is_declared_absent(&self, field: &str) -> bool {
         self.mapping.without.iter().any(|name| name == field)
     }
 
@@ -424,14 +426,14 @@ impl Mapper {
     }
 
     /// Assigns columns by their names. Of several names for one field, the closest wins.
-    fn recognise(
+    fn assign_by_name(
         &self,
         vocabulary: Vocabulary,
         columns: &mut Columns,
         assignments: &mut Vec<Assignment>,
         notes: &mut Vec<String>,
     ) {
-        if !self.is_without("occurred")
+        if !self.is_declared_absent("occurred")
             && let Some(path) = date_and_time(columns)
             && let Some(value) = resolve(columns, &path).map(std::borrow::Cow::into_owned)
         {
@@ -449,8 +451,8 @@ impl Mapper {
             .enumerate()
             .filter_map(|(position, (name, value))| {
                 let found = self.match_column(vocabulary, name, has_other_id, columns, notes)?;
-                let is_absent =
-                    self.is_without(found.field) || is_missing(type_of_target(found.field), value);
+                let is_absent = self.is_declared_absent(found.field)
+                    || is_missing(type_of_target(found.field), value);
                 (!is_absent).then_some((found, position))
             });
         let mut candidates: Vec<_> = candidates.collect();
@@ -477,7 +479,7 @@ impl Mapper {
                 continue;
             };
             if let Some(origin) = &origin
-                && let Some(note) = self.ambiguity(origin, field, name, value)
+                && let Some(note) = self.ambiguity_note(origin, field, name, value)
             {
                 notes.push(note);
                 continue;
@@ -544,6 +546,7 @@ impl Mapper {
         Some(found)
     }
 
+    /// Returns the unit that the mapping states, or else the one in the column's name.
     fn unit(&self, field: &str, column: &str) -> Option<&str> {
         let stated = self
             .mapping
@@ -559,7 +562,8 @@ impl Mapper {
         is_in_seconds.then_some("s")
     }
 
-    fn format(&self, field: &str, column: &str) -> Format<'_> {
+    /// Returns how to read a column's values. Options take precedence over what was observed.
+    fn column_format(&self, field: &str, column: &str) -> Format<'_> {
         let profile = self.profiles.get(column);
         let mut marks = match profile.map(ColumnProfile::marks) {
             Some(marks) if !marks.is_empty() => marks.to_vec(),

@@ -13,7 +13,7 @@ use crate::json;
 /// Returns the value at a path, unless it is null or empty.
 pub(crate) fn resolve<'r>(columns: &'r Columns, path: &str) -> Option<Cow<'r, Value>> {
     let members = || columns.iter().map(|(name, value)| (name, value));
-    if let Some(value) = in_members(members(), path) {
+    if let Some(value) = resolve_in_members(members(), path) {
         return Some(value);
     }
     if !path.contains('+') {
@@ -22,7 +22,7 @@ pub(crate) fn resolve<'r>(columns: &'r Columns, path: &str) -> Option<Cow<'r, Va
 
     let parts: Vec<String> = path
         .split('+')
-        .map(|part| Some(as_text(&*in_members(members(), part)?)?.into_owned()))
+        .map(|part| Some(as_text(&*resolve_in_members(members(), part)?)?.into_owned()))
         .collect::<Option<_>>()?;
     let is_timestamp = parts
         .last()
@@ -70,26 +70,26 @@ pub(crate) fn remove(columns: &mut Columns, path: &str) {
     }
 }
 
-fn in_members<'r>(
+fn resolve_in_members<'r>(
     mut members: impl Iterator<Item = (&'r String, &'r Value)>,
     path: &str,
 ) -> Option<Cow<'r, Value>> {
     members.find_map(|(name, value)| match path.strip_prefix(name.as_str())? {
         "" => non_empty(value),
-        rest => in_value(value, rest.strip_prefix('.')?),
+        rest => resolve_in_value(value, rest.strip_prefix('.')?),
     })
 }
 
-fn in_value<'r>(value: &'r Value, path: &str) -> Option<Cow<'r, Value>> {
+fn resolve_in_value<'r>(value: &'r Value, path: &str) -> Option<Cow<'r, Value>> {
     match value {
-        Value::Object(members) => in_members(members.iter(), path),
+        Value::Object(members) => resolve_in_members(members.iter(), path),
         Value::Array(items) => {
             let (index, rest) = path.split_once('.').unwrap_or((path, ""));
             let descend = |item| {
                 if rest.is_empty() {
                     non_empty(item)
                 } else {
-                    in_value(item, rest)
+                    resolve_in_value(item, rest)
                 }
             };
             match index {
@@ -98,7 +98,7 @@ fn in_value<'r>(value: &'r Value, path: &str) -> Option<Cow<'r, Value>> {
             }
         }
         _ => Some(Cow::Owned(
-            in_value(&embedded_json(value)?, path)?.into_owned(),
+            resolve_in_value(&embedded_json(value)?, path)?.into_owned(),
         )),
     }
 }

@@ -45,12 +45,12 @@ impl PrivacyPolicy {
     /// texts contain no values.
     #[doc(hidden)]
     pub fn warnings(&self, kind: &str, record: &Object) -> Vec<String> {
-        let is_undecided = |name: &str| {
+        let awaits_user_choice = |name: &str| {
             fields::is_added(kind, name)
                 && !self.is_listed(name)
                 && !is_set_by_candor(kind, name, record)
         };
-        if !record.iter().any(|(name, _)| is_undecided(name)) {
+        if !record.iter().any(|(name, _)| awaits_user_choice(name)) {
             return Vec::new();
         }
 
@@ -60,7 +60,7 @@ impl PrivacyPolicy {
 
         let mut warnings = Vec::new();
         for (name, value) in &json::from_canonical(record) {
-            if !is_undecided(name) || self.storage(kind, name, value) == Storage::Erasable {
+            if !awaits_user_choice(name) || self.storage(kind, name, value) == Storage::Erasable {
                 continue;
             }
 

@@ -61,7 +61,7 @@ const CHAPTERS: [(&str, &[&str]); 6] = [
 ];
 
 /// The kinds that were other records in [`Revision::V1`], and are processing steps since.
-const LATER_STEPS: [&str; 6] = [
+const STEP_KINDS_SINCE_V2: [&str; 6] = [
     "agent_step",
     "guardrail",
     "prompt_template",
@@ -138,7 +138,7 @@ struct RecordEntry<'s> {
 }
 
 impl Timeline<'_> {
-    fn item<'s>(&self, entry: &'s Entry) -> Option<RecordEntry<'s>> {
+    fn record_entry<'s>(&self, entry: &'s Entry) -> Option<RecordEntry<'s>> {
         Some(RecordEntry {
             entry,
             record: Record::of(entry)?.body,
@@ -150,9 +150,9 @@ impl Timeline<'_> {
         let mut records: Vec<_> = self
             .entries
             .iter()
-            .filter_map(|entry| self.item(entry))
+            .filter_map(|entry| self.record_entry(entry))
             .collect();
-        records.sort_by_key(RecordEntry::order);
+        records.sort_by_key(RecordEntry::sort_key);
         records
     }
 
@@ -218,6 +218,7 @@ impl Timeline<'_> {
         }
     }
 
+    /// Adds a warning to each model event that is out of order.
     fn flag_model_events(&self, chapters: &mut [Chapter]) {
         let mut irregular = irregular_model_events(self.models.iter().copied());
         irregular.extend(irregular_model_events(self.entries.iter().copied()));
@@ -289,7 +290,9 @@ impl Timeline<'_> {
                 // They are listed together, at the place of the first.
                 "person" if self.revision != Revision::V1 => details.append(&mut persons),
                 "mandate" if self.revision != Revision::V1 => {
-                    details.extend(terms(value).unwrap_or_else(|| vec![labelled((name, value))]));
+                    details.extend(
+                        describe_mandate(value).unwrap_or_else(|| vec![labelled((name, value))]),
+                    );
                 }
                 _ => details.push(labelled((name, value))),
             }
@@ -342,7 +345,7 @@ impl Timeline<'_> {
             let Subject::Model(model) = &entry.subject else {
                 return None;
             };
-            let step = self.step(&self.item(entry)?, 0);
+            let step = self.step(&self.record_entry(entry)?, 0);
             let headline = format!("{} {}: {}", model.name, model.version, step.headline);
             Some(Step { headline, ..step })
         });
@@ -351,7 +354,7 @@ impl Timeline<'_> {
 }
 
 /// Returns a mandate in words, unless it is invalid.
-fn terms(mandate: &Value) -> Option<Vec<(String, String)>> {
+fn describe_mandate(mandate: &Value) -> Option<Vec<(String, String)>> {
     let mandate = Mandate::parse(&json::from_canonical(mandate.as_object()?).into()).ok()?;
     let terms = mandate.in_words().into_iter();
     let describe = |term: Term| (term.heading.to_lowercase(), term.sentences.join("\n"));
@@ -445,13 +448,13 @@ impl RecordEntry<'_> {
         &self.record.kind
     }
 
-    fn is_later_step(&self) -> bool {
-        self.revision != Revision::V1 && LATER_STEPS.contains(&self.kind())
+    fn is_step_since_v2(&self) -> bool {
+        self.revision != Revision::V1 && STEP_KINDS_SINCE_V2.contains(&self.kind())
     }
 
     /// Returns the kind in whose chapter the record is listed.
     fn listed_as(&self) -> &str {
-        if self.is_later_step() {
+        if self.is_step_since_v2() {
             "agent"
         } else {
             self.kind()
@@ -479,6 +482,7 @@ impl RecordEntry<'_> {
         !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
     }
 
+    /// Returns a label and a value for each person concerned. Under revision 1 it returns nothing.
     fn persons(&self) -> Vec<(String, String)> {
         let fields =
             ["person", tenant::PERSONS_FIELD].map(|name| self.record_unless_v1()?.field(name));
@@ -531,7 +535,7 @@ impl RecordEntry<'_> {
 
     /// The sort key. Many programs report only whole seconds and a step number; others report
     /// sub-second times.
-    fn order(&self) -> (String, i64, Micros, Seq) {
+    fn sort_key(&self) -> (String, i64, Micros, Seq) {
         let step = self.record.record.get("step").and_then(Value::as_int);
         let occurred =
             text(&self.record.record, "occurred").and_then(|time| Micros::parse(&time).ok());
@@ -616,14 +620,14 @@ impl RecordEntry<'_> {
                 )
             }
             "model" => (field("event").replace('_', " "), &["event"]),
-            _ if self.is_later_step() => self.step_headline(),
+            _ if self.is_step_since_v2() => self.step_headline(),
             _ if self.is_retraction() => ("retracted an import".to_owned(), &[]),
             _ if self.is_register() => ("changed the register".to_owned(), &[]),
             other => (other.to_owned(), &[]),
         }
     }
 
-    /// Like [`RecordEntry::headline`], for the kinds in [`LATER_STEPS`].
+    /// Like [`RecordEntry::headline`], for the kinds in [`STEP_KINDS_SINCE_V2`].
     fn step_headline(&self) -> (String, &'static [&'static str]) {
         let field = |name| text(&self.record.record, name);
         let summary = match self.kind() {

@@ -116,7 +116,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
 
     page.line("<section class=\"exceptions\">\n<h2 class=\"part\">Exceptions</h2>");
     let rows = violations.iter().map(|violation| {
-        let breaches = lines(&describe_findings(violation.findings.iter().copied()));
+        let breaches = multiline_cell(&describe_findings(violation.findings.iter().copied()));
         vec![
             case_cell(violation.case),
             breaches,
@@ -124,22 +124,22 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         ]
     });
     let columns = ["Case", "What went wrong", "What was done"];
-    table(page, "Violations", "", &columns, rows);
+    write_table(page, "Violations", "", &columns, rows);
 
     let rows = tests.iter().map(|remark| {
         let response = Response::for_remark(remark, selection).text;
         vec![cell(&remark.title), cell(&remark.text), cell(&response)]
     });
     let columns = ["Model", "Result", "What was done"];
-    table(page, "Fairness and drift", NOT_VERIFIED, &columns, rows);
+    write_table(page, "Fairness and drift", NOT_VERIFIED, &columns, rows);
 
     let columns = ["Case", "Retraction", "Violations in the retracted records"];
     let rows = retracted.iter().map(|case| retraction_row(case));
-    table(page, "Retracted records", "", &columns, rows);
+    write_table(page, "Retracted records", "", &columns, rows);
     page.line("</section>");
 }
 
-fn table(
+fn write_table(
     page: &mut Html,
     title: &str,
     badge: &str,
@@ -177,7 +177,7 @@ fn retraction_row(case: &Case<'_>) -> Vec<String> {
 
     let breaches = match describe_findings(&case.retracted_violations).as_slice() {
         [] => "None".to_owned(),
-        sentences => lines(sentences),
+        sentences => multiline_cell(sentences),
     };
     vec![case_cell(case), cell(&summary.join(" ")), breaches]
 }
@@ -191,10 +191,10 @@ fn case_cell(case: &Case<'_>) -> String {
             parts.push(format!("result: {result}"));
         }
     }
-    lines(&parts)
+    multiline_cell(&parts)
 }
 
-fn lines(texts: &[String]) -> String {
+fn multiline_cell(texts: &[String]) -> String {
     let cells: Vec<_> = texts.iter().map(|text| cell(text)).collect();
     cells.join("<br>")
 }

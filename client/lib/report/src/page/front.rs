@@ -60,11 +60,11 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
              says is true.";
         page.list(&[gaps, vec![always.to_owned()]].concat());
     });
-    how_to_check(page, selection);
+    write_how_to_check(page, selection);
     page.line("</div>");
 }
 
-/// `title` is markup.
+/// Adds a section whose body `add` writes. `title` is markup.
 fn section(page: &mut Html, title: &str, add: impl FnOnce(&mut Html)) {
     page.line(format_args!("<section>\n<h2>{title}</h2>"));
     add(page);
@@ -123,7 +123,7 @@ fn write_headline(
     }
 
     let is_untested = |topic| remarks(selection, topic).is_empty();
-    let is_open = has_gaps
+    let lacks_evidence = has_gaps
         || selection.governed() != Rating::Yes
         || selection
             .bundle
@@ -133,13 +133,13 @@ fn write_headline(
             .any(|remark| remark.is_met != Some(true))
         || (selection.bundle.scope.is_period()
             && (is_untested(Topic::Fairness) || is_untested(Topic::Drift)));
-    if is_open {
+    if lacks_evidence {
         text.push("Not everything is evidenced: see below.".to_owned());
     }
 
     let class = if !violations.is_empty() || is_unfair {
         "no"
-    } else if is_open || selection.retractions().is_some() {
+    } else if lacks_evidence || selection.retractions().is_some() {
         "not_evidenced"
     } else {
         "yes"
@@ -261,7 +261,7 @@ fn write_decisions(page: &mut Html, selection: &Selection<'_>) {
         join_first(&counts.collect::<Vec<_>>(), ITEMS_MAX)
     };
 
-    let with_review = |is_counted: fn(Record<'_>) -> bool| {
+    let count_reviewed_cases = |is_counted: fn(Record<'_>) -> bool| {
         let has_review = |case: &&Case<'_>| {
             case.unretracted_records()
                 .any(|record| record.is("review") && is_counted(record))
@@ -271,12 +271,12 @@ fn write_decisions(page: &mut Html, selection: &Selection<'_>) {
     let is_override = |review: Record<'_>| {
         ReviewAction::from_record(review).is_some_and(ReviewAction::is_override)
     };
-    let reviews = match with_review(|_| true) {
+    let reviews = match count_reviewed_cases(|_| true) {
         0 => "None is recorded.".to_owned(),
         reviewed => format!(
             "Recorded for {}. In {}, the reviewer changed or stopped the result.",
             counted(reviewed, "case"),
-            number(with_review(is_override))
+            number(count_reviewed_cases(is_override))
         ),
     };
 
@@ -404,12 +404,12 @@ fn write_fairness_and_drift(page: &mut Html, selection: &Selection<'_>) {
         };
         let passed = count(Some(true));
         let failed = count(Some(false));
-        let open = count(None);
-        let answer = match (passed, failed, open) {
+        let unsettled = count(None);
+        let answer = match (passed, failed, unsettled) {
             (0, 0, 0) => "Not evidenced: no test covers this period.".to_owned(),
             (_, 0, 0) => format!("Yes, in {}.", counted(passed, "test")),
             (_, 0, _) => format!(
-                "Not evidenced in {open} of {}.",
+                "Not evidenced in {unsettled} of {}.",
                 counted(tests.len(), "test")
             ),
             _ => format!("No, in {failed} of {}.", counted(tests.len(), "test")),
@@ -452,7 +452,7 @@ fn write_laws(page: &mut Html, selection: &Selection<'_>) {
 }
 
 /// Tells the reader how to verify the file.
-pub(super) fn how_to_check(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
     let scope = &selection.bundle.scope;
     let quoted = |text: &str| format!("'{}'", text.replace('\'', "'\\''"));

@@ -40,34 +40,34 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     page.line("</head>\n<body>\n<main>");
     page.text("h1", &title);
     if is_layout_1 {
-        layout_1(&mut page, selection);
+        write_layout_1(&mut page, selection);
     } else {
-        layout_2(&mut page, selection);
+        write_layout_2(&mut page, selection);
     }
 
-    sections::list(&mut page, selection);
-    sections::verification(&mut page, selection, &sections::id(data));
+    sections::write_case_list(&mut page, selection);
+    sections::write_verification(&mut page, selection, &sections::id(data));
     page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
     page.line("</body>\n</html>");
     page.markup
 }
 
-fn layout_1(page: &mut Html, selection: &Selection<'_>) {
-    sections::source(page, selection);
+fn write_layout_1(page: &mut Html, selection: &Selection<'_>) {
+    sections::write_source(page, selection);
     if selection.bundle.scope.is_period() {
-        sections::summary(page, selection);
-        timelines::approvals(page, selection);
-        timelines::cases(page, selection);
+        sections::write_summary(page, selection);
+        timelines::write_approvals(page, selection);
+        timelines::write_cases(page, selection);
     } else {
-        timelines::cases(page, selection);
-        timelines::other_entries(page, selection);
-        sections::summary(page, selection);
-        timelines::approvals(page, selection);
+        timelines::write_cases(page, selection);
+        timelines::write_other_entries(page, selection);
+        sections::write_summary(page, selection);
+        timelines::write_approvals(page, selection);
     }
-    sections::annexes(page, selection.bundle);
+    sections::write_annexes(page, selection.bundle);
 }
 
-fn layout_2(page: &mut Html, selection: &Selection<'_>) {
+fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     page.is_plain = scope.person.is_some();
     if page.is_plain {
@@ -79,15 +79,15 @@ fn layout_2(page: &mut Html, selection: &Selection<'_>) {
     }
 
     page.line("<h2 class=\"part\">Annex</h2>");
-    sections::source(page, selection);
-    sections::summary(page, selection);
+    sections::write_source(page, selection);
+    sections::write_summary(page, selection);
     if scope.is_period() || page.is_plain {
-        timelines::folded_cases(page, selection);
+        timelines::write_folded_cases(page, selection);
     } else {
-        timelines::cases(page, selection);
+        timelines::write_cases(page, selection);
     }
 
-    timelines::other_entries(page, selection);
-    timelines::approvals(page, selection);
-    sections::annexes(page, selection.bundle);
+    timelines::write_other_entries(page, selection);
+    timelines::write_approvals(page, selection);
+    sections::write_annexes(page, selection.bundle);
 }

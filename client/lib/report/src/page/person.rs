@@ -37,7 +37,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     }
 
     page.line("</section>");
-    front::how_to_check(page, selection);
+    front::write_how_to_check(page, selection);
     page.line("</div>");
 }
 
@@ -63,7 +63,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
     let explanation = match reasons.as_slice() {
-        [] => without_reasons(case, record, !inputs.is_empty()),
+        [] => explain_missing_reasons(case, record, !inputs.is_empty()),
         _ => reasons.join("\n"),
     };
 
@@ -78,7 +78,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
             "What followed",
             describe_records(case, "outcome", describe_outcome),
         ),
-        ("Was it in order?", verdict(selection, case)),
+        ("Was it in order?", describe_verdict(selection, case)),
         ("Reference", case.id.to_owned()),
     ];
     page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
@@ -93,14 +93,14 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         page.line(format_args!(
             "<h3>The information that was stored with it {NOT_VERIFIED}</h3>"
         ));
-        timelines::details(page, &inputs);
+        timelines::write_details(page, &inputs);
     }
     if !reasons.is_empty() {
         let remark =
             "The reasons are stored outside the log, so the check below does not cover them.";
         page.text("p class=\"quiet\"", remark);
     }
-    timelines::download(page, selection, case);
+    timelines::write_download_link(page, selection, case);
 }
 
 fn result(record: Record<'_>) -> Option<String> {
@@ -108,7 +108,7 @@ fn result(record: Record<'_>) -> Option<String> {
 }
 
 /// Says why the report has no reasons for a decision.
-fn without_reasons(case: &Case<'_>, record: Record<'_>, was_read: bool) -> String {
+fn explain_missing_reasons(case: &Case<'_>, record: Record<'_>, shows_contents: bool) -> String {
     let contents = &record.body.content;
     let is_erased = case.entries.iter().any(|entry| match &entry.body {
         Body::Erase(erase) => contents
@@ -125,7 +125,7 @@ fn without_reasons(case: &Case<'_>, record: Record<'_>, was_read: bool) -> Strin
         None if is_erased => {
             "The details of this decision were erased, with any reasons.".to_owned()
         }
-        None if contents.is_empty() || was_read => "No reasons are recorded.".to_owned(),
+        None if contents.is_empty() || shows_contents => "No reasons are recorded.".to_owned(),
         None => "The stored details of this decision, with any reasons, were not included in this \
                  report. You can ask for them."
             .to_owned(),
@@ -183,7 +183,7 @@ fn describe_outcome(record: Record<'_>) -> String {
         .replace('_', " ")
 }
 
-fn verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
+fn describe_verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
     if let Some(violation) = Violation::from_case(case) {
         let breaches = readable(&describe_findings(violation.findings).join(" "));
         return format!("No. {breaches} {}", violation.response.text);

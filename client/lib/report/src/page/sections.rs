@@ -34,6 +34,7 @@ fn count_captured(selection: &Selection<'_>, kind: Capture) -> usize {
         .count()
 }
 
+// § Formats a count as in "1 case" or "1200 cases", without a thousands separator.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
@@ -47,6 +48,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         "anything that was recorded after {}, under another name or tenant, or not at all",
         seconds(selection.as_of)
     );
+    // Each limit follows the condition under which it applies.
     let limits = [
         (true, later.as_str()),
         (
@@ -89,7 +91,8 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         .collect()
 }
 
-pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
+// § Names the ledger and the tenant, and notes cases that are missing or out of scope.
+pub(super) fn write_source(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
     let origin = &selection.entries.checkpoint.origin;
     let tenant = &bundle.tenant;
@@ -120,7 +123,7 @@ pub(super) fn source(page: &mut Html, selection: &Selection<'_>) {
     }
 }
 
-pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_summary(page: &mut Html, selection: &Selection<'_>) {
     let cases = &selection.cases;
     let governed = selection.governed();
     page.line("<section>\n<h2>Summary</h2>");
@@ -168,15 +171,15 @@ pub(super) fn summary(page: &mut Html, selection: &Selection<'_>) {
          and within bounds. An unusual result is not a violation.</p>",
     );
     if is_layout_1(selection) {
-        violations(page, cases);
+        write_violations(page, cases);
     } else {
-        provenance(page, selection);
+        write_provenance(page, selection);
     }
     page.line("</section>");
 }
 
 /// Says how much of the report rests on what was stated afterwards.
-fn provenance(page: &mut Html, selection: &Selection<'_>) {
+fn write_provenance(page: &mut Html, selection: &Selection<'_>) {
     if let stated @ 1.. = selection.count(Rating::AsStated) {
         let notice = format!(
             "As stated afterwards: {}. The answer would be yes only if you believe what the \
@@ -192,7 +195,7 @@ fn provenance(page: &mut Html, selection: &Selection<'_>) {
     page.text("p class=\"quiet\"", &remark);
 }
 
-fn violations(page: &mut Html, cases: &[Case<'_>]) {
+fn write_violations(page: &mut Html, cases: &[Case<'_>]) {
     let findings = cases.iter().flat_map(|case| {
         case.judgement
             .iter()
@@ -221,7 +224,7 @@ fn violations(page: &mut Html, cases: &[Case<'_>]) {
     }
 }
 
-pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
     let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
         let record = case.main_record();
         let field = |name| record.and_then(|record| record.field(name)).map(value_text);
@@ -268,7 +271,7 @@ pub(super) fn list(page: &mut Html, selection: &Selection<'_>) {
     page.line("</section>");
 }
 
-pub(super) fn annexes(page: &mut Html, bundle: &Bundle) {
+pub(super) fn write_annexes(page: &mut Html, bundle: &Bundle) {
     let laws = (
         "unverified laws",
         "Regulatory requirements and supporting evidence",
@@ -295,14 +298,14 @@ pub(super) fn annexes(page: &mut Html, bundle: &Bundle) {
         let is_folded = bundle.revision() != Revision::V1 && class == "unverified";
         page.folded(is_folded.then_some("Show the tables"), |page| {
             for table in tables {
-                annex(page, table);
+                write_annex_table(page, table);
             }
         });
         page.line("</section>");
     }
 }
 
-fn annex(page: &mut Html, table: &Table) {
+fn write_annex_table(page: &mut Html, table: &Table) {
     page.line(format_args!(
         "<h3>{} {NOT_VERIFIED}</h3>",
         Text(&table.title)
@@ -318,7 +321,7 @@ fn annex(page: &mut Html, table: &Table) {
     page.table(&table.title, &table.columns, rows);
 }
 
-pub(super) fn verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
+pub(super) fn write_verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
     page.line(
         "<section>\n<h2>Verify this report</h2>
 <p>Anyone can write a page like this one, so reading it proves nothing. Get the ledger's trust \

@@ -35,7 +35,7 @@ pub fn evidence_file_name(id: &str, first: Option<Seq>) -> String {
     )
 }
 
-pub(super) fn cases(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_cases(page: &mut Html, selection: &Selection<'_>) {
     if selection.cases.len() > DETAILED_MAX {
         page.line(format_args!(
             "<p class=\"notice\">The {DETAILED_MAX} most recent cases are shown in detail. The \
@@ -43,12 +43,12 @@ pub(super) fn cases(page: &mut Html, selection: &Selection<'_>) {
         ));
     }
     for (case, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
-        case_section(page, selection, case, number);
+        write_case_section(page, selection, case, number);
     }
 }
 
-/// Like [`cases`], with each timeline folded away.
-pub(super) fn folded_cases(page: &mut Html, selection: &Selection<'_>) {
+/// Like [`write_cases`], with each timeline folded away.
+pub(super) fn write_folded_cases(page: &mut Html, selection: &Selection<'_>) {
     page.line("<section class=\"timelines\">\n<h2>Cases in detail</h2>");
     let more = if selection.cases.len() > DETAILED_MAX {
         format!(
@@ -63,13 +63,13 @@ pub(super) fn folded_cases(page: &mut Html, selection: &Selection<'_>) {
 
     for (case, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
         page.folded(Some(case.id), |page| {
-            case_section(page, selection, case, number);
+            write_case_section(page, selection, case, number);
         });
     }
     page.line("</section>");
 }
 
-fn case_section(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>, number: usize) {
+fn write_case_section(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>, number: usize) {
     page.line(format_args!(
         "<section class=\"case\" id=\"case-{number}\">"
     ));
@@ -92,9 +92,9 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
-    let missing = chapters(page, &timeline, "h3", |seq| contents(selection, seq));
+    let missing = write_chapters(page, &timeline, "h3", |seq| contents(selection, seq));
     if !is_shared {
-        not_evidenced(page, &missing, "h3");
+        write_not_evidenced(page, &missing, "h3");
     }
 
     if case.governed().is_some() {
@@ -110,7 +110,7 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     }
 
     if !page.is_plain {
-        download(page, selection, case);
+        write_download_link(page, selection, case);
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) fn contents<'b>(selection: &Selection<'b>, seq: Seq) -> Vec<&'b Conte
         .collect()
 }
 
-pub(super) fn download(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+pub(super) fn write_download_link(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     if let Some(evidence) = selection.bundle.unverified.attachments.get(case.id) {
         let file = evidence_file_name(case.id, case.entries.first().map(|entry| entry.seq));
         page.line(format_args!(
@@ -140,21 +140,21 @@ pub(super) fn download(page: &mut Html, selection: &Selection<'_>, case: &Case<'
 /// Renders a timeline by itself, for a page that is no report.
 pub(super) fn fragment(timeline: &Timeline<'_>) -> String {
     let mut page = Html::default();
-    let missing = chapters(&mut page, timeline, "h2", |_| Vec::new());
-    not_evidenced(&mut page, &missing, "h2");
+    let missing = write_chapters(&mut page, timeline, "h2", |_| Vec::new());
+    write_not_evidenced(&mut page, &missing, "h2");
     page.markup
 }
 
 /// Adds the chapters of a timeline, and returns a notice for each that is missing.
-fn chapters<'c>(
+fn write_chapters<'c>(
     page: &mut Html,
     timeline: &Timeline<'_>,
-    heading: &str,
+    heading_tag: &str,
     contents: impl Fn(Seq) -> Vec<&'c Content>,
 ) -> Vec<&'static str> {
     let chapters = timeline.chapters_with_provenance();
     for chapter in &chapters {
-        page.text(heading, chapter.heading);
+        page.text(heading_tag, chapter.heading);
         for step in &chapter.steps {
             write_step(page, step, &contents(step.seq));
         }
@@ -162,9 +162,9 @@ fn chapters<'c>(
     missing_chapters(&chapters)
 }
 
-fn not_evidenced(page: &mut Html, missing: &[&str], heading: &str) {
+fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag: &str) {
     if !missing.is_empty() {
-        page.text(heading, "Not evidenced");
+        page.text(heading_tag, "Not evidenced");
         page.text("p", &missing.join(" "));
     }
 }
@@ -185,7 +185,7 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
     );
 
     if !step.details.is_empty() {
-        details(page, &step.details);
+        write_details(page, &step.details);
     }
 
     if !contents.is_empty() {
@@ -196,14 +196,14 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
             describe_content(&content.role, &content.media_type, &content.value.0)
         };
         let described: Vec<_> = contents.iter().flat_map(describe).collect();
-        details(page, &described);
+        write_details(page, &described);
         page.line("</div>");
     }
     page.line("</div>");
 }
 
 /// Adds the labels and values of a record.
-pub(super) fn details(page: &mut Html, details: &[(String, String)]) {
+pub(super) fn write_details(page: &mut Html, details: &[(String, String)]) {
     let is_count = |label: &str| label.contains("tokens") || label == "provider usage";
     let is_technical = |(label, value): &&(String, String)| {
         is_count(label) || (!value.contains(' ') && without_digests(value) != *value)
@@ -261,7 +261,7 @@ fn write_judgement(page: &mut Html, judgement: &Judgement) {
 }
 
 /// Lists the events of the models, which the judgements cite by entry.
-pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
     let mut timeline = Timeline::default();
     timeline.revision = selection.bundle.revision();
     timeline.models = selection.lifecycles.values().flatten().copied().collect();
@@ -300,7 +300,7 @@ pub(super) fn approvals(page: &mut Html, selection: &Selection<'_>) {
 }
 
 /// Lists the entries that name the person and belong to no case, such as cached responses.
-pub(super) fn other_entries(page: &mut Html, selection: &Selection<'_>) {
+pub(super) fn write_other_entries(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     let is_other = |entry: &&Entry| {
         !matches!(entry.subject, Subject::Decision(_)) && scope.is_own(entry) == Some(true)

@@ -41,7 +41,7 @@ pub fn of_evidence(
     let entries: Vec<_> = entries.filter(is_own).collect();
 
     let age = Age::of_checkpoint(&report.notes, outside);
-    let answer = format!("Yes: {}", describe(&entries, report));
+    let answer = format!("Yes: {}", describe_entries(&entries, report));
     let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
     summary.unstated = stated.warning(&report.tenant);
 
@@ -166,7 +166,7 @@ fn describe_names(names: &[Name]) -> String {
     names.join(" or ")
 }
 
-fn describe(entries: &[Entry], report: &Report) -> String {
+fn describe_entries(entries: &[Entry], report: &Report) -> String {
     let kind = |entry: &Entry| match &entry.body {
         Body::RecordAdd(body) => escaped(&body.kind).to_string(),
         _ => entry.op().to_string(),
@@ -177,7 +177,7 @@ fn describe(entries: &[Entry], report: &Report) -> String {
             let time = seconds(entry.time);
             let actor = escaped(&entry.actor);
             let kind = kind(entry);
-            let content = content(entry);
+            let content = describe_body(entry);
             format!("1 entry, dated {time}, by {actor}: {kind}{content}")
         }
         [first, .., last] => format!(
@@ -191,7 +191,7 @@ fn describe(entries: &[Entry], report: &Report) -> String {
 }
 
 /// Returns a record's fields without the digests among them, or an attestation's result.
-fn content(entry: &Entry) -> String {
+fn describe_body(entry: &Entry) -> String {
     match &entry.body {
         Body::RecordAdd(body) => {
             let mut fields = body.record.clone();

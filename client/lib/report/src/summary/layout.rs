@@ -32,10 +32,11 @@ pub(super) fn pack(items: &[String], lines_max: usize) -> (Vec<String>, usize) {
 
 /// Abbreviates the hashes in a text, and cuts it to a readable length.
 pub(super) fn brief(text: &str) -> String {
-    let is_digit = |char: char| char.is_ascii_alphanumeric() || char == '+' || char == '/';
+    let is_base64_digit = |char: char| char.is_ascii_alphanumeric() || char == '+' || char == '/';
     let mut brief = String::new();
-    for word in text.split_inclusive(|char| !is_digit(char)) {
-        let (digits, end) = word.split_at(word.trim_end_matches(|char| !is_digit(char)).len());
+    for word in text.split_inclusive(|char| !is_base64_digit(char)) {
+        let (digits, end) =
+            word.split_at(word.trim_end_matches(|char| !is_base64_digit(char)).len());
         let is_hash = end == "=" || digits.bytes().all(|byte| byte.is_ascii_hexdigit());
         if is_hash && HASH_LENS.contains(&digits.len()) {
             brief.extend(digits.chars().take(HASH_CHARS));

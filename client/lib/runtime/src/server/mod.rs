@@ -152,9 +152,9 @@ where
         .header_read_timeout(IDLE_TIMEOUT);
 
     // Each request reports its HTTP version, which restarts or ends the timer of `until_idle`.
-    let (version, versions) = watch::channel(Version::HTTP_2);
+    let (version_sender, versions) = watch::channel(Version::HTTP_2);
     let service = TowerToHyperService::new(MapRequest::new(app, move |request: Request<_>| {
-        version.send_replace(request.version());
+        version_sender.send_replace(request.version());
         request
     }));
 

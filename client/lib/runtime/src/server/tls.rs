@@ -41,7 +41,7 @@ impl Acceptor {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
         };
-        let pem = read(&files)?;
+        let pem = read_chain_and_key(&files)?;
         let state = State {
             config: server_config(&files, &pem)?,
             pem: Ok(pem),
@@ -58,7 +58,7 @@ impl Acceptor {
         let mut state = locked(&self.state);
         if state.read_at.elapsed() >= RELOAD_INTERVAL {
             state.read_at = Instant::now();
-            let pem = read(&self.files);
+            let pem = read_chain_and_key(&self.files);
             if pem != state.pem {
                 match pem.clone().and_then(|pem| server_config(&self.files, &pem)) {
                     Ok(config) => state.config = config,
@@ -78,7 +78,7 @@ pub(super) fn with_http2(acceptor: &TlsAcceptor) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-fn read(files: &Files) -> Result<[String; 2], String> {
+fn read_chain_and_key(files: &Files) -> Result<[String; 2], String> {
     Ok([pem::read(&files.certificate)?, pem::read(&files.key)?])
 }
 

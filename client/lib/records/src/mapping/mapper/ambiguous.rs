@@ -57,7 +57,8 @@ pub(super) struct Origin {
 }
 
 impl Mapper {
-    /// `candidates` are the fields that names suggest, each with the position of its column.
+    /// Infers who wrote a row. `candidates` are the fields that names suggest, each with the
+    /// position of its column.
     pub(super) fn origin(&self, columns: &Columns, candidates: &[(Match, usize)]) -> Origin {
         let column_for = |field: &str| {
             let (_, position) = candidates.iter().find(|(found, _)| found.field == field)?;
@@ -78,7 +79,10 @@ impl Mapper {
             || self.mapping.default.contains_key("model");
 
         Origin {
-            needs_own_kind: kind == "decision" && !has_model && self.may_be_former_call() && has_id,
+            needs_own_kind: kind == "decision"
+                && !has_model
+                && self.may_be_written_for_0_1()
+                && has_id,
             is_native: is_native || !is_business,
             is_numbered: column_for("source_seq").is_some(),
             kind,
@@ -86,7 +90,7 @@ impl Mapper {
     }
 
     /// Returns a note if the column must not become the field that its name suggests.
-    pub(super) fn ambiguity(
+    pub(super) fn ambiguity_note(
         &self,
         origin: &Origin,
         field: &str,

@@ -34,6 +34,8 @@ const COMMON_NAMES: [&str; 8] = [
     "tokens",
 ];
 
+/// Builds a row's own record, then its review and outcome, if any. The columns in `rest`, which no
+/// field has taken, become erasable content.
 pub(super) fn records(
     mapper: &Mapper,
     vocabulary: Vocabulary,
@@ -76,7 +78,7 @@ pub(super) fn records(
         }
     }
 
-    finish(&mut main);
+    derive_fields(&mut main);
 
     // Constants alone do not make a review or an outcome.
     let companions = companions
@@ -84,10 +86,11 @@ pub(super) fn records(
         .filter(|record| record.sources.iter().any(|source| source.column.is_some()));
     Ok([main]
         .into_iter()
-        .chain(companions.map(finish_companion))
+        .chain(companions.map(with_default_action))
         .collect())
 }
 
+/// Applies the mapping's `values` table to a value that comes from a column.
 pub(super) fn replace_value(mapper: &Mapper, assignment: &mut Assignment) {
     if assignment.column.is_none() {
         return;
@@ -183,12 +186,16 @@ fn empty_record(
 }
 
 fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Subject, String> {
-    let id = identifier(&assignment.value).map_err(|error| invalid(assignment, &error))?;
+    let id =
+        identifier(&assignment.value).map_err(|error| invalid_value_message(assignment, &error))?;
     if ["total", "totals", "sum", "summe", "gesamt"].contains(&id.to_lowercase().as_str()) {
-        return Err(invalid(assignment, "is a row of totals, not a decision"));
+        return Err(invalid_value_message(
+            assignment,
+            "is a row of totals, not a decision",
+        ));
     }
     if is_personal_text(&id) {
-        return Err(invalid(
+        return Err(invalid_value_message(
             assignment,
             "is personal data, and a decision id is permanent: pass `--map decision=COLUMN`",
         ));
@@ -202,6 +209,7 @@ fn decision_subject(assignment: &Assignment, prefix: Option<&str>) -> Result<Sub
     }
 }
 
+/// Stores one value in the record: as a content, as a converted field, or as an erasable field.
 fn assign(
     mapper: &Mapper,
     vocabulary: Vocabulary,
@@ -242,11 +250,11 @@ fn assign(
     // Release 0.1.0 kept these columns as erasable content, whatever their values were.
     let is_added_time = *is_automatic
         && field == "occurred"
-        && mapper.may_be_former_call()
+        && mapper.may_be_written_for_0_1()
         && is_time_of_decision(&fields::fold_name(name));
     let is_added_field = || fields::is_added(&record.kind, field);
 
-    match convert(field_type, value, &mapper.format(field, name)) {
+    match convert(field_type, value, &mapper.column_format(field, name)) {
         Ok(converted) if field == "context" && !is_context(&converted.value) => {
             keep_as_content(record, field, column.clone(), value.clone());
         }
@@ -277,7 +285,7 @@ fn assign(
             ));
             keep_as_content(record, field, column.clone(), value.clone());
         }
-        Err(error) => return Err(invalid(assignment, &error)),
+        Err(error) => return Err(invalid_value_message(assignment, &error)),
     }
     Ok(())
 }
@@ -358,8 +366,8 @@ fn keep_as_content(record: &mut MappedRecord, name: &str, column: Option<String>
     record.sources.push(Source { column, field });
 }
 
-/// Derives the latency from the pseudo-field `ended`.
-fn finish(record: &mut MappedRecord) {
+/// Moves a reference to `explanation`, and derives the latency from the pseudo-field `ended`.
+fn derive_fields(record: &mut MappedRecord) {
     let fields = &mut record.fields.permanent;
     move_explanation_reference(fields);
 
@@ -383,7 +391,7 @@ fn finish(record: &mut MappedRecord) {
     record.sources.retain(|source| source.field != "ended");
 }
 
-fn finish_companion(mut record: MappedRecord) -> MappedRecord {
+fn with_default_action(mut record: MappedRecord) -> MappedRecord {
     if record.kind == "outcome" {
         record
             .fields
@@ -394,7 +402,7 @@ fn finish_companion(mut record: MappedRecord) -> MappedRecord {
     record
 }
 
-fn invalid(assignment: &Assignment, error: &str) -> String {
+fn invalid_value_message(assignment: &Assignment, error: &str) -> String {
     const QUOTED_CHARS_MAX: usize = 60;
 
     let value: String = as_text(&assignment.value)

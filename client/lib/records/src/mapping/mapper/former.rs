@@ -25,8 +25,8 @@ const FORMER_ALIASES: [&str; 7] = [
 ];
 
 impl Mapper {
-    /// Whether the call may have been written for 0.1.0, which had no id prefixes.
-    pub(super) fn may_be_former_call(&self) -> bool {
+    /// Whether the import's options may have been written for 0.1.0, which had no id prefixes.
+    pub(super) fn may_be_written_for_0_1(&self) -> bool {
         self.mapping.id_prefix.is_none()
     }
 
@@ -41,11 +41,11 @@ impl Mapper {
         };
         let is_affected =
             |(name, _): &(String, _)| is_candidate(name) || is_time_of_decision(&fold_name(name));
-        if !self.may_be_former_call() || !columns.iter().any(is_affected) {
+        if !self.may_be_written_for_0_1() || !columns.iter().any(is_affected) {
             return Vec::new();
         }
 
-        let mut assignments = self.assignments(
+        let mut assignments = self.take_assignments(
             Vocabulary::Former,
             &mut columns.clone(),
             None,
@@ -78,14 +78,15 @@ impl Mapper {
             return;
         };
         let is_score = fold_name(&column) == "score";
-        if is_filled_from_column(record, &field) || (is_score && self.is_without("score")) {
+        if is_filled_from_column(record, &field) || (is_score && self.is_declared_absent("score")) {
             return;
         }
 
         let Some(field_type) = fields::type_of(&record.kind, &field) else {
             return;
         };
-        let Ok(converted) = convert(field_type, &value, &self.format(&field, &column)) else {
+        let Ok(converted) = convert(field_type, &value, &self.column_format(&field, &column))
+        else {
             return;
         };
         // Any other value could violate the schema, and fail a row that 0.2.0 accepted.

@@ -63,13 +63,14 @@ pub(super) struct Survey {
     filtered: BTreeMap<String, BTreeSet<String>>,
     /// Some row states a kind that has no schema.
     has_own_kind: bool,
-    is_time_open: OnceLock<bool>,
+    is_time_ambiguous: OnceLock<bool>,
 }
 
 struct Column {
     position: usize,
     /// The first value, shortened.
     sample: Value,
+    /// The number of values that were tested for being a time.
     probes: u8,
     has_only_times: bool,
 }
@@ -164,12 +165,12 @@ impl Mapper {
 
     /// Returns the note about a row without a time, unless the user has said so, or is asked.
     pub(super) fn note_on_missing_time(&self) -> Option<String> {
-        let is_open = || {
+        let is_ambiguous = || {
             self.sample_row()
                 .is_some_and(|row| row.time_ambiguity().is_some())
         };
-        let is_known =
-            self.is_without("occurred") || *self.survey.is_time_open.get_or_init(is_open);
+        let is_known = self.is_declared_absent("occurred")
+            || *self.survey.is_time_ambiguous.get_or_init(is_ambiguous);
         let note = "rows without a time are dated by their import; `--map occurred=COLUMN` or \
                     `--set occurred=DATE` states when they occurred";
         (!is_known).then(|| note.to_owned())
@@ -211,7 +212,9 @@ impl Mapper {
             .map(|(name, column)| (name.clone(), column.sample.clone()))
             .collect();
 
-        let assignments = self.assignments(self.vocabulary, &mut rest, Some(1), &mut Vec::new());
+        // The row number 1 stands in for a generated id.
+        let assignments =
+            self.take_assignments(self.vocabulary, &mut rest, Some(1), &mut Vec::new());
         rest.retain(|(_, value)| !value.is_null());
         Some(SampleRow {
             mapper: self,
@@ -250,7 +253,7 @@ impl SampleRow<'_> {
     /// Whether an unclear time, prediction or person is only noted. Release 0.1.0 imported any file
     /// with ids and a model, and recurring imports must go on working.
     fn proceeds_unsettled(&self) -> bool {
-        self.mapper.may_be_former_call()
+        self.mapper.may_be_written_for_0_1()
             && self.id_ambiguity().is_none()
             && self.model_ambiguity().is_none()
     }
@@ -303,7 +306,7 @@ impl SampleRow<'_> {
             (is_named || name == "column_1") && !is_personal_name(name)
         };
 
-        let mut options = options_or_any("decision", &self.columns(is_id));
+        let mut options = map_options("decision", &self.unassigned_columns(is_id));
         options.push("--generate-ids --id-prefix PREFIX".to_owned());
         Some(Ambiguity::new("no column is the decision id", options))
     }
@@ -316,16 +319,16 @@ impl SampleRow<'_> {
             return None;
         }
 
-        let columns = self.columns(|name, _| fold_name(name).contains("model"));
+        let columns = self.unassigned_columns(|name, _| fold_name(name).contains("model"));
         let mut options = vec!["--set model=NAME".to_owned()];
-        options.extend(options_or_any("model", &columns));
+        options.extend(map_options("model", &columns));
         Some(Ambiguity::new("no column names the model", options))
     }
 
     fn time_ambiguity(&self) -> Option<Ambiguity> {
         let mapper = self.mapper;
         let chosen_column = self.recognised_column("occurred");
-        if !self.may_ask("occurred")
+        if !self.is_left_to_column_names("occurred")
             || chosen_column.is_some_and(|name| fold_name(name) == "occurred")
         {
             return None;
@@ -344,13 +347,14 @@ impl SampleRow<'_> {
 
         let has_exact = chosen_column.is_some_and(is_exact);
         let alternatives =
-            self.columns(|name, _| is_exact(name) || (!has_exact && may_be_time(name)));
+            self.unassigned_columns(|name, _| is_exact(name) || (!has_exact && may_be_time(name)));
 
         let is_year = |name: &str, value: &Value| {
             let year = as_text(value).and_then(|text| text.parse::<u16>().ok());
             has_word(name, &["year"]) && year.is_some_and(|year| (1970..2100).contains(&year))
         };
-        let years = self.columns(|name, value| is_year(name, value) && !is_personal_name(name));
+        let years =
+            self.unassigned_columns(|name, value| is_year(name, value) && !is_personal_name(name));
 
         if alternatives.is_empty() && (chosen_column.is_some() || years.is_empty()) {
             return None;
@@ -386,15 +390,15 @@ impl SampleRow<'_> {
     }
 
     fn prediction_ambiguity(&self) -> Option<Ambiguity> {
-        let columns = self.columns(|name, value| {
+        let columns = self.unassigned_columns(|name, value| {
             has_word(name, &PREDICTION_WORDS) && as_text(value).is_some_and(|text| is_label(&text))
         });
         let is_open = self.has_kind("decision") && self.lacks("prediction");
-        if !is_open || !self.may_ask("prediction") || columns.is_empty() {
+        if !is_open || !self.is_left_to_column_names("prediction") || columns.is_empty() {
             return None;
         }
 
-        let mut options = options_or_any("prediction", &columns);
+        let mut options = map_options("prediction", &columns);
         options.push("--without prediction".to_owned());
         let problem = "it is unclear which column has the model's prediction";
         Some(Ambiguity::new(problem, options))
@@ -406,7 +410,7 @@ impl SampleRow<'_> {
             .recognised_column("person")
             .filter(|name| fold_name(name) != "person")?;
 
-        let mut columns = self.columns(|name, _| {
+        let mut columns = self.unassigned_columns(|name, _| {
             let is_person = fields::lookup(name).is_some_and(|found| found.field == "person");
             is_person && fold_name(name) != fold_name(chosen_column)
         });
@@ -416,7 +420,7 @@ impl SampleRow<'_> {
 
         columns.insert(0, chosen_column);
         let problem = "several columns may name the person concerned";
-        Some(Ambiguity::new(problem, options_or_any("person", &columns)))
+        Some(Ambiguity::new(problem, map_options("person", &columns)))
     }
 
     fn notes(&self) -> Vec<String> {
@@ -432,7 +436,8 @@ impl SampleRow<'_> {
             );
         }
         if self.lacks("person") && (self.has_kind("decision") || self.has_kind("inference")) {
-            let columns = self.columns(|name, _| has_word(name, &["email", "name", "username"]));
+            let columns =
+                self.unassigned_columns(|name, _| has_word(name, &["email", "name", "username"]));
             notes.push(format!(
                 "no column names the person concerned, so `erase --person` will not find these \
                  records; `{}` names one",
@@ -475,11 +480,11 @@ impl SampleRow<'_> {
 
     /// Whether the file has no such field, and the user has not said so.
     fn lacks(&self, field: &str) -> bool {
-        !self.has(field) && !self.mapper.is_without(field)
+        !self.has(field) && !self.mapper.is_declared_absent(field)
     }
 
     /// Whether the field is left to the names of the columns.
-    fn may_ask(&self, field: &str) -> bool {
+    fn is_left_to_column_names(&self, field: &str) -> bool {
         self.mapper.mapping.auto != Some(false)
             && (self.lacks(field) || self.recognised_column(field).is_some())
     }
@@ -504,7 +509,7 @@ impl SampleRow<'_> {
     }
 
     /// Returns the first columns that no field has taken, and that pass a test.
-    fn columns(&self, test: impl Fn(&str, &Value) -> bool) -> Vec<&str> {
+    fn unassigned_columns(&self, test: impl Fn(&str, &Value) -> bool) -> Vec<&str> {
         self.rest
             .iter()
             .filter(|(name, value)| test(name, value))
@@ -514,7 +519,8 @@ impl SampleRow<'_> {
     }
 }
 
-fn options_or_any(field: &str, columns: &[&str]) -> Vec<String> {
+/// Returns a `--map` option for each column, or one with a placeholder if there is none.
+fn map_options(field: &str, columns: &[&str]) -> Vec<String> {
     if columns.is_empty() {
         return vec![map_option(field, "COLUMN")];
     }
