@@ -13,7 +13,7 @@ use candor_ledger::text;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_ledger::verify::known_trees::not_witnessed;
 use candor_ledger::verify::{Fault, Finding};
-use candor_report::summary::caveats;
+use candor_report::caveats;
 use serde::Deserialize;
 
 use super::kind::{CHECKPOINT, GAP, HIDDEN};

@@ -14,7 +14,8 @@ use candor_ledger::verify::algorithms::head_retired;
 use candor_ledger::verify::clock::{ClockCheck, check_dates};
 use candor_ledger::verify::known_trees::{read_head, rewritten};
 use candor_ledger::verify::{CheckpointVerdict, Fault, Finding, verify_checkpoint};
-use candor_report::summary::{Age, caveats};
+use candor_report::caveats;
+use candor_report::summary::Age;
 
 use super::kind::{DER_SEQUENCE, daily_anchors};
 use super::verdict::Verdict;

@@ -185,6 +185,12 @@ pub(crate) fn lookup(name: &str) -> Option<&'static Match> {
     NAMES.get(&fold_name(name))
 }
 
+/// Returns the field of which a name is an unambiguous alias, or else the name.
+pub fn field_of(name: &str) -> &str {
+    let found = lookup(name).filter(|found| !found.is_loose);
+    found.map_or(name, |found| found.field)
+}
+
 /// Returns the type of a field of this kind. A kind without a schema has the fields of a decision.
 pub(crate) fn type_of(kind: &str, field: &str) -> Option<&'static FieldType> {
     let decision = KINDS.get("decision")?;

@@ -6,8 +6,9 @@
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::{Map, Value};
 
+pub use crate::fields::field_of;
 use crate::shape::{self, Shape, Text};
-use crate::{fields, json, names, persons};
+use crate::{json, names, persons};
 
 /// Parses a record's fields like [`json::parse`], except that a number in a text field keeps its
 /// spelling: the version `3.10` is not `3.1`.
@@ -103,12 +104,6 @@ pub fn rejected_field(problem: &str) -> Option<&'static str> {
 /// Whether a field or path is a version, in which `3.0` differs from `3`.
 pub(crate) fn is_version(path: &str) -> bool {
     path.ends_with("version")
-}
-
-/// Returns the field of which a name is an unambiguous alias, or else the name.
-pub fn field_of(name: &str) -> &str {
-    let found = fields::lookup(name).filter(|found| !found.is_loose);
-    found.map_or(name, |found| found.field)
 }
 
 fn join_persons(lists: [Option<Vec<String>>; 2]) -> Value {

@@ -264,7 +264,7 @@ fn a_file_that_leaves_a_field_open_lists_the_options_that_settle_it() {
         mapping.id_prefix = Some("a-".to_owned());
         let (mapper, _) = scan(text, &mapping).unwrap();
         let all = mapper.ambiguities().into_iter();
-        all.flat_map(|it| it.options)
+        all.flat_map(|ambiguity| ambiguity.options)
             .collect::<Vec<_>>()
             .join(" | ")
     };

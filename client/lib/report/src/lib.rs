@@ -12,6 +12,8 @@
 
 mod bundle;
 mod cases;
+#[doc(hidden)]
+pub mod caveats;
 mod completeness;
 mod coverage;
 mod entries;

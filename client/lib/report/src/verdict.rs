@@ -21,10 +21,10 @@ use candor_records::view::Revision;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::cases::{Case, Selection};
+use crate::caveats::{self, OLDER_RULES};
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 use crate::scope::Expected;
-use crate::summary::caveats::{self, OLDER_RULES};
 use crate::{Failure, completeness, coverage, page, unreadable};
 
 /// As in index evidence.

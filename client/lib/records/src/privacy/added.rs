@@ -11,7 +11,7 @@ use super::{PrivacyPolicy, Storage, is_number};
 use crate::fields::{self, FieldType, snake_case};
 use crate::lifecycle::DOCUMENT_EVENT;
 use crate::schemas::SCHEMAS;
-use crate::{json, retraction, typed};
+use crate::{json, retraction};
 
 const SHIPPED_SCORE_WARNING: &str = "a `score` from 0 to 1 is permanent, and is also stored as \
     `confidence` unless the line has its own: list `score` in `permanent_fields` of the client \
@@ -98,7 +98,7 @@ impl PrivacyPolicy {
 
 /// Whether a name, in any spelling, is that of a field which this kind gained in 0.2.0.
 pub fn is_added_field(kind: &str, name: &str) -> bool {
-    fields::is_added(kind, typed::field_of(name))
+    fields::is_added(kind, fields::field_of(name))
 }
 
 /// Whether [`PrivacyPolicy::with_erasable`] has an effect on a field of this name.

@@ -12,10 +12,10 @@ use candor_ledger::verify::{Report, Verdict, quoted};
 use candor_records::timeline::seconds;
 
 use super::age::Age;
-use super::caveats::OWN_REPLAY;
 use super::layout::{cut, join_first};
 use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
+use crate::caveats::OWN_REPLAY;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 
 /// The characters that an answer spends on a record's fields.

@@ -5,7 +5,7 @@
 
 use candor_ledger::verify::{NOT_AUDITED, ROTATED};
 
-use super::caveats;
+use crate::caveats;
 
 /// How much a limit can change the meaning of an answer. The weightiest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

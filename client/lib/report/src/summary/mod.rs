@@ -5,8 +5,6 @@
 //! and the browser verifier print every kind of file through this module.
 
 mod age;
-#[doc(hidden)]
-pub mod caveats;
 mod files;
 mod layout;
 mod limits;

@@ -149,6 +149,16 @@ pub(super) fn erasable_note(field: &str, column: &str) -> String {
     )
 }
 
+/// Returns the note about a column that is permanent, and that one release kept erasable.
+pub(super) fn permanent_note(field: &str, column: &str) -> String {
+    format!(
+        "column `{}` is stored permanently as `{field}`; `{}` confirms that, and `--without {field}` \
+         keeps it erasable",
+        escaped(column),
+        map_option(field, column)
+    )
+}
+
 pub(super) fn known_kind(value: &Value) -> Option<String> {
     let kind = value.as_str()?.trim().to_lowercase();
     fields::is_known_kind(&kind).then_some(kind)

@@ -5,7 +5,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use serde_json::{Map, Value};
 
-use super::former::permanent_note;
+use super::ambiguous::permanent_note;
 use super::{Assignment, Mapper};
 use crate::fields::{self, FieldType, snake_case};
 use crate::mapping::Columns;

@@ -5,7 +5,7 @@
 
 use candor_ledger::escape::escaped;
 
-use super::ambiguous::{COMMON_WORDS, erasable_note, map_option};
+use super::ambiguous::{COMMON_WORDS, erasable_note, permanent_note};
 use super::build::replace_value;
 use super::{Assignment, Mapper};
 use crate::fields::{self, fold_name};
@@ -127,16 +127,6 @@ impl Mapper {
             field,
         });
     }
-}
-
-/// Returns the note about a column that is permanent, and that one release kept erasable.
-pub(super) fn permanent_note(field: &str, column: &str) -> String {
-    format!(
-        "column `{}` is stored permanently as `{field}`; `{}` confirms that, and `--without {field}` \
-         keeps it erasable",
-        escaped(column),
-        map_option(field, column)
-    )
 }
 
 fn is_filled_from_column(record: &MappedRecord, field: &str) -> bool {
