@@ -10,7 +10,9 @@ use candor_ledger::escape::escaped;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{Cluster, POLL_INTERVAL, PROBE_TIMEOUT, member_from_identity};
+use super::{
+    Cluster, POLL_INTERVAL, PROBE_TIMEOUT, fetch_identity, member_from_identity, start_deadline,
+};
 use crate::common::output::{Count, Output};
 
 const REPORT_EVERY: Duration = Duration::from_secs(2);
@@ -40,7 +42,7 @@ pub(super) async fn add(
 ) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
     let joining = cluster.operator(address)?;
-    let identity = joining.identity().await?;
+    let identity = fetch_identity(&joining, address, start_deadline(cluster)).await?;
     if !identity.has_log_keys {
         bail!("the new node has no log keys: run `candor keys install`, then restart it");
     }

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use candor_client::Operator;
 use candor_client::operator::messages::GetIdentityResponse;
-use candor_client::{Error, Operator};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::{ClusterId, Former};
 use candor_ledger::note::Note;
@@ -12,7 +12,7 @@ use candor_ledger::signature::{KeySet, SUITE_1};
 use candor_local::{bootstrap_replacing, member_from_identity};
 use tokio::time::Instant;
 
-use super::{Cluster, POLL_INTERVAL};
+use super::{Cluster, POLL_INTERVAL, fetch_identity};
 use crate::common::secrets::fill_random;
 use crate::common::session::read_text;
 
@@ -64,22 +64,6 @@ pub(super) fn read_former(note: &Path, cause: String) -> anyhow::Result<Former> 
         root: checkpoint.root.0,
         cause,
     })
-}
-
-/// Fetches a node's identity, retrying while the node is still starting.
-async fn fetch_identity(
-    operator: &Operator,
-    address: &str,
-    deadline: Instant,
-) -> anyhow::Result<GetIdentityResponse> {
-    loop {
-        match operator.identity().await {
-            Err(Error::Unavailable { .. }) if Instant::now() + POLL_INTERVAL < deadline => {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            response => return response.with_context(|| format!("node at `{address}`")),
-        }
-    }
 }
 
 /// Waits until a majority has recomputed and cosigned the first checkpoint.

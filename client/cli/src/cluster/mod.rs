@@ -8,8 +8,10 @@ use anyhow::Context as _;
 use candor_admin::Cluster;
 use candor_admin::cluster::{POLL_INTERVAL, PROBE_TIMEOUT};
 use candor_client::operator::messages::{GetIdentityResponse, Node};
+use candor_client::{Error, Operator};
 use clap::{Args, Subcommand};
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::common::duration;
 use crate::common::output::{Output, write_data, write_file};
@@ -23,6 +25,8 @@ mod recovery;
 mod revoke_token;
 mod status;
 mod third_parties;
+
+const START_WAIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
 pub(crate) struct Arguments {
@@ -234,7 +238,8 @@ async fn remove_node(cluster: &Cluster, id: u64, output: Output) -> anyhow::Resu
 
 async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Result<ExitCode> {
     let leader = cluster.leader().await?;
-    let node = member_from_identity(&cluster.operator(to)?.identity().await?)?;
+    let identity = fetch_identity(&cluster.operator(to)?, to, start_deadline(cluster)).await?;
+    let node = member_from_identity(&identity)?;
     leader.move_node(node.clone()).await?;
 
     let Node {
@@ -251,6 +256,28 @@ async fn move_node(cluster: &Cluster, to: &str, output: Output) -> anyhow::Resul
     output.print(fields, || {
         format!("node {node_id} is at {peer_address} (peers) and {client_address} (clients)")
     })
+}
+
+/// Fetches a node's identity, retrying while the node is still starting.
+async fn fetch_identity(
+    operator: &Operator,
+    address: &str,
+    deadline: Instant,
+) -> anyhow::Result<GetIdentityResponse> {
+    loop {
+        match operator.identity().await {
+            Err(Error::Unavailable { .. }) if Instant::now() + POLL_INTERVAL < deadline => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            response => return response.with_context(|| format!("node at `{address}`")),
+        }
+    }
+}
+
+/// Returns until when to wait for a node that was just started. A long `--timeout` is meant for
+/// catching up, and must not delay the error about a mistyped address.
+fn start_deadline(cluster: &Cluster) -> Instant {
+    Instant::now() + cluster.timeout.min(START_WAIT_MAX)
 }
 
 fn write_policy(policy: &str, path: Option<&Path>) -> anyhow::Result<ExitCode> {
