@@ -36,18 +36,18 @@ const RELEASED_LAYOUT: u32 = 2;
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const RELEASED_SOURCES: [(&str, &str); 12] = [
-    ("../../ledger/verify/src/format/escape.rs", "819dbbb72309"),
+    ("../../ledger/verify/src/format/escape.rs", "80bac3b2d1bb"),
     ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/lifecycle.rs", "b651bf017dd0"),
-    ("records/src/mandate", "f4e856860d46"),
-    ("records/src/review.rs", "6124c3bb5c6f"),
-    ("records/src/timeline", "acd2fa4f41cc"),
-    ("records/src/view.rs", "5da99b70fdf6"),
-    ("report/src/cases.rs", "8ffdd6163564"),
-    ("report/src/judge.rs", "307b5e3deddc"),
-    ("report/src/page", "3058282e2118"),
+    ("records/src/lifecycle.rs", "4c45d834bff2"),
+    ("records/src/mandate", "928cc6620830"),
+    ("records/src/review.rs", "d8e8bcbbe00c"),
+    ("records/src/timeline", "565b18276c9e"),
+    ("records/src/view.rs", "570cb34158c2"),
+    ("report/src/cases.rs", "85b153177fd2"),
+    ("report/src/judge.rs", "276f682291c0"),
+    ("report/src/page", "90dcb3a2b9d3"),
 ];
 
 fn path(relative: &str) -> PathBuf {
