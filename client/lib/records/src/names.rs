@@ -1,10 +1,33 @@
 //! One spelling for each name. Writing, searching, erasing and proving all go through this module,
-//! from what a person types to the name in the ledger.
+//! from what a person types to the name in the ledger. Readers compare the stored names, and show
+//! them through [`display`].
 
+use std::borrow::Cow;
+
+use candor_ledger::canonical::Object;
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::{Model, Subject};
+use candor_ledger::escape::escaped;
+use candor_ledger::fingerprint::name_problem;
 use icu_normalizer::ComposingNormalizerBorrowed;
+use serde_json::{Map, Value};
 
-use crate::privacy::encode_name;
+use crate::fields::{self, FieldType};
+use crate::json;
+
+/// Fields that name who or what is accountable. They are permanent even as e-mail addresses.
+pub(crate) const ACCOUNTABLE: [&str; 10] = [
+    "actor",
+    "approved_by",
+    "approver",
+    "gateway_caller",
+    "model",
+    "model_version",
+    "reader",
+    "reviewer",
+    "second_reviewer",
+    "tool",
+];
 
 /// The tags in front of a digest's hex digits, longest first.
 const TAGS: [&str; 4] = [
@@ -38,6 +61,99 @@ pub fn name(typed: &str) -> String {
     encode_name(&normalise(typed))
 }
 
+/// Encodes a name for the ledger, which allows only printable ASCII without spaces. Any other name
+/// is percent-encoded: `my model` becomes `my%20model`.
+pub fn encode_name(name: &str) -> String {
+    if name.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return name.to_owned();
+    }
+
+    let encode = |byte: u8| match byte {
+        b'%' => "%25".to_owned(),
+        _ if byte.is_ascii_graphic() => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    name.bytes().map(encode).collect()
+}
+
+/// Checks that the ledger can store a name or a reason, and that it reads back as typed.
+///
+/// # Errors
+/// The message continues a sentence that begins with the name.
+#[doc(hidden)]
+pub fn check(typed: &str) -> Result<(), String> {
+    if !is_printable(&normalise(typed)) {
+        return Err("contains a line break or an invisible character".to_owned());
+    }
+
+    let stored = name(typed);
+    match name_problem(&stored) {
+        None => Ok(()),
+        Some(problem) if stored.len() > typed.len() => Err(format!(
+            "{problem}: a space, and each byte outside ASCII, counts as three"
+        )),
+        Some(problem) => Err(problem),
+    }
+}
+
+/// Returns a stored name as it was typed: `my%20model` becomes `my model`. [`name`] turns the result
+/// back into `stored`, so two names never look alike.
+#[doc(hidden)]
+pub fn display(stored: &str) -> Cow<'_, str> {
+    // The escapes in a URL are its own.
+    if !stored.contains('%') || stored.contains("://") {
+        return stored.into();
+    }
+
+    match percent_decode(stored) {
+        Some(typed) if is_printable(&typed) && name(&typed) == stored => typed.into(),
+        _ => stored.into(),
+    }
+}
+
+/// Returns a subject with a model's name and version as they were typed.
+#[doc(hidden)]
+pub fn display_subject(subject: &Subject) -> String {
+    let Subject::Model(model) = subject else {
+        return subject.to_string();
+    };
+
+    let typed = Model {
+        name: display(&model.name).into_owned(),
+        version: display(&model.version).into_owned(),
+    };
+    Subject::Model(typed).to_string()
+}
+
+/// Returns a record's permanent fields, with the names as they were typed.
+#[doc(hidden)]
+pub fn display_fields(kind: &str, stored: &Object) -> Map<String, Value> {
+    let mut fields = json::from_canonical(stored);
+    for (field, value) in &mut fields {
+        // Other systems issue ids and paths, and look them up with the escapes that they have.
+        let is_opaque = field.ends_with("_id") || field == "operation";
+        if is_opaque || !(is_encoded(kind, field) || field == "requested_tools") {
+            continue;
+        }
+
+        let names = match value {
+            Value::Array(items) => items.as_mut_slice(),
+            single => std::slice::from_mut(single),
+        };
+        for name in names {
+            if let Value::String(text) = name {
+                *text = display(text).into_owned();
+            }
+        }
+    }
+    fields
+}
+
+/// Whether a field's text is stored through [`encode_name`].
+pub(crate) fn is_encoded(kind: &str, field: &str) -> bool {
+    ACCOUNTABLE.contains(&field) || fields::type_of(kind, field) == Some(&FieldType::Name)
+}
+
 /// Returns the names to search for: [`name`], and the spelling as it was typed, which earlier
 /// releases stored.
 pub fn spellings(typed: &str) -> Vec<String> {
@@ -57,6 +173,23 @@ pub fn person_spellings(typed: &str, ever_folded: bool) -> Vec<String> {
     let folded = person(typed, ever_folded);
     let exact = person(typed, false);
     distinct([folded, exact, typed.to_owned()])
+}
+
+fn percent_decode(text: &str) -> Option<String> {
+    let mut parts = text.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+/// Whether a text has no character that could break a line or disguise its neighbours.
+fn is_printable(text: &str) -> bool {
+    let unusual = text.replace(|char: char| char.is_ascii_graphic(), "x");
+    escaped(&unusual).to_string() == unusual
 }
 
 /// Going through upper case makes `ß` equal to `SS`, and the two forms of sigma equal.
@@ -98,6 +231,37 @@ mod tests {
         }
         assert_eq!(person_spellings("Kim ", true), ["kim", "Kim", "Kim "]);
         assert_eq!(person_spellings("Kim", false), ["Kim"]);
+    }
+
+    #[test]
+    fn a_name_reads_back_as_typed_unless_that_would_disguise_it() {
+        for typed in [
+            "Tuned XGBoost",
+            "Zoë O'Hara",
+            "top 5% a/b",
+            "審査",
+            "5%",
+            "a%41",
+            "s3://a%20b",
+        ] {
+            assert_eq!(display(&name(typed)), typed);
+            assert_eq!(check(typed), Ok(()));
+        }
+        for stored in ["a%0Ab", "a%E2%80%AEb", "a%20", "a%FF", "a%c3%ab"] {
+            assert_eq!(display(stored), stored);
+        }
+        for typed in [" ", "a\nb", &"a ".repeat(60)] {
+            assert!(check(typed).is_err(), "{typed}");
+        }
+
+        for typed in ["model:Tuned XGBoost/May 2026", "model:org%2Ftop 5%25/1"] {
+            let subject = crate::parse_subject(typed);
+            assert_eq!(subject.as_ref().map(display_subject).as_deref(), Ok(typed));
+        }
+        assert_eq!(
+            crate::parse_subject("model:a b/1"),
+            crate::parse_subject("model:a%2520b/1")
+        );
     }
 
     #[test]

@@ -11,6 +11,8 @@ use candor_schemas::personal::CONTENT_DIGESTS;
 use serde_json::{Map, Value};
 
 use crate::fields::{self, FieldType, snake_case};
+pub use crate::names::encode_name;
+use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
 
 mod added;
@@ -51,20 +53,6 @@ const ALWAYS_ERASABLE: [&str; 16] = [
     "override_reason",
     "prompt",
     "response",
-];
-
-/// Fields that name who or what is accountable. They are permanent even as e-mail addresses.
-const ACCOUNTABLE: [&str; 10] = [
-    "actor",
-    "approved_by",
-    "approver",
-    "gateway_caller",
-    "model",
-    "model_version",
-    "reader",
-    "reviewer",
-    "second_reviewer",
-    "tool",
 ];
 
 /// How a field is stored.
@@ -168,8 +156,7 @@ impl PrivacyPolicy {
         }
 
         for (name, value) in mem::take(&mut fields.permanent) {
-            let is_name = ACCOUNTABLE.contains(&name.as_str())
-                || fields::type_of(kind, &name) == Some(&FieldType::Name);
+            let is_name = names::is_encoded(kind, &name);
             match (self.storage(kind, &name, &value), value) {
                 (Storage::Erasable, value) => insert_unique(&mut fields.erasable, &name, value),
                 (Storage::Permanent, Value::String(text)) if is_name => {
@@ -358,19 +345,4 @@ pub fn mentions(text: &str, person: &str) -> bool {
 
     // A very short ID, such as `17`, is part of many innocent words.
     !text.is_empty() && (text == person || (person.len() > 3 && text.contains(&person)))
-}
-
-/// Encodes a name for the ledger, which allows only printable ASCII without spaces. Any other name
-/// is percent-encoded: `my model` becomes `my%20model`.
-pub fn encode_name(name: &str) -> String {
-    if name.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return name.to_owned();
-    }
-
-    let encode = |byte: u8| match byte {
-        b'%' => "%25".to_owned(),
-        _ if byte.is_ascii_graphic() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    name.bytes().map(encode).collect()
 }

@@ -1,7 +1,9 @@
 //! Parses the subject of a record.
 
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Model, Subject};
 use candor_ledger::escape::escaped;
+
+use crate::names;
 
 /// Parses a record's subject: a bare decision id, `decision:<id>` or `model:<name>/<version>`.
 ///
@@ -17,7 +19,7 @@ pub fn parse_subject(text: &str) -> Result<Subject, String> {
             Subject::parse(&format!("decision:{}", id.replace('/', "%2F"))).ok()
         };
         return Subject::parse(text)
-            .or_else(|error| unescaped().ok_or(error))
+            .or_else(|error| unescaped().or_else(|| typed_model(text)).ok_or(error))
             .map_err(|error| error.to_string());
     }
 
@@ -29,4 +31,22 @@ pub fn parse_subject(text: &str) -> Result<Subject, String> {
 
     // Parse it again to reject characters that an id cannot contain.
     Subject::parse(&subject.to_string()).map_err(|error| error.to_string())
+}
+
+/// Parses a model's subject whose name or version has spaces or letters outside ASCII.
+fn typed_model(text: &str) -> Option<Subject> {
+    let (name, version) = text.strip_prefix("model:")?.split_once('/')?;
+    if version.contains('/') {
+        return None;
+    }
+
+    let stored = |part: &str| {
+        let typed = part.replace("%2F", "/").replace("%25", "%");
+        names::check(&typed).ok()?;
+        Some(names::name(&typed))
+    };
+    Some(Subject::Model(Model {
+        name: stored(name)?,
+        version: stored(version)?,
+    }))
 }
