@@ -147,6 +147,7 @@ pub use transport::penalty::EndpointPenalty;
 
 /// The policy that decides which fields of a record are permanent.
 pub use candor_records::privacy::PrivacyPolicy;
+pub use candor_records::schema;
 
 /// The stable error codes of a node. See [`Error::error_code`].
 pub use candor_proto::ErrorCode;

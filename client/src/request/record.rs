@@ -6,6 +6,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, Fields, PrivacyPolicy, Storage};
+use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, apply_aliases, json, schema_of, typed};
 use serde_json::Map;
 
@@ -194,6 +195,18 @@ impl NewRecord {
             JSON,
             Value::Object(json::to_canonical(&fields.erasable)).to_text(),
         )
+    }
+
+    /// Creates a record of a known kind, under its default schema, from typed fields. They are
+    /// treated like those of [`NewRecord::new`].
+    ///
+    /// # Errors
+    /// [`FieldError`] if the ledger cannot store it.
+    pub fn typed(subject: Subject, fields: RecordFields) -> Result<Self, FieldError> {
+        let kind = fields.kind().name();
+        // Intake reads numbers from text, so that every way in stores the same digits.
+        let text = serde_json::Value::Object(fields.into_json()).to_string();
+        Self::new(subject, kind, &schema_of(kind), &text)
     }
 
     /// Adds a content.

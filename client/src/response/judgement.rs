@@ -1,6 +1,6 @@
 //! Judges a decision's timeline against the approvals of its models.
 
-use candor_records::mandate::{Approvals, Judgement, judge};
+use candor_records::mandate::{Approvals, Judgement};
 
 use crate::response::story::Story;
 
@@ -11,19 +11,13 @@ impl Story {
     /// The model's events come from a node's search, which is not proved to be complete. The
     /// console and the auditor work on all entries, so only they can rule out a withheld event.
     pub fn judge(&self, approvers: &[String]) -> Judgement {
-        let entries: Vec<_> = self
-            .trail
-            .entries
-            .iter()
-            .map(|event| &event.entry)
-            .collect();
         let sealed = self
             .trail
             .checkpoint
             .as_ref()
             .map(|checkpoint| checkpoint.sealed());
         let as_of = sealed.unwrap_or_default();
-        judge(&entries, &self.approvals(), approvers, as_of)
+        self.case().verdict(&self.approvals(), approvers, as_of)
     }
 
     /// Returns the approvals of the models involved.

@@ -6,6 +6,7 @@ use std::fmt;
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_records::case::Case;
 use candor_records::timeline::Timeline;
 pub use candor_records::timeline::{Chapter, Step};
 use candor_records::view::Record;
@@ -37,6 +38,11 @@ impl Story {
             Some((text("model")?, text("model_version")))
         });
         models.collect()
+    }
+
+    /// Returns what the records amount to: the decision, its reviews, and how it ended.
+    pub fn case(&self) -> Case<'_> {
+        Case::new(self.trail.entries.iter().map(|event| &event.entry))
     }
 
     /// Returns the timeline as structured data, for custom rendering.

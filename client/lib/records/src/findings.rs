@@ -14,6 +14,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
 use crate::mandate::{Answer, Finding, Judgement};
+use crate::schema::{Field, RecordKind, Text, field};
 use crate::view::Record;
 
 /// The kind of the records.
@@ -225,20 +226,20 @@ impl Remedy {
 impl Step {
     /// Reads the step that an entry records. Any other entry, or an invalid step, gives `None`.
     pub fn of(entry: &Entry) -> Option<Self> {
-        let record = Record::of(entry).filter(|record| record.is(KIND))?;
-        let text = |name| record.text(name).map(str::to_owned);
+        let record = Record::of(entry).filter(|record| record.is_a(RecordKind::FindingStep))?;
+        let text = |field: Field<Text>| record.get(field).map(str::to_owned);
         Some(Self {
             seq: entry.seq,
             time: entry.time,
             actor: entry.actor.clone(),
-            finding: text("finding")?,
-            kind: Kind::named(record.text("finding_kind")?)?,
-            action: Action::named(record.text("step")?)?,
-            basis: text("basis").unwrap_or_default(),
-            owner: text("assignee"),
-            remedy: record.text("remedy").and_then(Remedy::named),
-            summary: text("summary"),
-            month: text("month"),
+            finding: text(field::FINDING)?,
+            kind: Kind::named(record.get(field::FINDING_KIND)?)?,
+            action: Action::named(record.get(field::FINDING_STEP)?)?,
+            basis: text(field::BASIS).unwrap_or_default(),
+            owner: text(field::ASSIGNEE),
+            remedy: record.get(field::REMEDY).and_then(Remedy::named),
+            summary: text(field::SUMMARY),
+            month: text(field::MONTH),
             has_note: record.body.content.contains_key(NOTE_ROLE),
         })
     }

@@ -7,12 +7,15 @@
 use candor_schemas as schemas;
 
 mod aliases;
+pub mod case;
+mod case_json;
 pub mod digests;
 mod fields;
 #[cfg(feature = "files")]
 pub mod file;
 pub mod findings;
 pub mod json;
+pub mod label;
 #[doc(hidden)]
 pub mod legacy;
 mod lifecycle;
@@ -27,8 +30,8 @@ pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
 pub mod retraction;
-#[doc(hidden)]
 pub mod review;
+pub mod schema;
 mod shape;
 mod subject;
 mod time;

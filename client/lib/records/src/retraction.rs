@@ -9,24 +9,25 @@ use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 
+use crate::schema::{RecordKind, field};
 use crate::view::Record;
 
 /// The kind of a retraction's record.
 pub const KIND: &str = candor_ledger::rules::privileged::RETRACTION_KIND;
 
 /// The field that lists the retracted entries.
-pub const ENTRIES_FIELD: &str = "retracted_entries";
+pub const ENTRIES_FIELD: &str = field::RETRACTED_ENTRIES.name();
 
 /// Kinds that have an effect beyond figures, or that account for what was done with a case.
-const BINDING_KINDS: [&str; 8] = [
-    "access",
-    "cluster_event",
-    "erasure",
-    "finding_step",
-    "hold",
-    "model",
-    "removal",
-    KIND,
+const BINDING_KINDS: [RecordKind; 8] = [
+    RecordKind::Access,
+    RecordKind::ClusterEvent,
+    RecordKind::Erasure,
+    RecordKind::FindingStep,
+    RecordKind::Hold,
+    RecordKind::ImportRetraction,
+    RecordKind::Model,
+    RecordKind::Removal,
 ];
 
 /// A record that retracts others.
@@ -38,12 +39,13 @@ impl<'e> Retraction<'e> {
     /// with its own rights, for a caller who may not have them.
     pub fn of(entry: &'e Entry) -> Option<Self> {
         let record = Record::of(entry)?;
-        (record.is(KIND) && record.field("capture").is_none()).then_some(Self(record))
+        (record.is_a(RecordKind::ImportRetraction) && !record.has(field::CAPTURE))
+            .then_some(Self(record))
     }
 
     /// Returns the earlier entries that it lists.
     pub fn listed(self) -> impl Iterator<Item = Seq> + 'e {
-        let items = self.0.field(ENTRIES_FIELD).and_then(Value::as_array);
+        let items = self.0.get(field::RETRACTED_ENTRIES);
         items
             .unwrap_or_default()
             .iter()
@@ -54,10 +56,21 @@ impl<'e> Retraction<'e> {
 
     /// Returns whether it retracts this entry.
     pub fn covers(self, entry: &Entry) -> bool {
+        self.can_cover(entry) && self.listed().any(|seq| seq == entry.seq)
+    }
+
+    /// Adds the entries that it retracts to `retracted`, unless an earlier retraction has.
+    pub(crate) fn apply(self, entries: &BTreeMap<Seq, &Entry>, retracted: &mut BTreeMap<Seq, Seq>) {
+        let listed = self.listed().filter_map(|seq| entries.get(&seq));
+        for entry in listed.filter(|entry| self.can_cover(entry)) {
+            retracted.entry(entry.seq).or_insert(self.0.entry.seq);
+        }
+    }
+
+    fn can_cover(self, entry: &Entry) -> bool {
         let retraction = self.0.entry;
         (&retraction.tenant, &retraction.subject) == (&entry.tenant, &entry.subject)
             && is_retractable(entry)
-            && self.listed().any(|seq| seq == entry.seq)
     }
 }
 
@@ -68,7 +81,7 @@ pub fn is_retraction(entry: &Entry) -> bool {
 
 /// Returns whether an import has added a record. A gateway marks those that it ingests.
 pub fn is_imported(record: Record<'_>) -> bool {
-    record.text("source_id").is_some() && record.field("capture").is_none()
+    record.get(field::SOURCE_ID).is_some() && !record.has(field::CAPTURE)
 }
 
 /// Returns whether an entry is an imported record about a decision. Nothing else can be retracted:
@@ -78,7 +91,7 @@ pub fn is_retractable(entry: &Entry) -> bool {
         let kind = record.body.kind.as_str();
         matches!(entry.subject, Subject::Decision(_))
             && is_imported(record)
-            && !BINDING_KINDS.contains(&kind)
+            && !BINDING_KINDS.iter().any(|binding| record.is_a(*binding))
             && !kind.starts_with("candor.")
     })
 }
@@ -92,10 +105,7 @@ pub fn retracted(entries: &[&Entry]) -> BTreeMap<Seq, Seq> {
 
     let by_seq: BTreeMap<_, _> = entries.iter().map(|entry| (entry.seq, *entry)).collect();
     for retraction in by_seq.values().filter_map(|entry| Retraction::of(entry)) {
-        let listed = retraction.listed().filter_map(|seq| by_seq.get(&seq));
-        for entry in listed.filter(|entry| retraction.covers(entry)) {
-            retracted.entry(entry.seq).or_insert(retraction.0.entry.seq);
-        }
+        retraction.apply(&by_seq, &mut retracted);
     }
     retracted
 }

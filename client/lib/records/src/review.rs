@@ -1,43 +1,175 @@
-//! The actions of a human reviewer, as the field `action` of a `review` states them.
+//! Human reviews: those with a record of their own, and those that a decision states.
 
-use crate::view::Record;
+use crate::label::Label;
+pub use crate::schema::ReviewAction;
+use crate::schema::{RecordKind, field};
+use crate::view::{Record, is_not_after};
 
-/// A reviewer's action on a decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReviewAction {
-    /// Agreed with the model's result.
-    Confirm,
-    /// Acted on the result.
-    Use,
-    /// Set the result aside.
-    NotUse,
-    /// Replaced the result.
-    Override,
-    /// Undid the decision.
-    Reverse,
-    /// Stopped the process.
-    Stop,
+/// A human review. Its texts are as recorded, so escape them for display.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Review<'e> {
+    /// The review's record, or the decision that states it.
+    pub record: Record<'e>,
+    /// The decision that was reviewed.
+    pub decision: Option<Record<'e>>,
+    /// The action, if it is known.
+    pub action: Option<ReviewAction>,
+    /// The reviewer's name, in its stored spelling.
+    pub reviewer: Option<&'e str>,
+    /// The model's result.
+    pub before: Option<Label<'e>>,
+    /// The reviewer's own result.
+    pub after: Option<Label<'e>>,
+}
+
+impl<'e> Review<'e> {
+    /// Returns the review that a decision or model call states of itself. A `reviewer` alone states
+    /// none, because that person may only have been assigned.
+    pub fn stated_in(record: Record<'e>) -> Option<Self> {
+        let is_override = record.get(field::OVERRIDE);
+        let after = record.get(field::HUMAN_DECISION);
+        let is_reviewed = record.get(field::REVIEWED) == Some(true)
+            || is_override == Some(true)
+            || after.is_some();
+        if !is_reviewed || !record.is_model_use() {
+            return None;
+        }
+
+        let before = record.get(field::PREDICTION);
+        let agrees = before
+            .as_ref()
+            .zip(after.as_ref())
+            .map(|(model, human)| model == human);
+        let action = match (is_override, agrees) {
+            (Some(true), _) | (None, Some(false)) => Some(ReviewAction::Override),
+            (_, Some(true)) => Some(ReviewAction::Confirm),
+            _ => None,
+        };
+
+        Some(Self {
+            record,
+            decision: record.is_a(RecordKind::Decision).then_some(record),
+            action,
+            reviewer: record.get(field::REVIEWER),
+            before,
+            after,
+        })
+    }
+
+    fn recorded(record: Record<'e>, decision: Option<Record<'e>>) -> Self {
+        Self {
+            record,
+            decision,
+            action: record.get(field::REVIEW_ACTION),
+            reviewer: record.get(field::REVIEWER),
+            before: decision.and_then(|decision| decision.get(field::PREDICTION)),
+            after: record.get(field::PREDICTION),
+        }
+    }
+
+    /// Returns whether the reviewer departed from the model's result.
+    pub fn is_override(&self) -> bool {
+        self.action.is_some_and(ReviewAction::is_override)
+    }
+
+    /// Returns whether only the decision's writer states this review. It then meets no mandate.
+    pub fn is_stated(&self) -> bool {
+        !self.record.is_a(RecordKind::Review)
+    }
+
+    /// Says what became of the decision, such as "overridden to approved".
+    pub fn phrase(&self) -> String {
+        let participle = self.action.map_or("reviewed", ReviewAction::participle);
+        let phrase = match (self.action, &self.after) {
+            (Some(ReviewAction::Override), Some(after)) => format!("{participle} to {after}"),
+            (_, Some(after)) if self.after != self.before => {
+                format!("{participle} with the result {after}")
+            }
+            _ => participle.to_owned(),
+        };
+
+        if self.is_stated() {
+            return format!("{phrase} (as the decision states)");
+        }
+        phrase
+    }
+
+    /// Returns the result that the reviewer put in place. One who stops or undoes a decision and
+    /// repeats its prediction only names what was set aside.
+    pub(crate) fn result(&self) -> Option<Label<'e>> {
+        let sets_aside = self.is_override() && self.action != Some(ReviewAction::Override);
+        if sets_aside && self.after == self.before {
+            return None;
+        }
+        self.after.clone()
+    }
+
+    pub(crate) fn is_about(&self, decision: Option<Record<'_>>) -> bool {
+        let seq = |record: Record<'_>| record.entry.seq;
+        self.decision.map(seq) == decision.map(seq)
+    }
+
+    /// Returns whether this is the record of a review that its decision has already stated.
+    fn repeats(&self, stated: &Self) -> bool {
+        let is_same_action = stated.action.is_none() || stated.is_override() == self.is_override();
+        let is_same_result = match (&stated.after, &self.after) {
+            (Some(stated), Some(recorded)) => stated == recorded,
+            // Stopping or undoing a stated result is a further step.
+            (Some(_), None) => !self.is_override() || self.action == stated.action,
+            (None, _) => true,
+        };
+        stated.is_stated() && self.is_about(stated.decision) && is_same_action && is_same_result
+    }
+}
+
+/// Returns whether the application requested a review. A flag that cannot be read does not waive it.
+pub(crate) fn is_requested(record: Record<'_>) -> bool {
+    let flag = record.get(field::REVIEW_REQUIRED.raw());
+    flag.is_some_and(|flag| Label::from_value(flag) != Label::new("false"))
+}
+
+/// Returns the reviews among a case's records, which are in the ledger's order.
+pub(crate) fn collect<'e>(records: impl Iterator<Item = Record<'e>>) -> Vec<Review<'e>> {
+    let mut reviews: Vec<Review<'e>> = Vec::new();
+    let mut decision = None;
+    for record in records {
+        if record.is_a(RecordKind::Review) {
+            push_recorded(&mut reviews, Review::recorded(record, decision));
+            continue;
+        }
+
+        // A review can reach the ledger before the first decision, as when its file is imported first.
+        let mut early = Vec::new();
+        if record.is_a(RecordKind::Decision) {
+            if decision.is_none() {
+                early.extend(reviews.extract_if(.., |review| {
+                    !review.is_stated() && is_not_after(record.occurred(), review.record.occurred())
+                }));
+            }
+            decision = Some(record);
+        }
+
+        reviews.extend(Review::stated_in(record));
+        for review in early {
+            push_recorded(&mut reviews, Review::recorded(review.record, decision));
+        }
+    }
+    reviews
+}
+
+/// Adds a review, in the place of the decision's statement of it, so that it counts once.
+fn push_recorded<'e>(reviews: &mut Vec<Review<'e>>, mut review: Review<'e>) {
+    if let Some(stated) = reviews.pop_if(|last| review.repeats(last)) {
+        review.after = review.after.or(stated.after);
+    }
+    reviews.push(review);
 }
 
 impl ReviewAction {
-    /// All actions, in the order of the schema.
-    pub const ALL: [Self; 6] = [
-        Self::Confirm,
-        Self::Use,
-        Self::NotUse,
-        Self::Override,
-        Self::Reverse,
-        Self::Stop,
-    ];
-
-    /// Parses the stored name.
-    pub fn parse(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|action| action.name() == name)
-    }
-
     /// Returns the action that a review states.
     pub fn from_record(review: Record<'_>) -> Option<Self> {
-        Self::parse(review.text("action")?)
+        review.get(field::REVIEW_ACTION)
     }
 
     /// Returns whether the reviewer departed from the model's result.
@@ -45,18 +177,6 @@ impl ReviewAction {
         match self {
             Self::Confirm | Self::Use => false,
             Self::NotUse | Self::Override | Self::Reverse | Self::Stop => true,
-        }
-    }
-
-    /// Returns the stored name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Confirm => "confirm",
-            Self::Use => "use",
-            Self::NotUse => "not_use",
-            Self::Override => "override",
-            Self::Reverse => "reverse",
-            Self::Stop => "stop",
         }
     }
 
@@ -94,18 +214,5 @@ impl ReviewAction {
             Self::Reverse => "reversed the decision",
             Self::Stop => "stopped the process",
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::fields::{FieldType, type_of};
-
-    #[test]
-    fn the_actions_are_those_of_the_schema() {
-        let names = ReviewAction::ALL.map(|action| action.name().to_owned());
-        let choice = FieldType::Choice(names.to_vec());
-        assert_eq!(type_of("review", "action"), Some(&choice));
     }
 }

@@ -3,9 +3,13 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use candor_ledger::canonical::{Object, Value};
+use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd};
 use candor_ledger::time::Micros;
+
+use crate::names;
+pub use crate::schema::value_at;
+use crate::schema::{Field, FieldType, RecordKind, field};
 
 /// A record is late if the ledger received it more than this long after its event.
 pub(crate) const LATE_HOURS: u32 = 24;
@@ -20,9 +24,22 @@ pub const SHIPPING_ALLOWANCE: Duration = Duration::from_mins(5);
 pub enum Revision {
     /// That of release 0.1.0, under which a stated time can meet a deadline.
     V1,
-    /// The current one, under which a stated time never gives a "yes".
-    #[default]
+    /// That of release 0.2.0, under which a stated time never gives a "yes".
     V2,
+    /// The current one. Labels compare by value, names read as typed, and a review that only a
+    /// decision states is shown as such.
+    #[default]
+    V3,
+}
+
+impl Revision {
+    /// Returns a stored name as this revision shows it.
+    pub(crate) fn display(self, name: &str) -> Cow<'_, str> {
+        if self < Self::V3 {
+            return name.into();
+        }
+        names::display(name)
+    }
 }
 
 /// A record together with its entry.
@@ -44,7 +61,40 @@ impl<'e> Record<'e> {
         }
     }
 
+    /// Returns the kind, unless it is a custom one.
+    pub fn kind(self) -> Option<RecordKind> {
+        RecordKind::parse(&self.body.kind)
+    }
+
     /// Returns whether the record has this kind.
+    pub fn is_a(self, kind: RecordKind) -> bool {
+        self.body.kind == kind
+    }
+
+    /// Returns whether the record is a decision or a model call.
+    pub fn is_model_use(self) -> bool {
+        self.is_a(RecordKind::Decision) || self.is_a(RecordKind::Inference)
+    }
+
+    /// Returns a permanent field, unless it is absent or does not fit its type.
+    pub fn get<T: FieldType>(self, field: Field<T>) -> Option<T::Output<'e>> {
+        field.read(&self.body.record)
+    }
+
+    /// Returns whether a permanent field has a value, of whichever type.
+    pub fn has<T: FieldType>(self, field: Field<T>) -> bool {
+        self.get(field.raw()).is_some()
+    }
+
+    /// Returns the persons concerned: pseudonyms, or any value in an early ledger.
+    pub fn persons(self) -> impl Iterator<Item = &'e Value> {
+        [field::PERSON.raw(), field::CANDOR_PERSONS.raw()]
+            .into_iter()
+            .filter_map(move |field| self.get(field))
+            .flat_map(|value| value.as_array().unwrap_or(std::slice::from_ref(value)))
+    }
+
+    /// Returns whether the record's kind, which may be a custom one, has this name.
     pub fn is(self, kind: &str) -> bool {
         self.body.kind == kind
     }
@@ -62,9 +112,7 @@ impl<'e> Record<'e> {
     /// Returns when the event occurred. That is the time of recording if the record states no time
     /// or a later one, because nothing is recorded before it happens.
     pub fn occurred(self) -> Micros {
-        let stated = self
-            .text("occurred")
-            .and_then(|time| Micros::parse_typed(time).ok());
+        let stated = self.get(field::OCCURRED);
         stated.map_or(self.entry.time, |time| time.min(self.entry.time))
     }
 
@@ -79,26 +127,16 @@ impl<'e> Record<'e> {
     }
 }
 
-/// Looks up a dotted path such as `tokens.output` or `guardrails.0.verdict`. Null counts as absent.
-pub fn value_at<'o>(fields: &'o Object, path: &str) -> Option<&'o Value> {
-    let nested = || {
-        let mut parts = path.split('.');
-        let first = fields.get(parts.next()?)?;
-        parts.try_fold(first, |value, part| match value {
-            Value::Object(members) => members.get(part),
-            Value::Array(items) => items.get(part.parse::<usize>().ok()?),
-            _ => None,
-        })
-    };
-    let value = fields.get(path).or_else(nested);
-    value.filter(|value| **value != Value::Null)
-}
-
 /// Returns a string as it is, and any other value as JSON.
 pub fn value_text(value: &Value) -> Cow<'_, str> {
     value
         .as_str()
         .map_or_else(|| value.to_text().into(), Cow::Borrowed)
+}
+
+/// Many systems report whole seconds, so such a `time` stands for all of its second.
+pub(crate) fn is_not_after(event: Micros, time: Micros) -> bool {
+    event <= time || (time.0.is_multiple_of(1_000_000) && time.as_seconds() == event.as_seconds())
 }
 
 /// Formats a time to the second.

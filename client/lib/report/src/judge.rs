@@ -1,7 +1,7 @@
 //! Judges the cases of a report.
 
 use candor_ledger::entry::Subject;
-use candor_records::mandate::{Question, Rating, judge_under, retracted_violations};
+use candor_records::mandate::{Question, Rating, judge_under, retracted_violations_under};
 use candor_records::view::Revision;
 
 use crate::cases::{Case, ModelName, Selection};
@@ -46,7 +46,7 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         case.judgement = (is_judged && !case.is_retracted).then_some(judgement);
         if !case.retracted.is_empty() && !has_withheld_approval {
             case.retracted_violations =
-                retracted_violations(entries, &approvals, &approvers, as_of);
+                retracted_violations_under(revision, entries, &approvals, &approvers, as_of);
         }
     }
 

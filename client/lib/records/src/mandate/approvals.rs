@@ -12,12 +12,11 @@ use super::judgement::Answer;
 use super::reading::Reading;
 use super::{Mandate, is_not_after, seconds};
 use crate::json;
+use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::{Record, Revision};
 
-const APPROVED: &str = "deployment_approved";
-
 /// The events that end an approval.
-const WITHDRAWALS: [&str; 2] = ["retired", "rollback"];
+const WITHDRAWALS: [ModelEvent; 2] = [ModelEvent::Retired, ModelEvent::Rollback];
 
 /// The lifecycle events of one tenant's models.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +37,8 @@ pub(super) struct Event {
     pub(super) recorded: Micros,
     /// The time at which it occurred, as stated.
     time: Micros,
-    name: String,
+    /// `None` for an event of a custom schema.
+    kind: Option<ModelEvent>,
     /// Each metric that states whether it passed.
     evaluations: Vec<(String, bool)>,
     /// The kind of the document that it adds.
@@ -93,7 +93,7 @@ impl Approvals {
     /// Returns the latest mandate that preceded a decision, with the entry of its approval.
     pub fn mandate_of(&self, record: Record<'_>) -> Option<(Seq, &Mandate)> {
         let approval = self
-            .latest(record, record.text("category"), Reading::Timely)
+            .latest(record, record.get(field::CATEGORY), Reading::Timely)
             .ok()?;
         Some((approval.seq, approval.terms()?))
     }
@@ -109,7 +109,7 @@ impl Approvals {
         let approvals = || {
             self.events(record)
                 .iter()
-                .filter(|event| event.name == APPROVED)
+                .filter(|event| event.kind == Some(ModelEvent::DeploymentApproved))
         };
         let applicable = || approvals().filter(|event| event.covers(category));
         if reading == Reading::Recorded {
@@ -136,7 +136,7 @@ impl Approvals {
         }
 
         let answer = self.answer_if_absent();
-        let model = describe_model(record);
+        let model = describe_model(record, self.revision);
         if let Some(later) = applicable().next() {
             let reason = format!("{model} was approved afterwards, {}", seconds(later.time));
             return Err(later.objection(answer, reason));
@@ -190,10 +190,12 @@ impl Approvals {
         let mut is_after_approval = false;
         for event in events {
             is_after_approval |= event.seq == approval.seq;
-            if is_after_approval && WITHDRAWALS.contains(&event.name.as_str()) {
-                let name = &event.name;
+            if is_after_approval
+                && let Some(kind) = event.kind
+                && WITHDRAWALS.contains(&kind)
+            {
                 let time = seconds(event.time);
-                let reason = format!("the approval was withdrawn by `{name}`, {time}");
+                let reason = format!("the approval was withdrawn by `{kind}`, {time}");
                 objections.push(event.objection(Answer::No, reason));
             }
 
@@ -264,16 +266,22 @@ impl Approvals {
                 .any(|event| event.can_count_for(record, reading))
         };
 
-        let is_model_known = record.text("model").map(is_known);
-        let (answer, reason) = match (is_model_known, record.text("model_version")) {
+        let is_model_known = record.get(field::MODEL).map(is_known);
+        let (answer, reason) = match (is_model_known, record.get(field::MODEL_VERSION)) {
             (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
             (Some(true), None) => (
                 Answer::NotEvidenced,
-                format!("the record names no version of {}", describe_model(record)),
+                format!(
+                    "the record names no version of {}",
+                    describe_model(record, self.revision)
+                ),
             ),
             _ => (
                 self.answer_if_absent(),
-                format!("no approval of {} is recorded", describe_model(record)),
+                format!(
+                    "no approval of {} is recorded",
+                    describe_model(record, self.revision)
+                ),
             ),
         };
         Objection {
@@ -295,8 +303,8 @@ impl Approvals {
     /// Returns the events of the model version that a record names.
     fn events(&self, record: Record<'_>) -> &[Event] {
         let events = || {
-            let versions = self.models.get(record.text("model")?)?;
-            versions.get(record.text("model_version")?)
+            let versions = self.models.get(record.get(field::MODEL)?)?;
+            versions.get(record.get(field::MODEL_VERSION)?)
         };
         events().map_or(&[], Vec::as_slice)
     }
@@ -304,29 +312,25 @@ impl Approvals {
 
 impl Event {
     fn from_entry(entry: &Entry, revision: Revision) -> Option<Self> {
-        let record = Record::of(entry).filter(|record| record.is("model"))?;
+        let record = Record::of(entry).filter(|record| record.is_a(RecordKind::Model))?;
         let evaluation = |item: &Value| {
             let item = item.as_object()?;
             let metric = item.get("metric")?.as_str()?;
             Some((metric.to_owned(), item.get("passed")?.as_bool()?))
         };
 
-        let evaluations = record
-            .field("evaluations")
-            .and_then(Value::as_array)
-            .unwrap_or_default()
-            .iter();
-        let mandate = record.field("mandate").and_then(Value::as_object);
+        let evaluations = record.get(field::EVALUATIONS).unwrap_or_default().iter();
+        let mandate = record.get(field::MANDATE).and_then(Value::as_object);
 
         Some(Self {
             seq: entry.seq,
             actor: entry.actor.clone(),
-            artifact: record.text("artifact").map(str::to_owned),
+            artifact: record.get(field::ARTIFACT).map(str::to_owned),
             mandate: mandate
                 .map(|terms| Mandate::parse_under(revision, &json::from_canonical(terms).into())),
             recorded: entry.time,
             time: record.occurred(),
-            name: record.text("event")?.to_owned(),
+            kind: ModelEvent::parse(record.get(field::MODEL_EVENT.text())?),
             evaluations: evaluations.filter_map(evaluation).collect(),
             document: Document::of(entry).map(|document| document.kind.to_owned()),
         })
@@ -372,10 +376,10 @@ impl Event {
 }
 
 /// Names a record's model and version.
-pub(super) fn describe_model(record: Record<'_>) -> String {
-    let name = record.text("model").unwrap_or_default();
-    match record.text("model_version") {
-        Some(version) => format!("`{name}` version `{version}`"),
+pub(super) fn describe_model(record: Record<'_>, revision: Revision) -> String {
+    let name = revision.display(record.get(field::MODEL).unwrap_or_default());
+    match record.get(field::MODEL_VERSION) {
+        Some(version) => format!("`{name}` version `{}`", revision.display(version)),
         None => format!("`{name}`"),
     }
 }

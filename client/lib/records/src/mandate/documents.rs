@@ -2,7 +2,7 @@
 
 use candor_ledger::entry::Entry;
 
-use crate::lifecycle::DOCUMENT_EVENT;
+use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::Record;
 
 /// The role of the content that is the document itself.
@@ -40,16 +40,18 @@ impl<'e> Document<'e> {
     /// any file could be presented for it later.
     pub fn of(entry: &'e Entry) -> Option<Self> {
         let record = Record::of(entry)?;
-        if !record.is("model") || record.text("event") != Some(DOCUMENT_EVENT) {
+        if !record.is_a(RecordKind::Model)
+            || record.get(field::MODEL_EVENT) != Some(ModelEvent::DocumentAdded)
+        {
             return None;
         }
 
         let document = Self {
             record,
-            kind: record.text("document_kind")?,
-            title: record.text("document_title"),
-            digest: record.text("document_digest"),
-            url: record.text("document_url"),
+            kind: record.get(field::DOCUMENT_KIND)?,
+            title: record.get(field::DOCUMENT_TITLE),
+            digest: record.get(field::DOCUMENT_DIGEST),
+            url: record.get(field::DOCUMENT_URL),
             is_stored: record.body.content.contains_key(DOCUMENT_ROLE),
         };
         (document.is_stored || document.digest.is_some()).then_some(document)

@@ -6,6 +6,7 @@ use candor_ledger::time::Micros;
 use super::judgement::Answer::{self, No, NotEvidenced};
 use super::reading::Reading;
 use super::{deadline, is_not_after, seconds, with_allowance};
+use crate::schema::{RecordKind, field};
 use crate::view::Record;
 
 /// A record that a mandate requires for a use.
@@ -69,7 +70,7 @@ impl DueRecord<'_> {
         let is_v1 = reading == Reading::V1;
         let limit = if is_v1 { due } else { with_allowance(due) };
         let is_believed = is_v1 || reading.believes(self.model_use);
-        let states_time = |record: Record<'_>| record.field("occurred").is_some();
+        let states_time = |record: Record<'_>| record.has(field::OCCURRED);
         let is_met = |record: Record<'_>| {
             let is_stated_in_time = record.occurred() <= due;
             (is_believed && is_stated_in_time)
@@ -104,10 +105,10 @@ impl DueRecord<'_> {
 /// A review cannot precede its decision, in the ledger or in time. An outcome cannot in time.
 pub(super) fn is_in_order(record: Record<'_>, model_use: Record<'_>, reading: Reading) -> bool {
     let follows = || is_not_after(model_use.occurred(), record.occurred());
-    match record.body.kind.as_str() {
+    match record.kind() {
         _ if reading == Reading::V1 => true,
-        "review" => record.entry.seq > model_use.entry.seq && follows(),
-        "outcome" => follows(),
+        Some(RecordKind::Review) => record.entry.seq > model_use.entry.seq && follows(),
+        Some(RecordKind::Outcome) => follows(),
         _ => true,
     }
 }

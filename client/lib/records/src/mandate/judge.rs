@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
@@ -15,7 +14,10 @@ use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
 use super::uses::{ModelUse, guardrails, mandates, uses};
 use super::{Bound, Mandate, seconds, tools};
+use crate::case::Case;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
+use crate::review::{self, Review};
+use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, value_text};
 use crate::{fields, retraction};
 
@@ -48,7 +50,15 @@ const FAILED: [&str; 11] = [
     "violation",
 ];
 
-const POLICY_OUTCOME: &str = "policy.outcome";
+const POLICY_OUTCOME: &str = field::POLICY_OUTCOME.name();
+
+impl Case<'_> {
+    /// Returns the verdict. The arguments are those of [`judge`].
+    pub fn verdict(&self, approvals: &Approvals, approvers: &[String], as_of: Micros) -> Judgement {
+        let entries: Vec<_> = self.entries().collect();
+        judge(&entries, approvals, approvers, as_of)
+    }
+}
 
 /// Judges every decision and model call of a case.
 ///
@@ -82,7 +92,8 @@ pub fn judge_under(
     let mut findings = judge_all(revision, &unretracted, approvals, approvers, as_of).findings;
     if !findings.is_empty() {
         // A review that was still due counts as missed, or retracting in time would avoid it.
-        let mut retracted = retracted_violations(case, approvals, approvers, Micros(u64::MAX));
+        let mut retracted =
+            retracted_violations_under(revision, case, approvals, approvers, Micros(u64::MAX));
         let retractions = retraction::retracted(case);
         for finding in &mut retracted {
             finding.reason.insert_str(0, "with the retracted records, ");
@@ -104,13 +115,25 @@ pub fn retracted_violations(
     approvers: &[String],
     as_of: Micros,
 ) -> Vec<Finding> {
+    retracted_violations_under(Revision::default(), case, approvals, approvers, as_of)
+}
+
+/// Like [`retracted_violations`], under the rules of a given revision.
+#[doc(hidden)]
+pub fn retracted_violations_under(
+    revision: Revision,
+    case: &[&Entry],
+    approvals: &Approvals,
+    approvers: &[String],
+    as_of: Micros,
+) -> Vec<Finding> {
     let unretracted = retraction::standing(case);
     if unretracted.len() == case.len() {
         return Vec::new();
     }
 
     let violations = |entries: &[&Entry]| {
-        let judgement = judge_all(Revision::default(), entries, approvals, approvers, as_of);
+        let judgement = judge_all(revision, entries, approvals, approvers, as_of);
         judgement
             .findings
             .into_iter()
@@ -139,6 +162,7 @@ fn judge_all(
             case,
             records: &records,
             as_of,
+            revision,
             reading,
             findings: Vec::new(),
             answered: BTreeSet::new(),
@@ -148,7 +172,7 @@ fn judge_all(
 
     let mut findings = match revision {
         Revision::V1 => findings_under(Reading::V1),
-        Revision::V2 => {
+        Revision::V2 | Revision::V3 => {
             let mut findings = findings_under(Reading::Stated);
             // Without a late record, that reading has believed nothing.
             if records.iter().any(|record| record.is_late()) {
@@ -210,6 +234,7 @@ struct Judge<'a> {
     case: &'a [&'a Entry],
     records: &'a [Record<'a>],
     as_of: Micros,
+    revision: Revision,
     reading: Reading,
     findings: Vec<Finding>,
     answered: BTreeSet<(Question, Seq)>,
@@ -245,7 +270,7 @@ impl<'a> Judge<'a> {
             self.check_stated_results(*record, &bounds);
         }
 
-        for finding in tools::objections(self.records, &uses) {
+        for finding in tools::objections(self.records, &uses, self.revision) {
             self.push(finding);
         }
         for model_use in &uses {
@@ -304,7 +329,7 @@ impl<'a> Judge<'a> {
 
     fn reviews_after(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
         let is_review = move |candidate: &Record<'a>| {
-            candidate.is("review") && candidate.entry.seq > record.entry.seq
+            candidate.is_a(RecordKind::Review) && candidate.entry.seq > record.entry.seq
         };
         self.records.iter().copied().filter(is_review)
     }
@@ -320,7 +345,8 @@ impl<'a> Judge<'a> {
                 None => bound.field.as_deref() == Some(POLICY_OUTCOME),
             };
             let word = result.to_lowercase().replace(['-', ' '], "_");
-            let is_allowed = |bound: &&Bound| is_about(bound) && bound.allows(&result);
+            let is_allowed =
+                |bound: &&Bound| is_about(bound) && bound.allows(&result, self.revision);
             if PASSED.contains(&word.as_str()) || bounds.iter().any(is_allowed) {
                 continue;
             }
@@ -361,7 +387,7 @@ impl<'a> Judge<'a> {
         }
 
         if let Some(artifact) = &approval.artifact {
-            let checksums = model_use.values("model_checksum");
+            let checksums = model_use.values(field::MODEL_CHECKSUM.name());
             if checksums
                 .iter()
                 .any(|checksum| !is_same_digest(checksum, artifact))
@@ -374,7 +400,7 @@ impl<'a> Judge<'a> {
             }
         }
 
-        let reason = format!("{} was approved", describe_model(record));
+        let reason = format!("{} was approved", describe_model(record, self.revision));
         self.answer_yes_by_default(Approved, model_use, cites, &reason);
     }
 
@@ -424,7 +450,7 @@ impl<'a> Judge<'a> {
     /// record states, or under any if it states none.
     fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
         let actor = &record.entry.actor;
-        let stated = record.text("authority");
+        let stated = record.get(field::AUTHORITY);
         let applicable = || {
             mandate
                 .authorities
@@ -449,13 +475,20 @@ impl<'a> Judge<'a> {
 
     /// Judges a decision that says of itself that it needs a review.
     fn check_own_review(&mut self, record: Record<'a>) {
-        let is_set = |name| record.field(name) == Some(&Value::Bool(true));
-        let is_valid = |review| is_in_order(review, record, self.reading);
-        if !is_set("review_required") || self.reviews_after(record).any(is_valid) {
+        let mut is_requested = review::is_requested(record);
+        let mut is_stated = Review::stated_in(record).is_some();
+        if self.revision < Revision::V3 {
+            is_requested = record.get(field::REVIEW_REQUIRED) == Some(true);
+            is_stated = record.get(field::REVIEWED) == Some(true);
+        }
+        if !is_requested {
             return;
         }
 
-        if !is_set("reviewed") {
+        let is_valid = |review| is_in_order(review, record, self.reading);
+        if self.reviews_after(record).any(is_valid) {
+            self.check_readable_review(WithinBounds, record);
+        } else if !is_stated {
             let reason = "the decision awaits human review";
             self.add(WithinBounds, NotEvidenced, record, &[], reason);
         } else if self.reading != Reading::V1 {
@@ -463,6 +496,18 @@ impl<'a> Judge<'a> {
             let mut finding = Finding::new(WithinBounds, Yes, record, &[], reason.to_owned());
             finding.set_as_stated();
             self.push(finding);
+        }
+    }
+
+    /// Withholds the "yes" for a required review if its action, such as `skipped` under a custom
+    /// schema, may mean that nobody looked.
+    fn check_readable_review(&mut self, question: Question, record: Record<'a>) {
+        let is_unreadable = |review: Record<'_>| {
+            review.has(field::REVIEW_ACTION) && review.get(field::REVIEW_ACTION).is_none()
+        };
+        if self.revision >= Revision::V3 && self.reviews_after(record).all(is_unreadable) {
+            let reason = "the review states an unknown action";
+            self.add(question, NotEvidenced, record, &[], reason);
         }
     }
 
@@ -588,20 +633,16 @@ impl<'a> Judge<'a> {
         for bound in &mandate.bounds {
             let field = bound.field.as_deref().unwrap_or_default();
             let name = describe_check(bound.guardrail.as_deref(), field);
-            let values = match &bound.guardrail {
-                Some(guardrail) => model_use.verdicts(guardrail),
-                None => model_use.values(field),
-            };
-            if values.is_empty() {
+            if model_use.bounded_values(bound).is_empty() {
                 let reason = format!("{name} is not recorded");
                 self.add(WithinBounds, NotEvidenced, record, cites, reason);
             }
 
-            let Some(value) = values.iter().find(|value| !bound.allows(value)) else {
+            let Some(value) = model_use.value_outside(bound, self.revision) else {
                 continue;
             };
 
-            let result = describe_result(&name, value);
+            let result = describe_result(&name, &value);
             if bound.review_within_hours.is_some() {
                 let due = DueRecord {
                     model_use: record,
@@ -650,8 +691,15 @@ impl<'a> Judge<'a> {
     }
 
     /// Adds a finding unless the record that is due arrived in time.
-    fn check_due(&mut self, question: Question, what: &str, due: &DueRecord<'_>, approval: Seq) {
+    fn check_due(&mut self, question: Question, what: &str, due: &DueRecord<'a>, approval: Seq) {
         let Some(shortfall) = due.shortfall(self.reading, self.as_of) else {
+            if due
+                .found
+                .iter()
+                .any(|record| record.is_a(RecordKind::Review))
+            {
+                self.check_readable_review(question, due.model_use);
+            }
             return;
         };
 

@@ -8,7 +8,9 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use crate::view::{Revision, SHIPPING_ALLOWANCE, seconds};
+use crate::label::Label;
+use crate::view::{Revision, SHIPPING_ALLOWANCE, is_not_after, seconds};
+use crate::{names, typed};
 
 mod approvals;
 mod documents;
@@ -18,6 +20,7 @@ mod judgement;
 mod phrases;
 mod reading;
 mod reference;
+mod requirements;
 #[cfg(test)]
 mod tests;
 mod tools;
@@ -27,9 +30,10 @@ mod words;
 pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
-pub use judge::{judge, judge_under, retracted_violations};
+pub use judge::{judge, judge_under, retracted_violations, retracted_violations_under};
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 pub use reference::{Histogram, Limit, Reference, Tail};
+pub use requirements::{Requirement, ReviewState};
 use tools::Tools;
 pub use tools::is_alias_of;
 pub use words::Term;
@@ -56,6 +60,9 @@ pub struct Mandate {
     /// of release 0.1.0 quote that error.
     #[serde(skip)]
     tools: Option<Tools>,
+    /// The revision under which it was parsed, and is put into words.
+    #[serde(skip)]
+    revision: Revision,
 }
 
 /// The data that is needed to reconstruct a decision.
@@ -116,7 +123,8 @@ impl Mandate {
     }
 
     /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members.
-    fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
+    #[doc(hidden)]
+    pub fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
         let mut tools = None;
         let mut documents = None;
@@ -129,6 +137,7 @@ impl Mandate {
 
         let mut mandate =
             Self::deserialize(&Value::Object(members)).map_err(|error| error.to_string())?;
+        mandate.revision = revision;
         mandate.tools = tools.as_ref().map(Tools::parse).transpose()?;
 
         let documents = documents.as_ref().map(Vec::deserialize).transpose();
@@ -178,11 +187,24 @@ impl Bound {
         }
     }
 
-    fn allows(&self, value: &str) -> bool {
-        let is_value = |allowed: &Value| {
-            let allowed = json_text(allowed);
-            allowed == value || number(value).is_some_and(|value| number(&allowed) == Some(value))
-        };
+    /// Returns whether a recorded value is this member of `one_of`.
+    fn matches(&self, member: &Value, value: &str, revision: Revision) -> bool {
+        let allowed = json_text(member);
+        if allowed == value {
+            return true;
+        }
+        if revision < Revision::V3 {
+            return number(value).is_some_and(|value| number(&allowed) == Some(value));
+        }
+
+        // The version "3.10" is not "3.1".
+        let is_version = member.is_string() && self.field.as_deref().is_some_and(typed::is_version);
+        let is_same_label = !is_version && Label::new(&allowed) == Label::new(value);
+        is_same_label || allowed == names::display(value)
+    }
+
+    fn allows(&self, value: &str, revision: Revision) -> bool {
+        let is_value = |member| self.matches(member, value, revision);
         let is_listed = self
             .one_of
             .as_ref()
@@ -213,11 +235,6 @@ fn deadline(from: Micros, hours: u32) -> Micros {
 /// Returns the last time of recording that meets a deadline.
 fn with_allowance(deadline: Micros) -> Micros {
     deadline.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000)
-}
-
-/// Many systems report whole seconds, so such a `time` stands for all of its second.
-fn is_not_after(event: Micros, time: Micros) -> bool {
-    event <= time || (time.0.is_multiple_of(1_000_000) && time.as_seconds() == event.as_seconds())
 }
 
 fn json_text(value: &Value) -> String {

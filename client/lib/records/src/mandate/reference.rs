@@ -1,12 +1,13 @@
 //! Summaries of a model's evaluation data, against which single results and drift are measured.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::phrases::{join_list, plain, range};
 use super::{Decimal, is_between, number};
+use crate::label::Label;
 use crate::personal::{is_personal_name, is_personal_text};
 use crate::privacy::is_label;
 
@@ -156,9 +157,16 @@ impl Histogram {
     /// Returns a value's bin. Values that the reference never had share one more bin, `None`.
     pub fn bin_of(&self, value: &str) -> Option<usize> {
         if self.edges.is_empty() {
-            return self.labels.iter().position(|label| label == value);
+            // An earlier release gave each spelling of a label its own bin.
+            let exact = self.labels.iter().position(|label| label == value);
+            let value = Label::new(value);
+            return exact.or_else(|| {
+                self.labels
+                    .iter()
+                    .position(|label| Label::new(label) == value)
+            });
         }
-        let value = number(value)?;
+        let value = number(value).or_else(|| number(&Label::new(value).key()))?;
         Some(self.edges.partition_point(|edge| edge.0 <= value))
     }
 
@@ -289,6 +297,8 @@ fn labels(values: &[String]) -> Result<Vec<String>, String> {
     let mut labels = values.to_vec();
     labels.sort();
     labels.dedup();
+    let mut seen = BTreeSet::new();
+    labels.retain(|label| seen.insert(Label::new(label).key().into_owned()));
 
     let is_unsuitable = |label: &String| !is_label(label) || is_personal_text(label);
     if labels.len() > LABELS_MAX || labels.iter().any(is_unsuitable) {

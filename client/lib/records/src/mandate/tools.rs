@@ -14,7 +14,8 @@ use super::judgement::{Answer, Finding};
 use super::phrases::join_list;
 use super::uses::ModelUse;
 use crate::names;
-use crate::view::{LATE_HOURS, Record};
+use crate::schema::{RecordKind, Status, field};
+use crate::view::{LATE_HOURS, Record, Revision};
 
 /// The tools that a mandate allows.
 #[derive(Clone, Debug)]
@@ -38,18 +39,18 @@ impl Tools {
         items.collect::<Result<_, _>>().map(Self)
     }
 
-    pub(super) fn in_words(&self) -> String {
+    pub(super) fn in_words(&self, revision: Revision) -> String {
         if self.0.is_empty() {
             return "No tool may be called.".to_owned();
         }
 
         let tools = self.0.iter().map(|allowed| {
             let tool = match &allowed.name {
-                Some(name) => format!("\"{name}\""),
+                Some(name) => format!("\"{}\"", revision.display(name)),
                 None => "any tool".to_owned(),
             };
             match &allowed.server {
-                Some(server) => format!("{tool} of the server \"{server}\""),
+                Some(server) => format!("{tool} of the server \"{}\"", revision.display(server)),
                 None => tool,
             }
         });
@@ -106,7 +107,11 @@ pub fn is_alias_of(alias: &str, name: &str) -> bool {
 }
 
 /// Returns the findings about tools that are not allowed, or not known to be.
-pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<Finding> {
+pub(super) fn objections(
+    records: &[Record<'_>],
+    uses: &[ModelUse<'_>],
+    revision: Revision,
+) -> Vec<Finding> {
     let tools_by_approval: BTreeMap<_, _> = uses.iter().filter_map(allowed_tools).collect();
     if tools_by_approval.is_empty() {
         return Vec::new();
@@ -115,13 +120,13 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<F
     let calls: Vec<_> = records
         .iter()
         .copied()
-        .filter(|record| record.is("tool"))
+        .filter(|record| record.is_a(RecordKind::Tool))
         .collect();
     let mut findings = Vec::new();
 
     for call in &calls {
         // A call that was refused did not run.
-        if call.text("status") == Some("refused") {
+        if call.get(field::STATUS) == Some(Status::Refused) {
             continue;
         }
 
@@ -129,7 +134,7 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<F
         let requester_terms = requester(*call, uses).and_then(ModelUse::terms);
         for (approval, tools) in &tools_by_approval {
             if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
-                findings.extend(judge_call(*call, *approval, tools));
+                findings.extend(judge_call(*call, *approval, tools, revision));
             }
         }
     }
@@ -146,7 +151,7 @@ pub(super) fn objections(records: &[Record<'_>], uses: &[ModelUse<'_>]) -> Vec<F
                 )
             };
             findings.extend(
-                describe_gaps(model_use, tools, &calls)
+                describe_gaps(model_use, tools, &calls, revision)
                     .into_iter()
                     .map(not_evidenced),
             );
@@ -163,22 +168,29 @@ fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {
 /// Returns the model call that requested a tool. One that was recorded after the tool does not
 /// count, because it could have been added to bring a laxer mandate.
 fn requester<'u, 'a>(call: Record<'_>, uses: &'u [ModelUse<'a>]) -> Option<&'u ModelUse<'a>> {
-    let parent = call.text("parent_span_id")?;
+    let parent = call.get(field::PARENT_SPAN_ID)?;
     uses.iter().find(|model_use| {
         model_use.record.entry.seq < call.entry.seq
-            && model_use.record.text("span_id") == Some(parent)
+            && model_use.record.get(field::SPAN_ID) == Some(parent)
     })
 }
 
 /// Returns a finding, unless the call is known to be allowed.
-fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding> {
-    let name = call.text("tool");
-    let server = call.text("mcp_server");
+fn judge_call(
+    call: Record<'_>,
+    approval: Seq,
+    tools: &Tools,
+    revision: Revision,
+) -> Option<Finding> {
+    let name = call.get(field::TOOL);
+    let server = call.get(field::MCP_SERVER);
     let answer = tools.allows(name, server);
     let tool = name.map_or("an unnamed tool".to_owned(), |name| {
-        format!("the tool `{name}`")
+        format!("the tool `{}`", revision.display(name))
     });
-    let server_clause = server.map_or(String::new(), |server| format!(" of `{server}`"));
+    let server_clause = server.map_or(String::new(), |server| {
+        format!(" of `{}`", revision.display(server))
+    });
 
     let reason = match answer {
         Yes => return None,
@@ -191,22 +203,26 @@ fn judge_call(call: Record<'_>, approval: Seq, tools: &Tools) -> Option<Finding>
 }
 
 /// Describes why the records may not show all tools that a use led to.
-fn describe_gaps(model_use: &ModelUse<'_>, tools: &Tools, calls: &[Record<'_>]) -> Vec<String> {
+fn describe_gaps(
+    model_use: &ModelUse<'_>,
+    tools: &Tools,
+    calls: &[Record<'_>],
+    revision: Revision,
+) -> Vec<String> {
     let record = model_use.record;
     let end = deadline(record.entry.time, LATE_HOURS);
     let timely = || calls.iter().filter(|call| call.entry.time <= end);
-    if record.is("decision") && model_use.calls.is_empty() && timely().next().is_none() {
+    if record.is_a(RecordKind::Decision) && model_use.calls.is_empty() && timely().next().is_none()
+    {
         return vec!["neither model calls nor tool calls show which tools were used".to_owned()];
     }
 
     let is_recorded = |alias: &str| {
-        let mut names = timely().filter_map(|call| call.text("tool"));
+        let mut names = timely().filter_map(|call| call.get(field::TOOL));
         names.any(|name| is_alias_of(alias, name))
     };
 
-    let requested = record
-        .field("requested_tools")
-        .and_then(canonical::Value::as_array);
+    let requested = record.get(field::REQUESTED_TOOLS);
     let unrecorded = requested
         .unwrap_or_default()
         .iter()
@@ -214,9 +230,11 @@ fn describe_gaps(model_use: &ModelUse<'_>, tools: &Tools, calls: &[Record<'_>]) 
     let unrecorded =
         unrecorded.filter(|name| tools.allows(Some(name), None) != Yes && !is_recorded(name));
     let describe = |name| format!("the model requested the tool `{name}`, and no call is recorded");
-    let mut gaps: Vec<_> = unrecorded.map(describe).collect();
+    let mut gaps: Vec<_> = unrecorded
+        .map(|name| describe(revision.display(name)))
+        .collect();
 
-    if record.field("requested_tool_count").is_some() {
+    if record.has(field::REQUESTED_TOOL_COUNT) {
         gaps.push("the model requested more tools than its record lists".to_owned());
     }
     gaps

@@ -3,14 +3,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use candor_ledger::canonical::Value;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
 use super::approvals::{Approvals, Event};
 use super::reading::Reading;
-use super::{Mandate, deadline, with_allowance};
-use crate::view::{LATE_HOURS, Record, value_text};
+use super::{Bound, Mandate, deadline, with_allowance};
+use crate::schema::{RecordKind, field};
+use crate::view::{LATE_HOURS, Record, Revision, value_text};
 
 /// A decision or a model call.
 pub(super) struct ModelUse<'a> {
@@ -40,7 +40,7 @@ impl<'a> Window<'a> {
             return Self { record, end };
         }
 
-        let approval = approvals.latest(record, record.text("category"), reading);
+        let approval = approvals.latest(record, record.get(field::CATEGORY), reading);
         let hours = approval
             .ok()
             .and_then(|event| event.terms()?.shortest_deadline_hours());
@@ -56,7 +56,9 @@ impl<'a> Window<'a> {
 
     /// Returns whether the two are a decision and one of its calls, in either order.
     fn is_linked(self, other: Self) -> bool {
-        let model = |window: Self| ["model", "model_version"].map(|name| window.record.text(name));
+        let model = |window: Self| {
+            [field::MODEL, field::MODEL_VERSION].map(|field| window.record.get(field))
+        };
         model(self) == model(other) && self.admits(other.record) && other.admits(self.record)
     }
 }
@@ -70,25 +72,25 @@ pub(super) fn uses<'a>(
     let windows = |kind| -> Vec<_> {
         records
             .iter()
-            .filter(|record| record.is(kind))
+            .filter(|record| record.is_a(kind))
             .map(|record| Window::new(*record, approvals, reading))
             .collect()
     };
-    let decisions = windows("decision");
-    let calls = windows("inference");
+    let decisions = windows(RecordKind::Decision);
+    let calls = windows(RecordKind::Inference);
 
     let to_use = |&window: &Window<'a>| {
         let record = window.record;
-        let is_call = window.record.is("inference");
+        let is_call = window.record.is_a(RecordKind::Inference);
         let is_linked = |other: &&Window<'a>| window.is_linked(**other);
-        let mut category = record.text("category");
+        let mut category = record.get(field::CATEGORY);
         let mut own_calls = Vec::new();
         if is_call {
             let mut timely = decisions
                 .iter()
                 .filter(|decision| window.admits(decision.record));
-            category =
-                category.or_else(|| timely.find_map(|decision| decision.record.text("category")));
+            category = category
+                .or_else(|| timely.find_map(|decision| decision.record.get(field::CATEGORY)));
         } else {
             own_calls.extend(calls.iter().filter(is_linked).map(|call| call.record));
         }
@@ -149,7 +151,22 @@ impl<'a> ModelUse<'a> {
             .collect()
     }
 
-    pub(super) fn verdicts(&self, guardrail: &str) -> Vec<Cow<'a, str>> {
+    /// Returns the values to which a bound applies.
+    pub(super) fn bounded_values(&self, bound: &Bound) -> Vec<Cow<'a, str>> {
+        match &bound.guardrail {
+            Some(guardrail) => self.verdicts(guardrail),
+            None => self.values(bound.field.as_deref().unwrap_or_default()),
+        }
+    }
+
+    /// Returns the first value that a bound does not allow.
+    pub(super) fn value_outside(&self, bound: &Bound, revision: Revision) -> Option<Cow<'a, str>> {
+        self.bounded_values(bound)
+            .into_iter()
+            .find(|value| !bound.allows(value, revision))
+    }
+
+    fn verdicts(&self, guardrail: &str) -> Vec<Cow<'a, str>> {
         self.calls
             .iter()
             .chain([&self.record])
@@ -162,7 +179,7 @@ impl<'a> ModelUse<'a> {
 
 /// Returns the name and verdict of each guardrail of a record.
 pub(super) fn guardrails(record: Record<'_>) -> impl Iterator<Item = (&str, Cow<'_, str>)> {
-    let checks = record.field("guardrails").and_then(Value::as_array);
+    let checks = record.get(field::GUARDRAILS);
     checks.unwrap_or_default().iter().filter_map(|check| {
         let check = check.as_object()?;
         Some((

@@ -30,7 +30,11 @@ impl Mandate {
         let until = self.until.iter().map(|end| format!("{}.", seconds(*end)));
         let authorities = self.authorities.iter().map(Authority::in_words).collect();
         let bounds = self.limits_in_words();
-        let tools = self.tools.iter().map(super::Tools::in_words).collect();
+        let tools = self
+            .tools
+            .iter()
+            .map(|tools| tools.in_words(self.revision))
+            .collect();
         let documents = self
             .required_documents()
             .iter()

@@ -291,7 +291,8 @@ impl Timeline<'_> {
                 "person" if self.revision != Revision::V1 => details.append(&mut persons),
                 "mandate" if self.revision != Revision::V1 => {
                     details.extend(
-                        describe_mandate(value).unwrap_or_else(|| vec![labelled((name, value))]),
+                        describe_mandate(value, self.revision)
+                            .unwrap_or_else(|| vec![labelled((name, value))]),
                     );
                 }
                 _ => details.push(labelled((name, value))),
@@ -354,8 +355,9 @@ impl Timeline<'_> {
 }
 
 /// Returns a mandate in words, unless it is invalid.
-fn describe_mandate(mandate: &Value) -> Option<Vec<(String, String)>> {
-    let mandate = Mandate::parse(&json::from_canonical(mandate.as_object()?).into()).ok()?;
+fn describe_mandate(mandate: &Value, revision: Revision) -> Option<Vec<(String, String)>> {
+    let mandate =
+        Mandate::parse_under(revision, &json::from_canonical(mandate.as_object()?).into()).ok()?;
     let terms = mandate.in_words().into_iter();
     let describe = |term: Term| (term.heading.to_lowercase(), term.sentences.join("\n"));
     Some(terms.map(describe).collect())

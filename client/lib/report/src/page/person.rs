@@ -167,7 +167,7 @@ fn describe_review(record: Record<'_>) -> String {
         Some(ReviewAction::NotUse) => "did not use the decision",
         Some(ReviewAction::Override | ReviewAction::Reverse) => "changed the decision",
         Some(ReviewAction::Stop) => "stopped the process",
-        None => "looked at the decision",
+        _ => "looked at the decision",
     };
 
     match result(record) {
