@@ -211,6 +211,8 @@ impl<E: Env> Cluster<E> {
         let lane = self.env.lane("keys", run);
         let result = result.await;
         lane.join().await;
+
+        // No reply comes if the lane is dropped with the node. A panic in `work` looks the same.
         result.map_err(|_| ApiError::new(ErrorCode::ShuttingDown, "the node is stopping"))
     }
 

@@ -127,7 +127,8 @@ impl<E: Env> LedgerMachine<E> {
         marker_queue: MarkerQueue,
         snapshots: SnapshotRegistry,
     ) -> Result<Self, ApplyError> {
-        // Use the marker, because the note itself may be damaged until the verifier repairs it.
+        // The time comes from the marker, because the stored checkpoint may be damaged until
+        // `cluster::verifier` repairs it.
         let newest = marker.checkpoints.by_size.get(&marker.sealed.0);
         let sealed_time = newest.map_or(Micros::default(), |meta| meta.sealed);
 

@@ -154,6 +154,8 @@ impl Word {
         }
     }
 
+    /// Strips one English suffix, so that "close", "closed" and "closing" compare equal. There is no
+    /// dictionary, so some unrelated words do too, such as "plan" and "plane".
     pub(super) fn stem(&self) -> &str {
         if !self.is_content {
             return &self.text;
