@@ -16,6 +16,7 @@ import type {
   Query,
   RecordPage,
 } from "./types.js";
+import { toJson } from "./values.js";
 import { type Verdict, verify } from "./verify.js";
 
 export interface CandorOptions extends TransportOptions {
@@ -61,8 +62,7 @@ export class Candor {
   /** Adds one record, waits until it is sealed, and verifies its evidence. */
   async record<Kind extends string>(record: NewRecord<Kind>, options: WriteOptions = {}): Promise<ProvedRecord> {
     const policy = this.#requirePolicy();
-    const body = { records: [toWire(record)], evidence: true };
-    const { records, warnings } = await this.#write<AddResponse>("/records", body, options);
+    const { records, warnings } = await this.#add([record], { evidence: true }, options);
     const evidence = records[0]?.evidence ?? "";
     const verdict = await this.#verify(evidence, policy, record.subject);
     const entry = verdict.entries.find(({ seq }) => seq === records[0]?.record?.entry);
@@ -88,7 +88,7 @@ export class Candor {
     records: { readonly [At in keyof Kinds]: NewRecord<Kinds[At]> },
     options: AddOptions = {},
   ): Promise<AddResponse> {
-    return this.#write("/records", { records: records.map(toWire), wait: options.wait }, options);
+    return this.#add(records, { wait: options.wait }, options);
   }
 
   /** Yields all records that match, newest first. `limit` is the size of a page. */
@@ -151,6 +151,13 @@ export class Candor {
     return this.#transport.json("/persons/erasures", { ...options, body: erasure });
   }
 
+  async #add(records: readonly NewRecord[], settings: object, options: WriteOptions): Promise<AddResponse> {
+    const losses = new Set<string>();
+    const body = { records: records.map((record) => toWire(record, losses)), ...settings };
+    const response = await this.#write<AddResponse>("/records", body, options);
+    return { ...response, warnings: [...losses, ...response.warnings] };
+  }
+
   #write<Result>(path: string, body: object, { signal, idempotencyKey }: WriteOptions): Promise<Result> {
     return this.#transport.json(path, { body, signal, idempotencyKey: idempotencyKey ?? crypto.randomUUID() });
   }
@@ -180,12 +187,20 @@ function pathOf(subject: string): string {
   return `/cases/${encodeURIComponent(fullSubject(subject))}`;
 }
 
-function toWire({ contents = {}, ...record }: NewRecord): object {
-  const encoded = Object.entries(contents).map(([role, content]) => {
+function toWire({ contents = {}, ...record }: NewRecord, losses: Set<string>): object {
+  const entries: [string, (typeof contents)[string]][] =
+    contents instanceof Map ? [...contents] : Object.entries(contents);
+  const encoded = entries.map(([role, content]) => {
     const isBare = typeof content === "string" || ArrayBuffer.isView(content);
     const { value, mediaType } = isBare ? { value: content, mediaType: undefined } : content;
-    const bytes = typeof value === "string" ? { text: value } : { base64: encode(value) };
+    const bytes = typeof value === "string" ? { text: value } : { base64: encode(toBytes(value, role)) };
     return [role, { ...bytes, media_type: mediaType }];
   });
-  return { ...record, contents: Object.fromEntries(encoded) };
+  return { ...record, fields: toJson(record.fields, "fields", losses), contents: Object.fromEntries(encoded) };
+}
+
+function toBytes(value: unknown, role: string): Uint8Array {
+  if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength);
+  if (value instanceof ArrayBuffer) return new Uint8Array(value);
+  throw new TypeError(`invalid content \`${role}\`: expected a string or bytes`);
 }

@@ -109,6 +109,27 @@ test("records are found in pages, read, held and erased", async () => {
   await assert.rejects(candor.content(entries[0]!, "scan"), { code: "erased" });
 });
 
+test("values that JSON lacks are kept, or named in a warning", async () => {
+  const features = {
+    debts: new Map([["car", new Set([1, 2])]]),
+    pairs: new Map<unknown, number>().set(1, 1).set("1", 2),
+    vector: new Int16Array([3, 4]),
+    error: new RangeError("too old"),
+  };
+  const lost = { occurred: new Date("never"), later: Promise.resolve(), headers: new Headers({ key: "secret" }) };
+  const fields = { model: "m", features, ...lost } as never;
+  const { records, warnings } = await client().add([{ ...decision(), fields }], { wait: true });
+
+  const { text } = await client().content(records[0]!.record!.entry, "texts");
+  assert.deepEqual(JSON.parse(text!).features, {
+    debts: { car: [1, 2] },
+    pairs: [[1, 1], ["1", 2]],
+    vector: [3, 4],
+    error: { name: "RangeError", message: "too old" },
+  });
+  for (const name of Object.keys(lost)) assert.match(warnings.join(), new RegExp(`fields.${name}`));
+});
+
 test("mistakes are caught before anything is sent", async () => {
   const offline = client({ fetch: () => assert.fail("a request was sent"), retries: 0 });
   assert.throws(() => client({ url: "http://gateway.invalid" }), /expected https/);
