@@ -117,6 +117,8 @@ pub use record::PreparedRecords;
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
 pub use record::hold::{HoldChange, WaitingErasure};
+#[doc(hidden)]
+pub use record::import::{ExportSurvey, Repetition};
 pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 pub use record::person::Gap;
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};

@@ -8,6 +8,7 @@ use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_records::digests::Keyed;
+use candor_records::schema::{CaptureMethod, RecordKind, field};
 use futures::future::try_join_all;
 
 use crate::client::Client;
@@ -81,7 +82,7 @@ impl Deduplicator {
         // A shipped log line is one record, whichever release mapped its fields.
         let by_source = |record: &NewRecord| {
             let (_, kind) = group_key(record);
-            is_captured(&record.record, "shipped") || kind == ANY_KIND
+            is_captured(&record.record, CaptureMethod::Shipped) || kind == ANY_KIND
         };
         self.fetch(records).await?;
         Ok(self.find_by(records, by_source, |_| Vec::new()))
@@ -150,7 +151,7 @@ impl Deduplicator {
             };
 
             let known = self.known.entry(group_key(record)).or_default();
-            let is_proxied = is_captured(&record.record, "telemetry")
+            let is_proxied = is_captured(&record.record, CaptureMethod::Telemetry)
                 && response_digest(kind, &record.record)
                     .is_some_and(|digest| known.contains(&digest));
             let stored = identity(conceal(
@@ -316,7 +317,7 @@ impl Client {
                         keys.extend(key);
                         record.record.remove(KEY_FIELD);
                         known_digests.extend(source_digest(&record.record));
-                        if is_captured(&record.record, "gateway") {
+                        if is_captured(&record.record, CaptureMethod::Gateway) {
                             known_digests.extend(response_digest(&record.kind, &record.record));
                         }
                         known_digests.insert(digest(&record.schema, record.record));
@@ -330,13 +331,13 @@ impl Client {
     }
 }
 
-fn is_captured(fields: &Object, capture: &str) -> bool {
-    fields.get("capture").and_then(Value::as_str) == Some(capture)
+fn is_captured(fields: &Object, capture: CaptureMethod) -> bool {
+    field::CAPTURE.read(fields) == Some(capture)
 }
 
 /// Returns the subject and the kind of the records that this one may duplicate.
 fn group_key(record: &NewRecord) -> (Subject, String) {
-    let is_telemetry = is_captured(&record.record, "telemetry")
+    let is_telemetry = is_captured(&record.record, CaptureMethod::Telemetry)
         && TELEMETRY_KINDS.contains(&record.kind.as_str())
         && source_digest(&record.record).is_some();
     let kind = if is_telemetry { ANY_KIND } else { &record.kind };
@@ -366,28 +367,31 @@ pub(super) fn search_for((subject, kind): &(Subject, String)) -> Search {
 
 /// Returns only the record's `source_id`, if it is a digest in the form that no policy changes.
 fn only_source(record: &NewRecord) -> Option<Object> {
-    let id = record.record.get("source_id")?.as_str()?;
+    let id = field::SOURCE_ID.read(&record.record)?;
     let is_canonical = TaggedDigest::parse(id).is_ok_and(|digest| digest.to_string() == id);
     is_canonical.then(|| Object::from([("source_id", id.into())]))
 }
 
 /// Identifies the row, line, log record or span that a record was made of.
 fn source_digest(record: &Object) -> Option<[u8; 32]> {
-    let text = |name| record.get(name)?.as_str();
-    if let Some(id) = text("source_id") {
+    if let Some(id) = field::SOURCE_ID.read(record) {
         return Some(sha3_256(id.as_bytes()));
     }
-    if !is_captured(record, "telemetry") {
+    if !is_captured(record, CaptureMethod::Telemetry) {
         return None;
     }
 
-    let span = format!("span\n{}\n{}", text("trace_id")?, text("span_id")?);
+    let span = format!(
+        "span\n{}\n{}",
+        field::TRACE_ID.read(record)?,
+        field::SPAN_ID.read(record)?
+    );
     Some(sha3_256(span.as_bytes()))
 }
 
 fn response_digest(kind: &str, record: &Object) -> Option<[u8; 32]> {
-    let id = record.get("response_id")?.as_str()?;
-    if kind != "inference" || id.len() < UNIQUE_ID_LEN_MIN {
+    let id = field::RESPONSE_ID.read(record)?;
+    if kind != RecordKind::Inference || id.len() < UNIQUE_ID_LEN_MIN {
         return None;
     }
     Some(sha3_256(format!("response\n{id}").as_bytes()))

@@ -7,8 +7,10 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::retraction;
+use candor_records::label::Label;
+use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
+use candor_records::{names, retraction};
 
 use super::conceal::normalize_subject;
 use super::deduplicate::{ANY_KIND, search_for};
@@ -19,15 +21,36 @@ use crate::request::key_ring::KeyError;
 use crate::request::record::NewRecord;
 
 mod erased;
+mod returns;
+
+pub use returns::{ExportSurvey, Repetition};
+use returns::{Series, SeriesId, series_id};
 
 /// Cached cases and records, at about a kilobyte each. Beyond this, the ledger is searched again.
 const KNOWN_MAX: usize = 60_000;
 
 /// The fields that tell the steps of one case apart.
-const STEP_FIELDS: [&str; 4] = ["call_id", "response_id", "span_id", "step"];
+const STEP_FIELDS: [&str; 4] = [
+    field::CALL_ID.name(),
+    field::RESPONSE_ID.name(),
+    field::SPAN_ID.name(),
+    field::STEP.name(),
+];
 
 /// The fields that are compared by other means than their value.
-const KEYED_FIELDS: [&str; 4] = [KEY_FIELD, PERSONS_FIELD, "person", "source_id"];
+const KEYED_FIELDS: [&str; 4] = [
+    KEY_FIELD,
+    PERSONS_FIELD,
+    field::PERSON.name(),
+    field::SOURCE_ID.name(),
+];
+
+/// The fields in which `1`, `"1"` and `"1.0"` are the same.
+const LABEL_FIELDS: [&str; 3] = [
+    field::HUMAN_DECISION.name(),
+    field::PREDICTION.name(),
+    field::TRUTH.name(),
+];
 
 /// The ledger's records under the ids of an import, and the rows that the import has accepted.
 ///
@@ -38,8 +61,10 @@ const KEYED_FIELDS: [&str; 4] = [KEY_FIELD, PERSONS_FIELD, "person", "source_id"
 pub struct ImportCheck {
     client: Client,
     cases: HashMap<Group, Vec<SeenRecord>>,
-    /// The position in its case of each record that is not retracted, by kind and `source_id`.
-    sources: HashMap<(Group, String, String), usize>,
+    /// The records that are not retracted.
+    sources: SourceIndex,
+    retracted_sources: SourceIndex,
+    series: HashMap<SeriesId, Series>,
     len: usize,
     /// Whether searches see everything that was added before.
     is_current: bool,
@@ -79,12 +104,17 @@ pub struct RowChange {
 /// A subject, and a kind unless the subject is a decision.
 type Group = (Subject, String);
 
+/// The last position of a record in its case, by kind and `source_id`.
+type SourceIndex = HashMap<(Group, String, String), usize>;
+
 /// A record in the ledger, or a row that was accepted.
 struct SeenRecord {
     seq: Option<Seq>,
     kind: String,
     fields: Object,
+    series: Option<SeriesId>,
     has_contents: bool,
+    is_imported: bool,
     is_retracted: bool,
     /// The last file that had this very row.
     file: Option<usize>,
@@ -107,6 +137,8 @@ impl ImportCheck {
             client,
             cases: HashMap::new(),
             sources: HashMap::new(),
+            retracted_sources: HashMap::new(),
+            series: HashMap::new(),
             len: 0,
             is_current: false,
             erasures: erased::Erasures::default(),
@@ -122,6 +154,8 @@ impl ImportCheck {
     pub fn rewind(&mut self) {
         self.cases.clear();
         self.sources.clear();
+        self.retracted_sources.clear();
+        self.series.clear();
         self.len = 0;
     }
 
@@ -183,17 +217,27 @@ impl ImportCheck {
         }
     }
 
-    /// Returns the position in its case of the record with the same `source_id`, under any key.
+    /// Returns the position in its case of the last record with the same `source_id`, under any key.
     fn position_by_source(&self, record: &NewRecord) -> Option<usize> {
-        let id = text(&record.record, "source_id").and_then(TaggedDigest::parse_tagged)?;
+        self.position_in(&self.sources, record)
+    }
+
+    fn position_in(&self, index: &SourceIndex, record: &NewRecord) -> Option<usize> {
+        let id = field::SOURCE_ID
+            .read(&record.record)
+            .and_then(TaggedDigest::parse_tagged)?;
         if self.case(record).is_empty() {
             return None;
         }
 
-        self.client.under_each_key(id).iter().find_map(|id| {
-            let key = (group_key(record), record.kind.clone(), id.to_string());
-            self.sources.get(&key).copied()
-        })
+        self.client
+            .under_each_key(id)
+            .iter()
+            .filter_map(|id| {
+                let key = (group_key(record), record.kind.clone(), id.to_string());
+                index.get(&key).copied()
+            })
+            .max()
     }
 
     /// Looks for a record with exactly these fields, as releases before 0.1.0 stored the row.
@@ -240,24 +284,27 @@ impl ImportCheck {
         }
 
         // The calls of one run may go to several models.
-        let is_call = record.kind == "inference" && step_ids(&record.record).is_none();
+        let is_call = record.kind == RecordKind::Inference && step_ids(&record.record).is_none();
         let mut candidates = case.iter().filter(|seen| {
             // Erasing the person of a retracted record still reaches the records that name nobody.
             let counts = !seen.is_retracted || (seen.has_person() && pseudonyms.is_empty());
-            let needs_same_model = record.kind == "decision" || (is_call && !seen.is_from(file));
+            let needs_same_model =
+                record.kind == RecordKind::Decision || (is_call && !seen.is_from(file));
             counts && needs_same_model && seen.kind == record.kind
         });
 
         let other = candidates.clone().next()?;
         let fields = self.client.ledger_fields(record);
-        let model = text(&fields, "model")?;
-        if candidates.any(|seen| text(&seen.fields, "model") == Some(model)) {
+        let model = field::MODEL.read(&fields)?;
+        if candidates.any(|seen| field::MODEL.read(&seen.fields) == Some(model)) {
             return None;
         }
 
         Some(RowConflict {
             entry: other.seq,
-            model: Some(text(&other.fields, "model").unwrap_or_default().to_owned()),
+            model: Some(
+                names::display(field::MODEL.read(&other.fields).unwrap_or_default()).into_owned(),
+            ),
         })
     }
 
@@ -273,13 +320,20 @@ impl ImportCheck {
 
         let fields = self.client.ledger_fields(record);
         let pseudonyms = self.pseudonyms(record);
-        let is_decision = record.kind == "decision";
+        let is_decision = record.kind == RecordKind::Decision;
         let step = step_ids(&fields);
+
+        // pandas writes `1` as `1.0` in an export with gaps. Without contents, nothing else can differ.
+        let is_bare_truth = !is_decision
+            && step.is_none()
+            && field::TRUTH.read(&fields).is_some()
+            && record.with_policy(&self.client.privacy).contents.is_empty();
+        let others = others.filter(|seen| !is_bare_truth || seen.has_contents);
 
         let changes = others.filter_map(|seen| {
             let is_same_file = seen.is_from(file);
             let is_same_step = step_ids(&seen.fields) == step
-                && text(&seen.fields, "model") == text(&fields, "model");
+                && field::MODEL.read(&seen.fields) == field::MODEL.read(&fields);
             let is_about_same = seen.names_any(&pseudonyms);
             let is_about_other = seen.has_person() && !pseudonyms.is_empty() && !is_about_same;
             if !is_same_step || is_about_other || (is_same_file && !is_decision) {
@@ -311,21 +365,40 @@ impl ImportCheck {
             seq: None,
             kind: record.kind.clone(),
             fields: self.client.ledger_fields(record),
+            series: None,
             has_contents: false,
+            is_imported: true,
             is_retracted: false,
             file: Some(file.number),
         };
         self.insert(group_key(record), seen);
     }
 
-    fn insert(&mut self, group: Group, seen: SeenRecord) {
+    fn insert(&mut self, group: Group, mut seen: SeenRecord) {
         let case = self.cases.entry(group.clone()).or_default();
+        let position = case.len();
+
+        let (subject, _) = &group;
+        seen.series = series_id(subject, &seen.kind, &seen.fields);
         if !seen.is_retracted
-            && let Some(id) = text(&seen.fields, "source_id")
+            && let Some(id) = seen.series
         {
-            let key = (group, seen.kind.clone(), id.to_owned());
-            self.sources.insert(key, case.len());
+            let series = self.series.entry(id).or_insert(Series {
+                first: position,
+                latest: position,
+            });
+            series.latest = position;
         }
+
+        if let Some(id) = field::SOURCE_ID.read(&seen.fields) {
+            let index = if seen.is_retracted {
+                &mut self.retracted_sources
+            } else {
+                &mut self.sources
+            };
+            index.insert((group, seen.kind.clone(), id.to_owned()), position);
+        }
+
         case.push(seen);
         self.len += 1;
     }
@@ -380,7 +453,9 @@ impl SeenRecord {
             seq: Some(record.entry.seq),
             kind: record.body.kind.clone(),
             fields: record.body.record.clone(),
+            series: None,
             has_contents: !record.body.content.is_empty(),
+            is_imported: retraction::is_imported(record),
             is_retracted,
             file: None,
         }
@@ -436,13 +511,13 @@ fn differences<'f>(first: &'f Object, second: &'f Object) -> impl Iterator<Item 
             return false;
         }
 
+        if LABEL_FIELDS.contains(name) {
+            return first_value.map(Label::from_value) != second_value.map(Label::from_value);
+        }
+
         let is_keyed = |value: &Value| value.to_text().contains("hmac-");
         let is_incomparable = has_two_keys
             && (first_value.is_some_and(is_keyed) || second_value.is_some_and(is_keyed));
         !is_incomparable
     })
-}
-
-fn text<'f>(fields: &'f Object, name: &str) -> Option<&'f str> {
-    fields.get(name)?.as_str()
 }

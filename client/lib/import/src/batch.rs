@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use candor_client::NewRecord;
 use candor_records::file::Row;
+use candor_records::schema::{RecordKind, field};
 use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -110,7 +111,7 @@ impl Batcher<'_> {
                 is_redacted: false,
                 may_have_been_added: false,
             };
-            if record.kind == "model" {
+            if record.kind == RecordKind::Model {
                 self.model_events.push(record, source);
             } else {
                 self.add_record(record, source)?;
@@ -143,9 +144,7 @@ impl Batcher<'_> {
     fn flush_model_events(&mut self) -> ControlFlow<()> {
         let events = mem::take(&mut self.model_events);
         let mut events: Vec<_> = events.records.into_iter().zip(events.sources).collect();
-        events.sort_by_cached_key(|(record, _)| {
-            Some(record.record.get("occurred")?.as_str()?.to_owned())
-        });
+        events.sort_by_cached_key(|(record, _)| field::OCCURRED.read(&record.record));
 
         events
             .into_iter()

@@ -3,10 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::{Client, Error, ImportCheck, ImportedFile, NewRecord, RowChange, RowConflict};
+use candor_client::{
+    Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Repetition, RowChange,
+    RowConflict,
+};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_records::legacy;
+use candor_records::schema::RecordKind;
 
 use crate::batch::{Batch, RowSource};
 use crate::input::Input;
@@ -34,6 +38,10 @@ pub enum OnChange {
 /// What becomes of a record.
 pub(crate) enum Disposition {
     Add,
+    /// It is added again, because its value has returned.
+    Returned,
+    /// It is in the ledger, where another value has replaced it.
+    Outdated,
     /// It is in the ledger at this entry, or about to be.
     Present(Option<Seq>),
     /// It differs from the record of the same decision, as the text describes.
@@ -48,6 +56,12 @@ pub(crate) struct Conflict {
     pub(crate) problem: String,
     /// Whether that decision is in the ledger. Otherwise it is an earlier row of the import.
     pub(crate) is_with_ledger: bool,
+}
+
+/// The preflight surveys the files, and the upload goes by that survey.
+pub(crate) enum Pass<'s> {
+    Preflight(&'s mut ExportSurvey),
+    Upload(&'s ExportSurvey),
 }
 
 pub(crate) struct Checker {
@@ -79,6 +93,7 @@ impl Checker {
         &mut self,
         batch: &Batch,
         first_entries: &BTreeMap<usize, Seq>,
+        mut pass: Pass<'_>,
     ) -> Result<Vec<Disposition>, Error> {
         let rows = || batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
@@ -92,7 +107,7 @@ impl Checker {
         let dispositions = rows().map(|(record, source)| {
             let number = source.position.file;
             let file = ImportedFile::new(number, first_entries.get(&number).copied());
-            self.decide(record, source, file)
+            self.decide(record, source, file, &mut pass)
         });
         Ok(dispositions.collect())
     }
@@ -103,18 +118,20 @@ impl Checker {
         record: &NewRecord,
         source: &RowSource,
         file: ImportedFile,
+        pass: &mut Pass<'_>,
     ) -> Disposition {
         // A new row begins, so the one that was withheld has no further records.
         if source.row.is_some() {
             self.withheld = None;
         }
 
-        let (is_present, entry) = self.ledger.find(record, file);
-        if is_present {
-            return Disposition::Present(entry);
+        if let (true, entry) = self.ledger.find(record, file) {
+            let repeated = self.decide_repeated(record, record, source, file, pass);
+            return repeated.unwrap_or(Disposition::Present(entry));
         }
-        if self.was_imported_by_earlier_release(record, source, file) {
-            return Disposition::Present(None);
+        if let Some(earlier) = self.find_earlier_form(record, source, file) {
+            let repeated = self.decide_repeated(record, &earlier, source, file, pass);
+            return repeated.unwrap_or(Disposition::Present(None));
         }
         if self.withheld == Some(source.position) {
             return Disposition::Withheld;
@@ -131,6 +148,7 @@ impl Checker {
 
         if on_change != OnChange::Add
             && let Some(change) = self.ledger.change(record, file)
+            && !matches!(pass, Pass::Upload(survey) if self.ledger.has_new_value(survey, record, file))
         {
             self.withheld = if on_change == OnChange::Reject {
                 Some(source.position)
@@ -141,25 +159,56 @@ impl Checker {
         }
 
         self.ledger.accept(record, file);
+        if let Pass::Preflight(survey) = pass {
+            self.ledger.survey(survey, record, file, true);
+        }
         Disposition::Add
     }
 
-    /// Returns whether an earlier release has imported the row, which it read in its own way.
-    fn was_imported_by_earlier_release(
+    /// Decides about a record that the ledger has in the form `found`, if that was replaced since.
+    fn decide_repeated(
+        &mut self,
+        record: &NewRecord,
+        found: &NewRecord,
+        source: &RowSource,
+        file: ImportedFile,
+        pass: &mut Pass<'_>,
+    ) -> Option<Disposition> {
+        let repetition = match pass {
+            Pass::Preflight(survey) => {
+                self.ledger.survey(survey, found, file, false);
+                return None;
+            }
+            Pass::Upload(survey) => self.ledger.repetition(survey, found, file),
+        };
+
+        let may_change =
+            record.kind != RecordKind::Decision || self.choices.on_change == OnChange::Add;
+        match repetition {
+            Repetition::Current => None,
+            Repetition::Returned if self.withheld == Some(source.position) => {
+                Some(Disposition::Withheld)
+            }
+            Repetition::Returned if may_change => {
+                self.ledger.accept(record, file);
+                Some(Disposition::Returned)
+            }
+            _ => Some(Disposition::Outdated),
+        }
+    }
+
+    /// Returns the row as an earlier release has imported it, which read it in its own way.
+    fn find_earlier_form(
         &mut self,
         record: &NewRecord,
         source: &RowSource,
         file: ImportedFile,
-    ) -> bool {
+    ) -> Option<NewRecord> {
         if !is_about_a_model(record) && !self.ledger.has_records(record) {
-            return false;
+            return None;
         }
-        let Some(input) = self.inputs.get(source.position.file) else {
-            return false;
-        };
-        let Some(row) = &source.row else {
-            return false;
-        };
+        let input = self.inputs.get(source.position.file)?;
+        let row = source.row.as_ref()?;
 
         if let Ok(columns) = row.columns.clone()
             && let Some(mapped) = input
@@ -168,25 +217,25 @@ impl Checker {
             && let Ok(earlier) = NewRecord::imported(&mapped)
             && let (true, _) = self.ledger.find(&earlier, file)
         {
-            return true;
+            return Some(earlier);
         }
 
         let legacy_record = self.legacy_record(source);
         if let Some(legacy_record) = &legacy_record {
             let (is_present, _) = self.ledger.find(legacy_record, file);
             if is_present {
-                return true;
+                return Some(legacy_record.clone());
             }
         }
 
         for candidate in std::iter::once(record).chain(&legacy_record) {
             for fields in &legacy::imported_fields(row, input.layout.separator, &candidate.kind) {
                 if self.ledger.find_fields(candidate, fields, file) {
-                    return true;
+                    return Some(candidate.clone());
                 }
             }
         }
-        false
+        None
     }
 
     /// Returns the record that release 0.1.0 made of the row.

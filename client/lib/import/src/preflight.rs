@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use candor_client::ExportSurvey;
 use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
 use candor_services::human::Count;
 
 use crate::Reporter;
 use crate::batch;
-use crate::check::{Checker, Conflict, Disposition};
+use crate::check::{Checker, Conflict, Disposition, Pass};
 use crate::input::Input;
 use crate::retry::Retries;
 use crate::summary::{Position, Summary};
@@ -24,23 +25,27 @@ struct FileStatus {
     first_conflict: Option<(Position, Conflict)>,
 }
 
-/// Adds to the summary what the user must settle.
+/// Adds to the summary what the user must settle, and returns what the upload needs to know.
 pub(crate) async fn run(
     inputs: &Arc<[Input]>,
     checker: &mut Checker,
     retries: &mut Retries,
     summary: &mut Summary,
     reporter: &dyn Reporter,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<ExportSurvey> {
     let (mut batches, reader) = batch::start_reading(inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
+    let mut survey = ExportSurvey::default();
     let none_added = BTreeMap::new();
 
     while let Some(mut batch) = batches.recv().await {
         summary.add_notes(std::mem::take(&mut batch.stats.notes));
         let dispositions = loop {
-            match checker.check(&batch, &none_added).await {
+            match checker
+                .check(&batch, &none_added, Pass::Preflight(&mut survey))
+                .await
+            {
                 Ok(dispositions) => break dispositions,
                 Err(error) => retries.pause_or_give_up(error).await?,
             }
@@ -69,14 +74,16 @@ pub(crate) async fn run(
     }
 
     checker.rewind();
-    Ok(())
+    Ok(survey)
 }
 
 impl FileStatus {
     fn add(&mut self, disposition: Disposition, position: Position) {
         match disposition {
-            Disposition::Add => self.has_new = true,
-            Disposition::Present(_) | Disposition::Changed(_) => self.has_known = true,
+            Disposition::Add | Disposition::Returned => self.has_new = true,
+            Disposition::Present(_) | Disposition::Outdated | Disposition::Changed(_) => {
+                self.has_known = true
+            }
             Disposition::Conflict(conflict) => {
                 self.conflicts += 1;
                 self.first_conflict.get_or_insert((position, conflict));

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use candor_client::NewRecord;
+use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::Ambiguity;
 
@@ -15,6 +17,9 @@ const LISTED_MAX: usize = 10_000;
 
 /// Distinct notes. A file could otherwise cause one for each row.
 const NOTES_MAX: usize = 40;
+
+/// The rows that one note names.
+const NAMED_MAX: usize = 5;
 
 /// A row's file, by its index, and line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +45,9 @@ pub struct Summary {
     pub redacted: u64,
     pub rejected: RowProblems,
     pub changed: RowProblems,
+    /// Records that equal one which another value has replaced: those added again, and the others.
+    returned: RowProblems,
+    outdated: RowProblems,
     /// What the user must settle, by file.
     pub questions: Vec<(usize, Ambiguity)>,
     pub notes: BTreeSet<String>,
@@ -81,6 +89,8 @@ impl Summary {
             redacted: 0,
             rejected: RowProblems::default(),
             changed: RowProblems::default(),
+            returned: RowProblems::default(),
+            outdated: RowProblems::default(),
             questions: Vec::new(),
             notes: BTreeSet::new(),
             files: inputs.iter().map(|input| input.name.clone()).collect(),
@@ -123,6 +133,52 @@ impl Summary {
 
     pub(crate) fn report_change(&mut self, position: Position, change: String) {
         self.changed.add(position, change);
+    }
+
+    pub(crate) fn report_return(&mut self, position: Position, record: &NewRecord) {
+        self.returned.add(position, describe_record(record));
+    }
+
+    pub(crate) fn report_outdated(&mut self, position: Position, record: &NewRecord) {
+        self.existing += 1;
+        self.outdated.add(position, describe_record(record));
+    }
+
+    /// Names the rows that repeat a replaced value, however many other notes there are.
+    pub(crate) fn note_repetitions(&mut self) {
+        let returned = self.name_rows(&self.returned).map(|rows| {
+            format!("values that have returned to an earlier one are added again: {rows}")
+        });
+        let outdated = self.name_rows(&self.outdated).map(|rows| {
+            format!(
+                "values that a later record has replaced are not added again: {rows}; if they hold \
+                 again, give them a time, as with `--set outcome.occurred=DATE`; a decision needs \
+                 `--on-change add`"
+            )
+        });
+
+        for note in returned.into_iter().chain(outdated) {
+            self.reporter.notice(&format!("note: {note}"));
+            self.notes.insert(note);
+        }
+    }
+
+    fn name_rows(&self, rows: &RowProblems) -> Option<String> {
+        let named: Vec<_> = rows
+            .listed
+            .iter()
+            .take(NAMED_MAX)
+            .map(|(position, record)| format!("{} ({record})", self.describe(*position)))
+            .collect();
+        match rows.listed.len() {
+            0 => None,
+            1..=NAMED_MAX => Some(named.join(", ")),
+            _ => Some(format!(
+                "{} and others, {} in all",
+                named.join(", "),
+                rows.count
+            )),
+        }
     }
 
     pub(crate) fn add_questions(&mut self, file: usize, questions: Vec<Ambiguity>) {
@@ -188,4 +244,12 @@ impl Summary {
     pub fn has_rejected_changes(&self) -> bool {
         self.rejects_changes && self.changed.count > 0
     }
+}
+
+fn describe_record(record: &NewRecord) -> String {
+    format!(
+        "{} of `{}`",
+        record.kind,
+        escaped(&record.subject.to_string())
+    )
 }

@@ -11,13 +11,15 @@ use std::mem;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::{ChangeOptions, Client, Error, ErrorCode, NewRecord, PreparedRecords, WaitFor};
+use candor_client::{
+    ChangeOptions, Client, Error, ErrorCode, ExportSurvey, NewRecord, PreparedRecords, WaitFor,
+};
 use candor_ledger::ids::Seq;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::batch::{self, Batch};
-use crate::check::{Checker, Choices, Disposition, OnChange};
+use crate::check::{Checker, Choices, Disposition, OnChange, Pass};
 use crate::input::Input;
 use crate::lock::{ImportLock, Lease};
 use crate::preflight;
@@ -32,6 +34,7 @@ struct Upload<'c> {
     lock: ImportLock,
     /// The checker of the preflight, with the version of the lease under which it is up to date.
     preflight_checker: Option<(u64, Checker)>,
+    survey: ExportSurvey,
     unread: mpsc::Receiver<Batch>,
     /// The batches that an interruption has left, by their number.
     postponed: BTreeMap<u64, Batch>,
@@ -95,7 +98,7 @@ pub async fn upload(
     if outcome.is_err() || summary.has_questions() {
         // If the release fails, the lease expires by itself.
         let _ = lock.release().await;
-        return outcome.map(|()| summary);
+        return outcome.map(|_| summary);
     }
 
     let (unread, reader) = batch::start_reading(&inputs);
@@ -105,6 +108,7 @@ pub async fn upload(
         choices,
         lock,
         preflight_checker: Some((lease_version, checker)),
+        survey: outcome?,
         unread,
         postponed: BTreeMap::new(),
         retries,
@@ -122,6 +126,7 @@ impl Upload<'_> {
     async fn run(mut self) -> anyhow::Result<Summary> {
         let uploaded = self.add_all().await;
         self.progress.finish();
+        self.summary.note_repetitions();
         if let Err(error) = uploaded {
             let _ = self.lock.release().await;
             return Err(self.with_resume_hint(error));
@@ -233,7 +238,13 @@ impl Upload<'_> {
             self.finish_write(write.take()).await?;
         }
 
-        let dispositions = checker.check(batch, &self.summary.first_entries).await?;
+        let dispositions = checker
+            .check(
+                batch,
+                &self.summary.first_entries,
+                Pass::Upload(&self.survey),
+            )
+            .await?;
 
         let unfiltered = mem::replace(batch, Batch::numbered(batch.number));
         for ((record, source), disposition) in unfiltered
@@ -248,6 +259,12 @@ impl Upload<'_> {
                     batch.push(record, source);
                     continue;
                 }
+                Disposition::Returned => {
+                    self.summary.report_return(position, &record);
+                    batch.push(record, source);
+                    continue;
+                }
+                Disposition::Outdated => self.summary.report_outdated(position, &record),
                 // An earlier attempt of this import has added it after all.
                 Disposition::Present(entry) if source.may_have_been_added => {
                     self.summary

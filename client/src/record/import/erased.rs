@@ -8,9 +8,10 @@ use candor_ledger::entry::Body;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
+use candor_records::schema::field;
 use futures::future::try_join_all;
 
-use super::{ImportCheck, SeenRecord, text};
+use super::{ImportCheck, SeenRecord};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
@@ -165,7 +166,7 @@ impl ImportCheck {
             persons.extend(case.iter().flat_map(SeenRecord::persons).map(str::to_owned));
         }
 
-        let occurred = text(&record.record, "occurred").and_then(|time| Micros::parse(time).ok());
+        let occurred = field::OCCURRED.read(&record.record);
         let first_seq = case.iter().find_map(|seen| seen.seq);
         let is_covered = |erased: &&RequestedErasure| {
             occurred.is_none_or(|time| time <= erased.time)

@@ -152,3 +152,43 @@ async fn a_corrected_import_shows_its_model_once_and_an_erasure_names_the_retrac
     let erased = run(root, &format!("erase --person p-7 {why}"));
     assert_contains(&erased, &["is retracted and names another person"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_value_that_returns_in_a_later_export_is_news_and_an_old_export_is_not() {
+    let cluster = cluster().await;
+    let root = cluster.root();
+    for (name, rows) in [
+        ("april", "1,yes,0"),
+        ("may", "1,no,1\n2,yes,0"),
+        ("june", "1,yes,0\n2,yes,0\n3,yes,0"),
+        ("july", "1,no,1\n4,yes,0"),
+        ("history", "1,no,0\n1,no,1\n5,yes,0"),
+    ] {
+        fs::write(root.join(name), format!("id,prediction,late\n{rows}\n")).unwrap();
+    }
+
+    let options = "--set model=m --map outcome.truth=late";
+    for (arguments, count, note) in [
+        (
+            "april may june --on-change add",
+            "10 added",
+            "are added again: june, line 2",
+        ),
+        (
+            "june april may --on-change add",
+            "0 added, 12",
+            "not added again: may, line 2",
+        ),
+        (
+            "july",
+            "3 added",
+            "not added again: line 2 (decision of `decision:1`);",
+        ),
+        ("history", "2 added", "4 already present"),
+    ] {
+        let output = command(root, &format!("record import {arguments} {options}"));
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(output.status.success(), "{text}");
+        assert_contains(&text, &[count, note]);
+    }
+}
