@@ -53,6 +53,8 @@ pub use mapping::{
     Alternatives, Ambiguity, Columns, MappedRecord, MappedRow, Mapper, Mapping, PRESETS, Source,
     apply_aliases,
 };
+#[doc(hidden)]
+pub use mapping::{FrameMapper, FrameRow};
 pub use number::DecimalMark;
 pub use subject::parse_subject;
 pub use time::{DateOrder, parse_period_end, parse_timestamp};

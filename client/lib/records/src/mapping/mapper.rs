@@ -21,8 +21,10 @@ use crate::{names, typed};
 mod ambiguous;
 mod build;
 mod former;
+mod frame;
 mod survey;
 
+pub use frame::{FrameMapper, FrameRow};
 pub use survey::Ambiguity;
 use survey::Survey;
 

@@ -13,7 +13,7 @@ mod record;
 mod vocabulary;
 
 pub use explicit::apply_aliases;
-pub use mapper::{Ambiguity, Mapper};
+pub use mapper::{Ambiguity, FrameMapper, FrameRow, Mapper};
 pub use options::{Alternatives, Mapping, PRESETS};
 pub use record::{MappedRecord, MappedRow, Source};
 

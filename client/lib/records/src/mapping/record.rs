@@ -91,7 +91,7 @@ impl MappedRecord {
 }
 
 /// Returns the persons in a column `persons`, or in a further column `person`.
-fn persons_in(source: &Source, value: &Value) -> Option<Vec<String>> {
+pub(super) fn persons_in(source: &Source, value: &Value) -> Option<Vec<String>> {
     let column = source.column.as_deref().unwrap_or_default();
     if is_missing(None, value) {
         return None;

@@ -132,7 +132,7 @@ impl Mapper {
         }
     }
 
-    fn is_mapped(&self, field: &str) -> bool {
+    pub(super) fn is_mapped(&self, field: &str) -> bool {
         self.mapping.map.contains_key(field) || self.mapping.set.contains_key(field)
     }
 }

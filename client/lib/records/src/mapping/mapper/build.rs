@@ -19,7 +19,7 @@ use crate::personal::is_personal_text;
 use crate::privacy::{Fields, unique_name};
 
 /// Kinds of which a row can have a second record, through fields such as `outcome.truth`.
-const COMPANIONS: [&str; 2] = ["review", "outcome"];
+pub(super) const COMPANIONS: [&str; 2] = ["review", "outcome"];
 
 /// Fields with names so common that another meaning is likely. A value that does not fit is stored
 /// as erasable content, where for other fields it is an error.
@@ -291,7 +291,7 @@ fn assign(
 }
 
 /// Returns the type to convert a value to, or `None` if it is erasable content.
-fn target_type(
+pub(super) fn target_type(
     mapper: &Mapper,
     vocabulary: Vocabulary,
     kind: &str,
@@ -319,7 +319,7 @@ fn target_type(
 }
 
 /// The schema's `context` lists sources. Any other is what the model was given, which is content.
-fn is_context(value: &Value) -> bool {
+pub(super) fn is_context(value: &Value) -> bool {
     let is_source = |item: &Value| {
         let mut names = item.as_object().into_iter().flat_map(Map::keys);
         item.get("source").is_some()
@@ -345,7 +345,7 @@ fn assumption_note(mapper: &Mapper, field: &str, column: &str) -> Option<String>
 }
 
 /// Sets a field, or one member of it, as for `tokens.input`. Objects are merged.
-fn insert(fields: &mut Map<String, Value>, field: &str, member: &str, value: Value) {
+pub(super) fn insert(fields: &mut Map<String, Value>, field: &str, member: &str, value: Value) {
     let slot = fields.entry(field).or_insert(Value::Null);
     match (slot, value) {
         (Value::Object(members), Value::Object(more)) => members.extend(more),

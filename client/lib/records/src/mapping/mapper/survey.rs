@@ -51,6 +51,9 @@ pub struct Ambiguity {
     pub options: Vec<String>,
 }
 
+/// A field whose column is unclear, the question about it, and what happens without an answer.
+type OpenField = (&'static str, Ambiguity, String);
+
 /// What was seen in the rows of a file.
 #[derive(Default)]
 pub(super) struct Survey {
@@ -147,6 +150,12 @@ impl Mapper {
             row.person_ambiguity(),
         ];
         all.into_iter().flatten().collect()
+    }
+
+    pub(super) fn open_fields(&self) -> Vec<OpenField> {
+        self.sample_row()
+            .map(|row| row.open_fields())
+            .unwrap_or_default()
     }
 
     /// Returns what the user should know about the observed rows as a whole.
@@ -260,6 +269,17 @@ impl SampleRow<'_> {
 
     /// Says what is unclear, what the import does about it, and how to choose.
     fn unsettled_notes(&self) -> Vec<String> {
+        let notes = self.open_fields().into_iter().map(|(_, question, choice)| {
+            let options = question.options.join("` or `");
+            format!(
+                "{}, so {choice}; to choose, pass `{options}`",
+                question.problem
+            )
+        });
+        notes.collect()
+    }
+
+    fn open_fields(&self) -> Vec<OpenField> {
         let mut questions = vec![
             (
                 "occurred",
@@ -277,21 +297,18 @@ impl SampleRow<'_> {
             questions.push(("prediction", self.prediction_ambiguity(), "none is taken"));
         }
 
-        let mut notes = Vec::new();
+        let mut open = Vec::new();
         for (field, question, without_column) in questions {
-            let Some(Ambiguity { problem, options }) = question else {
+            let Some(question) = question else {
                 continue;
             };
             let choice = match self.recognised_column(field) {
                 Some(column) => format!("`{}` is taken", escaped(column)),
                 None => without_column.to_owned(),
             };
-            let options = options.join("` or `");
-            notes.push(format!(
-                "{problem}, so {choice}; to choose, pass `{options}`"
-            ));
+            open.push((field, question, choice));
         }
-        notes
+        open
     }
 
     fn id_ambiguity(&self) -> Option<Ambiguity> {
