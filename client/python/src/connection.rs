@@ -12,6 +12,7 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
+use candor_records::schema::{RecordFields, RecordKind, field};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
 use rand::TryRng as _;
@@ -29,7 +30,7 @@ use crate::rows;
 #[pyclass(frozen, module = "candor")]
 pub(crate) struct Connection {
     settings: Config,
-    privacy: candor_client::PrivacyPolicy,
+    pub(crate) privacy: candor_client::PrivacyPolicy,
     tls: Option<TlsFiles>,
     is_async: bool,
     client: PerProcess<Client>,
@@ -99,21 +100,16 @@ impl Connection {
 
     /// Returns a decision's `input_hash` as this client writes it to the ledger.
     fn recorded_input_hash(&self, py: Python<'_>, digest: &str) -> PyResult<Option<String>> {
-        let kind = "decision";
-        let fields = format!(r#"{{"input_hash":"{digest}"}}"#);
-        let subject = Subject::Decision(String::new());
-        let record = NewRecord::new(subject, kind, &candor_records::schema_of(kind), &fields)
+        let fields = RecordFields::new(RecordKind::Decision).with(field::INPUT_HASH, digest);
+        let record = NewRecord::typed(Subject::Decision(String::new()), fields)
             .map_err(|error| to_exception(py, &error.into()))?;
 
         let stored = self.client(py)?.ledger_fields(&record);
-        Ok(stored
-            .get("input_hash")
-            .and_then(|value| value.as_str())
-            .map(str::to_owned))
+        Ok(field::INPUT_HASH.read(&stored).map(str::to_owned))
     }
 
-    /// Returns a warning for each permanent field that an earlier release kept erasable.
-    fn permanence_warnings(&self, record: RawRecord) -> Vec<String> {
+    /// Returns the warnings of the intake about a record.
+    fn warnings(&self, record: RawRecord) -> Vec<String> {
         match records::to_new_record(record) {
             Ok(record) => self.privacy.warnings(&record.kind, &record.record),
             // Adding the record reports the error.
@@ -260,11 +256,11 @@ impl Connection {
         merge: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
-            let (outcomes, redacted) = rows::add(&client, rows, merge).await?;
+            let (outcomes, warnings) = rows::add(&client, rows, merge).await?;
             let outcomes = outcomes
                 .into_iter()
                 .map(|(position, outcome)| (position, Outcome(outcome)));
-            Ok((outcomes.collect::<Vec<_>>(), redacted))
+            Ok((outcomes.collect::<Vec<_>>(), warnings))
         })
     }
 

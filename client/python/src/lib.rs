@@ -8,6 +8,7 @@ mod call;
 mod connection;
 mod errors;
 mod fields;
+mod frames;
 mod process;
 mod records;
 mod results;
@@ -26,9 +27,11 @@ mod _candor {
     #[pymodule_export]
     use crate::fields::Fields;
     #[pymodule_export]
+    use crate::frames::FrameMapper;
+    #[pymodule_export]
     use crate::results::{AuditTrail, Recorded, SearchPage};
     #[pymodule_export]
-    use crate::schema::{field_of, field_warnings, is_added_field, subject_warning};
+    use crate::schema::{field_warnings, subject_warning};
     #[pymodule_export]
     use crate::termination::after_fork;
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use candor_client as sdk;
 use candor_ledger::canonical::{self, Object};
 use candor_ledger::entry::{Body, RecordAdd, Subject};
+use candor_records::{json, names};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -31,7 +32,7 @@ impl Recorded {
     /// The entry's subject, such as `decision:loan-17`.
     #[getter]
     fn subject(&self) -> String {
-        self.recorded.entry.subject.to_string()
+        names::display_subject(&self.recorded.entry.subject)
     }
 
     /// The ID of the decision that the entry is about, or `None` for any other subject.
@@ -58,9 +59,9 @@ impl Recorded {
     /// The record's permanent fields, as a dict. It is empty if the entry is not a record.
     #[getter]
     fn fields<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        let fields = self
-            .record()
-            .map_or_else(Object::new, |add| add.record.clone());
+        let fields = self.record().map_or_else(Object::new, |add| {
+            json::to_canonical(&names::display_fields(&add.kind, &add.record))
+        });
         from_json(py, &canonical::Value::Object(fields).to_bytes())
     }
 

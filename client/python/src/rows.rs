@@ -1,7 +1,10 @@
 //! Adds the rows of a data frame with the safeguards of an import.
 
-use candor_client::{ChangeOptions, Client, Error, ImportCheck, ImportedFile, NewRecord, Recorded};
-use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_client::{
+    ChangeOptions, Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Recorded,
+    Repetition,
+};
+use candor_records::schema::RecordKind;
 
 use crate::errors::field_error;
 use crate::records::{RawRecord, to_new_record};
@@ -9,68 +12,153 @@ use crate::records::{RawRecord, to_new_record};
 /// The number of rows that are looked up at the same time.
 const LOOKUPS_MAX: usize = 256;
 
-/// Adds the rows that the ledger does not have. Returns the position and outcome of each, and the
-/// number of those that lost contents to an earlier erasure.
+/// The rows that one warning names.
+const NAMED_MAX: usize = 5;
+
+/// A record with the position of its row.
+type Row = (usize, NewRecord);
+
+/// Selects the rows of one frame that are to be added.
+struct Selection {
+    check: ImportCheck,
+    survey: ExportSurvey,
+    file: ImportedFile,
+    merge: bool,
+    accepted: Vec<Row>,
+    /// The number of accepted rows that lost contents to an earlier erasure.
+    redacted: usize,
+}
+
+/// Adds the rows that are news. Returns the position and outcome of each, and the warnings.
 ///
 /// Unless `merge` is set, it adds none if a row's ID is in use for something else.
 pub(crate) async fn add(
     client: &Client,
     rows: Vec<RawRecord>,
     merge: bool,
-) -> Result<(Vec<(usize, Result<Recorded, Error>)>, usize), Error> {
-    let mut check = ImportCheck::new(client.clone());
-    let file = ImportedFile::new(0, None);
-    let mut positions = Vec::new();
-    let mut new = Vec::new();
-    let mut redacted = 0;
+) -> Result<(Vec<(usize, Result<Recorded, Error>)>, Vec<String>), Error> {
+    let mut selection = Selection {
+        check: ImportCheck::new(client.clone()),
+        survey: ExportSurvey::default(),
+        file: ImportedFile::new(0, None),
+        merge,
+        accepted: Vec::new(),
+        redacted: 0,
+    };
 
+    let mut replaced = Vec::new();
     let mut rows = rows.into_iter().enumerate().peekable();
     while rows.peek().is_some() {
         let mut batch = Vec::new();
         for (position, row) in rows.by_ref().take(LOOKUPS_MAX) {
-            batch.push((position, with_source_id(row)?));
+            batch.push((position, to_new_record(row)?));
         }
+        replaced.extend(selection.accept_new(batch).await?);
+    }
 
-        let records: Vec<_> = batch.iter().map(|(_, record)| record).collect();
-        check.load(&records).await?;
+    // Only the whole frame shows whether it is a later export.
+    let mut outdated = Vec::new();
+    for batch in replaced.chunks(LOOKUPS_MAX) {
+        outdated.extend(selection.accept_returned(batch).await?);
+    }
 
-        let mut accepted = Vec::new();
+    let mut warnings = Vec::from_iter(describe_outdated(&outdated));
+    if selection.redacted > 0 {
+        warnings.push(format!(
+            "rows recorded without contents, because an erasure covers them: {}",
+            selection.redacted
+        ));
+    }
+
+    selection.accepted.sort_by_key(|(position, _)| *position);
+    let (positions, records): (Vec<_>, Vec<_>) = selection.accepted.into_iter().unzip();
+    let outcomes = client.add_records(records, ChangeOptions::default()).await;
+    Ok((positions.into_iter().zip(outcomes).collect(), warnings))
+}
+
+impl Selection {
+    /// Accepts the rows that the ledger lacks. Returns those that it has, but has replaced since.
+    async fn accept_new(&mut self, batch: Vec<Row>) -> Result<Vec<Row>, Error> {
+        self.load(&batch).await?;
+
+        let file = self.file;
+        let mut new = Vec::new();
+        let mut replaced = Vec::new();
         for (position, record) in batch {
-            let (is_recorded, _) = check.find(&record, file);
-            if is_recorded {
+            if let (true, _) = self.check.find(&record, file) {
+                self.check.survey(&mut self.survey, &record, file, false);
+                if self.check.repetition(&self.survey, &record, file) != Repetition::Current {
+                    replaced.push((position, record));
+                }
                 continue;
             }
-            if !merge && let Some(problem) = describe_conflict(&check, &record, file) {
+            if !self.merge
+                && let Some(problem) = describe_conflict(&self.check, &record, file)
+            {
                 let problem = format!("has a row at position {position} {problem}. None was added");
                 return Err(field_error("frame", problem));
             }
 
-            check.accept(&record, file);
-            positions.push(position);
-            accepted.push(record);
+            self.check.accept(&record, file);
+            self.check.survey(&mut self.survey, &record, file, true);
+            new.push((position, record));
         }
 
-        let losses = check.redact(&mut accepted).await?;
-        redacted += losses.into_iter().filter(|has_lost| *has_lost).count();
-        new.append(&mut accepted);
+        self.redact_and_keep(new).await?;
+        Ok(replaced)
     }
 
-    let outcomes = client.add_records(new, ChangeOptions::default()).await;
-    Ok((positions.into_iter().zip(outcomes).collect(), redacted))
+    /// Accepts the rows whose values have returned, and returns those that are outdated.
+    async fn accept_returned<'r>(&mut self, batch: &'r [Row]) -> Result<Vec<&'r Row>, Error> {
+        self.load(batch).await?;
+
+        let mut returned = Vec::new();
+        let mut outdated = Vec::new();
+        for row @ (_, record) in batch {
+            match self.check.repetition(&self.survey, record, self.file) {
+                Repetition::Current => {}
+                Repetition::Returned if self.merge || record.kind != RecordKind::Decision => {
+                    self.check.accept(record, self.file);
+                    returned.push(row.clone());
+                }
+                _ => outdated.push(row),
+            }
+        }
+
+        self.redact_and_keep(returned).await?;
+        Ok(outdated)
+    }
+
+    async fn load(&mut self, batch: &[Row]) -> Result<(), Error> {
+        let records: Vec<_> = batch.iter().map(|(_, record)| record).collect();
+        self.check.load(&records).await
+    }
+
+    async fn redact_and_keep(&mut self, rows: Vec<Row>) -> Result<(), Error> {
+        let (positions, mut records): (Vec<_>, Vec<_>) = rows.into_iter().unzip();
+        let losses = self.check.redact(&mut records).await?;
+        self.redacted += losses.into_iter().filter(|has_lost| *has_lost).count();
+        self.accepted.extend(positions.into_iter().zip(records));
+        Ok(())
+    }
 }
 
-/// Gives a row the `source_id` by which it is recognised later.
-fn with_source_id(row: RawRecord) -> Result<NewRecord, Error> {
-    let (subject, kind, _, fields, contents) = &row;
-    let mut bytes = format!("{subject}\n{kind}\n{fields}\n").into_bytes();
-    for (_, _, value) in contents {
-        bytes.extend(sha3_256(value));
+fn describe_outdated(rows: &[&Row]) -> Option<String> {
+    if rows.is_empty() {
+        return None;
     }
-    let id = TaggedDigest::sha3(sha3_256(&bytes)).to_string();
 
-    let mut record = to_new_record(row)?;
-    record.record.insert("source_id".to_owned(), id.into());
-    Ok(record)
+    let named: Vec<_> = rows
+        .iter()
+        .take(NAMED_MAX)
+        .map(|(position, record)| format!("position {position} (`{}`)", record.subject))
+        .collect();
+    Some(format!(
+        "values that a later record has replaced are not added again: {}, {} in all; if they hold \
+         again, give them a time in `occurred`; a decision needs `merge=True`",
+        named.join(", "),
+        rows.len()
+    ))
 }
 
 fn describe_conflict(

@@ -7,16 +7,19 @@ import hashlib
 import inspect
 import json
 import os
+import sqlite3
 import subprocess
 import threading
 import unittest
 import warnings
 from collections.abc import AsyncIterator, Generator
 from datetime import date, datetime, timedelta, timezone
+from types import SimpleNamespace
 from typing import Any
 
 import candor
 import pandas as pd
+import scipy.sparse
 from support import ClusterTest
 
 ERASURE = {"reason": "gdpr-17", "approver": "dpo"}
@@ -98,6 +101,45 @@ class Observe(ClusterTest):
         self.assertEqual([each.fields.get("prediction") for each in found[:2]], ["caught", None])
         self.assertEqual(found[4].fields["contents"], "too-long")
 
+    def test_objects_and_rows_keep_their_names_and_every_loss_is_a_warning(self) -> None:
+        class Loan:
+            __slots__ = ("_rate", "income", "unset")
+            rate = property(lambda _: self.fail("a property ran"))
+
+        class BureauClient(SimpleNamespace):
+            pass
+
+        loan = Loan()
+        loan.income, loan._rate = 1, 2.5
+        row = {"income": 1, "rate": 2.5}
+        frame = pd.DataFrame([row])
+        database = sqlite3.connect(":memory:")
+        self.addCleanup(database.close)
+        database.row_factory = sqlite3.Row
+        rows = [loan, frame.iloc[0], next(frame.itertuples(False)), frame.to_records(False)[0]]
+        rows += database.execute("select 1 income, 2.5 rate")
+        matrix = scipy.sparse.coo_array(([7], ([0], [5])), shape=(1, 10**12))
+        cells = {"shape": [1, 10**12], "row": [0], "col": [5], "data": [7]}
+
+        decide = self.logger.observe(lambda data: None)
+        with warnings.catch_warnings():
+            warnings.simplefilter("error", candor.CandorWarning)
+            decide([rows, {loan}, matrix])
+            self.logger.log_decision("t", {"data": [rows, {loan}, matrix]}, "yes")
+
+        risky = SimpleNamespace(age=7, apiKey="s", url="pg://a:s@db", bureau=BureauClient(a="s"))
+        risky.owner = risky
+        with self.assertWarnsRegex(candor.CandorWarning, "data.apiKey.*data.bureau.*data.owner"):
+            decide(risky)
+
+        stored = [self.client.read(found.seq, "input") for found in self.find(model=self.name)]
+        observed, logged, masked = (json.loads(text)["data"] for text in stored)
+        self.assertEqual(observed, [[row] * 5, [row], cells])
+        self.assertEqual(logged, observed)
+        self.assertRegex(masked.pop("bureau"), "BureauClient>")
+        expected = {"age": 7, "apiKey": "<secret>", "url": "<secret>", "owner": "<cycle>"}
+        self.assertEqual(masked, expected)
+
     def test_a_failure_to_record_raises_but_never_replaces_the_programs_exception(self) -> None:
         with self.assertRaises(candor.FieldError), self.logger.decision() as decision:
             decision.confidence = "high"
@@ -170,6 +212,38 @@ class Frames(ClusterTest):
         with self.assertWarnsRegex(candor.CandorWarning, "an erasure covers them"):
             (added,) = self.client.add_dataframe(changed, merge=True, **options)
         self.assertFalse(added.entry["body"].get("content"))
+
+    def test_a_frame_is_mapped_like_a_file_and_what_an_import_asks_is_a_warning(self) -> None:
+        frame = pd.DataFrame({"decision_id": [1, 2], "scored_at": ["01/03/2023", "28/03/2023"]})
+        frame = frame.assign(y_pred=1, score=700, confidence="91 %", output_hash="short")
+        frame = frame.assign(band=pd.cut([1, 9], [0, 5, 10]), month=pd.Period("2023-03"))
+        model = f"Tuned {self.name}"
+        with warnings.catch_warnings(record=True) as caught:
+            warnings.simplefilter("always")
+            self.client.add_dataframe(
+                frame, id_prefix=self.name, columns={"score": None}, fields={"model": model}
+            )
+        messages = "\n".join(str(warning.message) for warning in caught)
+        for part in ('"prediction": "y_pred"', "permanently as `occurred`", "UTC", "output_hash"):
+            self.assertIn(part, messages)
+
+        row = self.client.find_dataframe(model=model, contents=["input"]).iloc[-1]
+        expected = {"model": model, "occurred": pd.Timestamp("2023-03-01T00:00Z"), "score": None}
+        expected |= {"confidence": 0.91, "input.band": "(0, 5]", "input.month": "2023-03"}
+        self.assertEqual({name: row.get(name) for name in expected}, expected)
+
+    def test_a_truth_that_returns_in_a_later_frame_is_added_and_an_old_frame_is_not(self) -> None:
+        def add(*truths: int) -> list[int]:
+            frame = pd.DataFrame({"decision_id": range(len(truths)), "truth": truths})
+            added = self.client.add_dataframe(
+                frame, id_prefix=self.name, fields={"action": "observed"}, kind="outcome"
+            )
+            return [recorded.fields["truth"] for recorded in added]
+
+        with self.assertWarnsRegex(candor.CandorWarning, "permanently as `truth`"):
+            self.assertEqual([add(0), add(1, 1), add(0, 1, 1)], [[0], [1, 1], [0, 1]])
+        with self.assertWarnsRegex(candor.CandorWarning, "not added again: position 0"):
+            self.assertEqual(add(1, 1), [])
 
 
 class Warnings(ClusterTest):

@@ -11,14 +11,7 @@ from typing import Any, TypeVar, cast
 from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
 from candor._erasure import Erasure, HoldChange, to_erasure, to_hold_change
-from candor._frames import (
-    FrameBuilder,
-    add_content,
-    all_recorded,
-    to_records,
-    to_roles,
-    unless_erased,
-)
+from candor._frames import FrameBuilder, add_content, to_roles, unless_erased
 from candor._requests import (
     FieldsLike,
     Identifier,
@@ -33,6 +26,7 @@ from candor._requests import (
     to_version,
 )
 from candor._retries import Unconfirmed
+from candor._rows import all_recorded, to_records
 from candor._values import invalid, to_identifier
 from candor.errors import CandorError
 
@@ -267,15 +261,15 @@ class Client(_Base):
         *,
         id_column: str = "decision_id",
         id_prefix: str = "",
-        columns: Mapping[str, str] | None = None,
+        columns: Mapping[str, str | None] | None = None,
         fields: Mapping[str, Any] | None = None,
         kind: str = "decision",
         merge: bool = False,
     ) -> list[Recorded]:
         """Adds one record for each row of a pandas or Polars `DataFrame`.
 
-        A column becomes a field if `columns` says so, or if its name can mean nothing else, such as
-        `prediction` or `customer_id`. All others go into the erasable content `input`. Rows that
+        A column becomes a field if `columns` says so, or if an import would take it by its name.
+        What an import would ask is a warning. The rest is the erasable content `input`. Rows that
         were added in this way before are skipped, so the call can be repeated. It returns the
         records that it added. Contents that an earlier erasure covers are left out.
 
@@ -283,7 +277,8 @@ class Client(_Base):
             frame: The rows.
             id_column: The column, or level of the index, with the decision IDs.
             id_prefix: A text to put before each ID, to keep those of different tables apart.
-            columns: The column of each field, such as `{"prediction": "verdict"}`.
+            columns: The column of each field, such as `{"prediction": "verdict"}`, or `None` if no
+                column is to fill it.
             fields: The fields that all rows share, such as `{"model": "credit-risk"}`.
             kind: The kind of the records.
             merge: Whether to add a row that has changed, or whose ID has another person or model.
@@ -457,7 +452,7 @@ class AsyncClient(_Base):
         *,
         id_column: str = "decision_id",
         id_prefix: str = "",
-        columns: Mapping[str, str] | None = None,
+        columns: Mapping[str, str | None] | None = None,
         fields: Mapping[str, Any] | None = None,
         kind: str = "decision",
         merge: bool = False,

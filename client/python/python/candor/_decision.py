@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Any
 
+from candor._capture import Capture
 from candor._requests import Identifier
-from candor._values import encode_any
 
 _log = logging.getLogger("candor")
 
@@ -41,10 +41,20 @@ def current_decision() -> Decision:
 class Content:
     """JSON text that is always hashed, and retained unless it gets too long."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str = "") -> None:
+        self.capture = Capture()
         self._digest, self._size = hashlib.sha256(), 0
         self._parts: list[str] = []
         self.append(text)
+
+    @classmethod
+    def from_value(cls, value: Any, path: str) -> Content:
+        content = cls()
+        content.append_value(value, path)
+        return content
+
+    def append_value(self, value: Any, path: str) -> None:
+        self.append(self.capture.encode(value, path))
 
     def append(self, text: str) -> None:
         self._digest.update(data := text.encode())
@@ -185,7 +195,7 @@ class Decision:
         observation.end(error)
         self._has_ended = True
         if observation.output is None and self.output is not None:
-            observation.output = Content(encode_any(self.output))
+            observation.output = Content.from_value(self.output, "output")
         while self.person is None and ancestor is not None:
             self.person, ancestor = ancestor.person, ancestor._parent
         return observation

@@ -8,7 +8,7 @@ import hashlib
 import math
 import os
 import secrets
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
@@ -17,21 +17,24 @@ from typing import Any, TypeVar, overload
 from candor._aliases import keyword_alias
 from candor._buffered import BufferedClient
 from candor._candor import Recorded
+from candor._capture import Capture
 from candor._client import Client
 from candor._decision import Content, Decision, Observation
+from candor._objects import is_service
 from candor._observe import Observer
-from candor._requests import Identifier, Record, format_time, to_json, to_time
+from candor._requests import Identifier, Record, format_time, source_id, to_json, to_time
 from candor._retries import Bounded, digest
+from candor._tables import is_large_sparse_matrix, unpack
 from candor._values import (
     as_mapping,
     encode,
-    encode_any,
     encode_plain,
     invalid,
     simplify,
     to_identifier,
 )
-from candor.errors import CandorError, FieldError, OutcomeUnknown
+from candor._warnings import warn
+from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -148,7 +151,7 @@ class AIAuditLogger:
         )
         if deduplicate and (decision is None or occurred is None):
             raise invalid("deduplicate", "requires `decision_id` and `timestamp`")
-        data, input_hash = _encode_input(input_data)
+        data, former_data, input_hash = _encode_input(input_data)
         fields = self._fields(trace_id, prediction, confidence, score, human_review_required)
         fields.update(input_hash=input_hash, explanation_ref=explanation_ref, person=person)
         # The latency is left out, because a caller that retries often measures it again.
@@ -159,6 +162,9 @@ class AIAuditLogger:
         decision, occurred, latency_ms = attempt
         fields["occurred"] = format_time(occurred)
         fields.update(_number_field("latency_ms", latency_ms, -math.inf, math.inf))
+        if deduplicate and store_input and former_data != data:
+            former = Record(decision, fields, contents={"input": former_data})
+            fields["source_id"] = source_id(former)
         record = Record(decision, fields, contents={"input": data} if store_input else {})
         try:
             recorded_hash = self._add(record, deduplicate)
@@ -202,7 +208,9 @@ class AIAuditLogger:
         content = None
         if input_data is not None:
             is_row = hasattr(input_data, "to_dict") and hasattr(input_data, "keys")
-            content = Content(encode_any(dict(input_data) if is_row else input_data))
+            if is_row and unpack(input_data) is None:
+                input_data = dict(input_data)
+            content = Content.from_value(input_data, "input_data")
         decision = self._new_decision(store_input, store_output, content)
         decision.trace_id, decision.person = to_identifier(trace_id, "trace_id"), person
         decision.decision_id = to_identifier(decision_id, "decision_id") or decision.decision_id
@@ -325,6 +333,12 @@ class AIAuditLogger:
                 own["contents"] = "too-long"
         fields = {**decision.fields, **{name: it for name, it in own.items() if it is not None}}
         recorded_hash = self._add(Record(decision.decision_id, fields, contents=contents), False)
+        try:
+            _warn_of_losses(stored, seen)
+        except CandorWarning:
+            # Warnings are errors here, but the program's own exception comes first.
+            if seen.error_type is None:
+                raise
         return AuditEntry(
             decision_id=to_identifier(decision.decision_id, "decision_id") or "",
             trace_id=own["trace_id"],
@@ -360,8 +374,38 @@ def _identify(call: tuple[str | None, datetime | None, bool, dict[str, Any]]) ->
     return digest((arguments, encode(fields, "fields")))
 
 
-def _encode_input(value: Any) -> tuple[str, str]:
-    """Returns the input as JSON, and its SHA-256 digest."""
+def _warn_of_losses(stored: dict[str, bool], seen: Observation) -> None:
+    for role, content in (("input", seen.input), ("output", seen.output)):
+        if content is None:
+            continue
+        content.capture.warn_of_losses()
+        if stored[role] and content.text is None:
+            warn(f"the {role} has more than 2 MiB, so only its hash is recorded")
+
+
+def _encode_input(value: Any) -> tuple[str, str, str]:
+    """Returns the input as JSON, the same as earlier releases stored it, and its SHA-256 digest."""
+    if isinstance(value, Iterator):
+        value = as_mapping(value, "input_data")
+
+    named = unpack(value)
+    if named is None and not is_service(value) and not is_large_sparse_matrix(value):
+        with contextlib.suppress(FieldError):
+            named = as_mapping(value, "input_data")
+
+    capture = Capture(is_strict=True)
+    data = capture.encode(value if named is None else named, "input_data")
+    capture.warn_of_losses()
+
+    # An input that a release accepted keeps its digest, by which it may be looked up.
+    if not capture.has_coordinates:
+        with contextlib.suppress(TypeError, ValueError):
+            return data, *_encode_as_released(value)
+    return data, data, hashlib.sha256(data.encode()).hexdigest()
+
+
+def _encode_as_released(value: Any) -> tuple[str, str]:
+    """Returns the input as JSON in which nested rows have no names, and its SHA-256 digest."""
     mapping = as_mapping(value, "input_data")
     value = value if mapping is None else mapping
     if (data := encode_plain(value)) is not None:

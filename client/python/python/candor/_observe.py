@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from candor._decision import Content, Decision, current
-from candor._values import encode_any, invalid, to_identifier
+from candor._values import invalid, to_identifier
 
 Function = Callable[..., Any]
 
@@ -50,12 +50,14 @@ class Observer:
         bound = signature.bind(*args, **kwargs)
         bound.apply_defaults()
         # The arguments are encoded now, because the function may change them.
-        members = (
-            f"{json.dumps(name)}: {encode_any(bound.arguments[name])}"
-            for name in sorted(bound.arguments)
-            if name not in ("self", "cls") and name not in self.ignore
-        )
-        decision = self.new_decision(Content(f"{{{', '.join(members)}}}"))
+        content = Content("{")
+        names = sorted(bound.arguments.keys() - {"self", "cls", *self.ignore})
+        for position, name in enumerate(names):
+            content.append(f"{', ' if position else ''}{json.dumps(name)}: ")
+            content.append_value(bound.arguments[name], name)
+        content.append("}")
+
+        decision = self.new_decision(content)
         for member, source in self.sources.items():
             value = bound.arguments[source] if isinstance(source, str) else source(*args, **kwargs)
             value = value if member == "person" else to_identifier(value, member)
@@ -98,9 +100,10 @@ class _Call:
 
     def yielded(self, item: Any) -> None:
         if self._items is None:
-            self._items = Content(f"[{encode_any(item)}")
+            self._items = Content("[")
         else:
-            self._items.append(f", {encode_any(item)}")
+            self._items.append(", ")
+        self._items.append_value(item, "output")
         self._last = item
 
     def exhausted(self) -> None:

@@ -15,7 +15,7 @@ from uuid import UUID
 from candor._aliases import keyword_alias
 from candor._candor import Connection, Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
-from candor._warnings import check_names, check_subject, has_added_field, warn
+from candor._warnings import check_names, check_subject, warn
 from candor.errors import FieldError
 
 FieldsLike: TypeAlias = Fields | Mapping[str, Any]
@@ -110,29 +110,49 @@ def to_record(
     Unless it has a `source_id`, it gets one: its own digest if `deduplicate` is set, because the
     SDK does not compare contents, or else a random one if `unique` is set.
     """
-    subject = to_identifier(record.subject, "subject")
-    if subject is None:
-        raise invalid("subject", "is missing")
-    schema = record.schema or f"candor.{record.kind}/1"
-    contents = [to_content(role, value) for role, value in record.contents.items()]
-    fields = _to_record_fields(record)
-    check_subject(subject)
-    check_names(record.kind, schema, fields)
+    fields = to_record_fields(record)
     if (deduplicate or unique) and simplify(fields.get("source_id"), "source_id") is None:
         if deduplicate:
-            identity = (subject, record.kind, encode(fields, "fields"), sorted(contents))
-            fields["source_id"] = hashlib.sha256(repr(identity).encode()).hexdigest()
+            fields["source_id"] = _digest(record, fields)
         else:
             fields["source_id"] = os.urandom(16).hex()
 
-    text = encode_plain(fields) or encode(fields, "fields")
-    if has_added_field(record.kind, tuple(fields)):
-        for message in connection.permanence_warnings((subject, record.kind, schema, text, [])):
-            warn(message)
-    return subject, record.kind, schema, text, contents
+    raw = to_raw_record(Record(record.subject, fields, record.kind, record.schema, record.contents))
+    subject, kind, schema, text, _ = raw
+    check_subject(subject)
+    check_names(kind, schema, fields)
+    for message in connection.warnings((subject, kind, schema, text, [])):
+        warn(message)
+    return raw
 
 
-def _to_record_fields(record: Record) -> dict[Any, Any]:
+def to_raw_record(record: Record) -> RawRecord:
+    """Encodes a record whose fields come from `to_record_fields`."""
+    schema = record.schema or f"candor.{record.kind}/1"
+    contents = [to_content(role, value) for role, value in record.contents.items()]
+    text = encode_plain(record.fields) or encode(record.fields, "fields")
+    return _to_subject(record), record.kind, schema, text, contents
+
+
+def source_id(record: Record) -> str:
+    """Returns the digest by which `deduplicate` knows a record."""
+    return _digest(record, to_record_fields(record))
+
+
+def _digest(record: Record, fields: dict[Any, Any]) -> str:
+    contents = sorted(to_content(role, value) for role, value in record.contents.items())
+    identity = (_to_subject(record), record.kind, encode(fields, "fields"), contents)
+    return hashlib.sha256(repr(identity).encode()).hexdigest()
+
+
+def _to_subject(record: Record) -> str:
+    subject = to_identifier(record.subject, "subject")
+    if subject is None:
+        raise invalid("subject", "is missing")
+    return subject
+
+
+def to_record_fields(record: Record) -> dict[Any, Any]:
     is_named_tuple = isinstance(record.fields, tuple) and hasattr(record.fields, "_asdict")
     named = record.fields._asdict() if is_named_tuple else record.fields  # type: ignore[attr-defined]
     fields = as_mapping(named, "fields")

@@ -6,12 +6,11 @@ Neither library is imported: their types are recognized by name and by their met
 from __future__ import annotations
 
 import dataclasses
-import hashlib
 import json
 import math
 import numbers
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, MappingView, Set
+from collections.abc import Iterator, Mapping, MappingView, Set
 from datetime import timedelta
 from decimal import Decimal
 from enum import Enum
@@ -21,13 +20,19 @@ from uuid import UUID
 
 from candor.errors import FieldError
 
-_MAX_DEPTH = 100
+MAX_DEPTH = 100
 _MAX_EXACT_FLOAT = 2**53
 
 
 def invalid(path: str, problem: str) -> FieldError:
     """Returns the error for the value at `path`."""
     return FieldError(f"`{path}`: {problem}", "INVALID_FIELD")
+
+
+def unsupported(value: Any, path: str) -> FieldError:
+    """Returns the error for a value whose type has no JSON form."""
+    name = type(value).__name__
+    return invalid(path, f"cannot record a value of type `{name}`: convert it to a JSON type")
 
 
 def simplify(value: Any, path: str) -> Any:
@@ -74,7 +79,7 @@ def _simplify_object(value: Any, path: str) -> Any:
         return dict(value)
     if isinstance(value, (list, tuple, range, deque, MappingView)):
         return list(value)  # type: ignore[arg-type]
-    for method in ("tolist", "item", "isoformat", "toarray", "model_dump"):
+    for method in ("tolist", "item", "isoformat", "toarray", "model_dump", "as_py"):
         convert = getattr(type(value), method, None)
         # A `longdouble` or a `complex256` converts to itself.
         if callable(convert) and type(converted := convert(value)) is not type(value):
@@ -85,15 +90,19 @@ def _simplify_object(value: Any, path: str) -> Any:
         return dict(value)
     if isinstance(value, Set):
         return sorted(value, key=lambda item: encode(item, path))
-    if isinstance(value, (UUID, PurePath)):
+    if isinstance(value, (UUID, PurePath)) or _is_pandas_range(value):
         return str(value)
     if isinstance(value, timedelta):
         seconds = Decimal(abs(value) // timedelta(microseconds=1)).scaleb(-6).normalize()
         return f"{'-' if value < timedelta() else ''}PT{seconds:f}S"
     if isinstance(value, numbers.Real):
         return simplify(float(value), path)
-    name = type(value).__name__
-    raise invalid(path, f"cannot record a value of type `{name}`: convert it to a JSON type")
+    raise unsupported(value, path)
+
+
+def _is_pandas_range(value: Any) -> bool:
+    kind = type(value)
+    return kind.__name__ in ("Interval", "Period") and kind.__module__.startswith("pandas")
 
 
 def as_mapping(value: Any, path: str) -> dict[Any, Any] | None:
@@ -151,25 +160,20 @@ def encode_plain(value: Any) -> str | None:
         return None
 
 
-Simplify = Callable[[Any, str], Any]
-
-
-def encode(value: Any, path: str, depth: int = 0, convert: Simplify = simplify) -> str:
+def encode(value: Any, path: str, depth: int = 0) -> str:
     """Encodes any supported value like `json.dumps(value, sort_keys=True)`.
 
     Raises:
         FieldError: A value is not supported. The message has its path.
     """
-    if depth > _MAX_DEPTH:
+    if depth > MAX_DEPTH:
         raise invalid(path, "contains itself, or is nested too deeply")
     try:
-        value = convert(value, path)
+        value = simplify(value, path)
         if isinstance(value, dict):
-            return _encode_dict(value, path, depth, convert)
+            return _encode_dict(value, path, depth)
         if isinstance(value, list):
-            items = (
-                encode(item, f"{path}[{at}]", depth + 1, convert) for at, item in enumerate(value)
-            )
+            items = (encode(item, f"{path}[{at}]", depth + 1) for at, item in enumerate(value))
             return f"[{', '.join(items)}]"
         if isinstance(value, Decimal):
             return str(value)
@@ -182,7 +186,7 @@ def encode(value: Any, path: str, depth: int = 0, convert: Simplify = simplify) 
         raise invalid(path, f"cannot convert the value to JSON: {error}") from error
 
 
-def _encode_dict(value: dict[Any, Any], path: str, depth: int, convert: Simplify) -> str:
+def _encode_dict(value: dict[Any, Any], path: str, depth: int) -> str:
     names = {}
     for key in value:
         text = encode(key, path, depth + 1)
@@ -194,32 +198,7 @@ def _encode_dict(value: dict[Any, Any], path: str, depth: int, convert: Simplify
     except TypeError:
         keys = sorted(names, key=names.__getitem__)
     members = (
-        f"{_encode_plain(names[key])}: "
-        + encode(value[key], f"{path}.{names[key]}", depth + 1, convert)
+        f"{_encode_plain(names[key])}: " + encode(value[key], f"{path}.{names[key]}", depth + 1)
         for key in keys
     )
     return f"{{{', '.join(members)}}}"
-
-
-def encode_any(value: Any) -> str:
-    """Encodes like `encode`, with a placeholder for each value that is not supported.
-
-    A placeholder names only the type, because the `repr` of a connection may have its password.
-    """
-    try:
-        return encode_plain(value) or encode(value, "", convert=_simplify_or_describe)
-    except Exception:
-        return json.dumps(_describe(value))
-
-
-def _simplify_or_describe(value: Any, path: str) -> Any:
-    try:
-        return simplify(value, path)
-    except Exception:
-        return _describe(value)
-
-
-def _describe(value: Any) -> str:
-    if isinstance(value, (bytes, bytearray)):
-        return f"<{len(value)} bytes, sha256:{hashlib.sha256(value).hexdigest()}>"
-    return f"<{type(value).__qualname__}>"

@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Iterable
 
-from candor._candor import field_warnings, is_added_field, subject_warning
+from candor._candor import field_warnings, subject_warning
 from candor.errors import CandorWarning
 
 _PACKAGE = os.path.dirname(__file__) + os.sep
@@ -32,12 +32,6 @@ def check_names(kind: str, schema: str, names: Iterable[object]) -> None:
     """Warns of the names that are one typo from a field of the schema."""
     for message in _typos(kind, schema, tuple(names)):
         warn(message)
-
-
-@functools.lru_cache(maxsize=256)
-def has_added_field(kind: str, names: tuple[object, ...]) -> bool:
-    """Returns whether any name is that of a field which the schema gained in 0.2.0."""
-    return any(isinstance(name, str) and is_added_field(kind, name) for name in names)
 
 
 @functools.lru_cache(maxsize=256)
