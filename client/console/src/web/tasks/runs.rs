@@ -344,11 +344,16 @@ impl Runs {
             error: Some(error),
             ..Run::default()
         });
-        unstored
-            .iter()
-            .chain(&state.runs)
-            .map(|run| RunRow::new(run, running.take()))
-            .collect()
+
+        // Only the newest stored run can be the one in progress.
+        let mut rows = Vec::from_iter(unstored.map(|run| RunRow::new(&run, None)));
+        rows.extend(
+            state
+                .runs
+                .iter()
+                .map(|run| RunRow::new(run, running.take())),
+        );
+        rows
     }
 }
 
@@ -383,5 +388,24 @@ impl RunRow {
             state,
             result,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_in_progress_is_running_beside_an_error_of_the_schedule() {
+        let runs = Runs::default();
+        let mut state = schedule::ScheduleState::default();
+        state.start(&Run::default());
+        runs.set_error(Some("the disk is full".to_owned()));
+        let states = || -> Vec<_> { runs.rows(&state).iter().map(|row| row.state).collect() };
+
+        let running = runs.running.try_lock();
+        assert_eq!(states(), ["Failed", "Running"]);
+        drop(running);
+        assert_eq!(states(), ["Failed", "Interrupted"]);
     }
 }
