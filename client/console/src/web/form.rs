@@ -5,8 +5,7 @@ use std::fmt;
 
 use askama::filters::{Html, escape};
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
-use candor_records::privacy;
+use candor_records::{names, privacy};
 use serde::Serialize;
 
 /// The values that a form sent, by name.
@@ -94,13 +93,13 @@ impl Fields {
         Some(self.get(name).to_owned()).filter(|value| !value.is_empty())
     }
 
-    /// Returns a field that becomes permanent as one word.
+    /// Returns a name or a reason that becomes permanent, as it was typed.
     pub(super) fn word(&self, name: &str) -> anyhow::Result<String> {
         let word = self.get(name);
-        let message = match name_problem(word) {
+        let message = match names::check(word) {
             _ if word.is_empty() => format!("Enter the {name}."),
-            Some(problem) => format!("The {name} `{}` {problem}.", escaped(word)),
-            None => return Ok(word.to_owned()),
+            Err(problem) => format!("The {name} `{}` {problem}.", escaped(word)),
+            Ok(()) => return Ok(word.to_owned()),
         };
         Err(invalid(name, message))
     }
