@@ -8,6 +8,6 @@ SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + I
   decision, kind, model, model_version, prediction, action, retracted(seq) AS retracted
 FROM entries
 WHERE decision IS NOT NULL AND kind <> 'candor.tenant'
-  AND ($case = '' OR decision = $case) AND ($person = '' OR concerns(line, $person)) AND ($model = '' OR model = $model)
+  AND ($case = '' OR decision IN ($case, as_stored($case))) AND ($person = '' OR concerns(line, $person)) AND ($model = '' OR model IN ($model, as_stored($model)))
   AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ORDER BY 1 DESC, seq DESC

@@ -6,6 +6,6 @@
 SELECT LEAST(occurred, time) AS occurred, time, time > LEAST(occurred, time) + INTERVAL '1 day' AS late,
   decision, prediction, confidence, risk, review_required
 FROM decisions
-WHERE model = $model AND model_version = $version
+WHERE model IN ($model, as_stored($model)) AND model_version IN ($version, as_stored($version))
   AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
 ORDER BY 1 DESC, seq DESC

@@ -12,7 +12,7 @@ FROM (
     COALESCE(SUM(CASE WHEN is_hit THEN COALESCE(tokens_saved_input, tokens_input) END), 0) AS saved_in,
     COALESCE(SUM(CASE WHEN is_hit THEN COALESCE(tokens_saved, tokens_output) END), 0) AS saved_out
   FROM (SELECT *, COALESCE(served_from IN ('exact', 'semantic'), FALSE) AS is_hit FROM calls) AS marked
-  WHERE $model = '' OR model = $model
+  WHERE $model = '' OR model IN ($model, as_stored($model))
   GROUP BY model
 ) AS counted
 ORDER BY saved DESC

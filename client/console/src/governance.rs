@@ -9,20 +9,22 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Finding, Judgement, Question, Rating, judge};
+use candor_records::case::Case;
+use candor_records::mandate::{Finding, Judgement, Question, Rating};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray, UInt64Array};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use crate::replica::Snapshot;
-use crate::sql::Tables;
 
 mod models;
+mod results;
 mod summaries;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use models::Models;
+pub(crate) use results::{RequiredReview, ResultChange, StoredReview};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, Verdicts};
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
@@ -111,22 +113,13 @@ impl Judge {
         })
     }
 
-    /// Judges the cases whose IDs the query `cases` selects, one at a time. Cases without findings
-    /// are skipped.
-    pub(crate) async fn each_case(
+    /// Judges these cases, one at a time. Cases without findings are skipped.
+    pub(crate) async fn judge_in_order(
         &self,
-        tables: &Tables,
-        (cases, params): (&str, Vec<(String, String)>),
+        snapshot: &Snapshot,
+        ids: HashSet<String>,
         mut visit: impl FnMut(&str, &[&Entry], Judgement) + Send,
     ) -> anyhow::Result<()> {
-        let snapshot = &tables.snapshot;
-        let mut ids = HashSet::new();
-        let add = |[id]: [Option<&str>; 1]| {
-            ids.extend(id.map(str::to_owned));
-            Ok(())
-        };
-        tables.each_row(cases, params, add).await?;
-
         let cases = block_in_place(|| snapshot.cases(Vec::from_iter(ids), u64::MAX))?;
         let mut cases = Vec::from_iter(cases);
         cases.sort_unstable();
@@ -137,9 +130,8 @@ impl Judge {
             let lines = block_in_place(|| snapshot.lines_at(seqs))?;
             for (id, seqs) in batch {
                 let entries = parse_entries(seqs, &lines)?;
-                let entries: Vec<_> = entries.iter().collect();
-                if let Some(judgement) = self.judge_case(&entries, self.as_of) {
-                    visit(id, &entries, judgement);
+                if let Some(judgement) = self.judge_case(&Case::new(&entries), self.as_of) {
+                    visit(id, &Vec::from_iter(&entries), judgement);
                 }
                 // Other tasks may be waiting for this thread.
                 tokio::task::consume_budget().await;
@@ -149,8 +141,8 @@ impl Judge {
     }
 
     /// Returns `None` if the case has nothing to judge.
-    fn judge_case(&self, entries: &[&Entry], as_of: Micros) -> Option<Judgement> {
-        let judgement = judge(entries, &self.models.approvals, &self.approvers, as_of);
+    fn judge_case(&self, case: &Case<'_>, as_of: Micros) -> Option<Judgement> {
+        let judgement = case.verdict(&self.models.approvals, &self.approvers, as_of);
         (!judgement.findings.is_empty()).then_some(judgement)
     }
 
@@ -158,23 +150,6 @@ impl Judge {
     fn events_seen(&self) -> (usize, Option<[u8; 32]>) {
         let events = &self.models.events;
         (events.len(), events.last().map(|event| event.hash))
-    }
-
-    /// Lists the findings that `accept` selects, newest first.
-    pub(crate) async fn findings(
-        &self,
-        tables: &Tables,
-        cases: (&str, Vec<(String, String)>),
-        accept: impl Fn(&Finding) -> bool + Sync,
-    ) -> anyhow::Result<RecordBatch> {
-        let mut rows = Vec::new();
-        let collect = |id: &str, _: &[&Entry], judgement: Judgement| {
-            let findings = judgement.findings.into_iter().filter(&accept);
-            rows.extend(findings.map(|finding| (id.to_owned(), finding)));
-        };
-        self.each_case(tables, cases, collect).await?;
-        rows.sort_by_key(|(_, finding)| std::cmp::Reverse(finding.entry));
-        findings_table(&rows)
     }
 }
 

@@ -52,6 +52,7 @@ use replica::{CheckResult, Replica};
 use reports::Sources;
 use retention::Rules;
 use sql::guard::STACK_BYTES;
+use sql::names::with_typed_names;
 use sql::output::{self, Format};
 use sql::{Engine, Limits, saved};
 use web::{Provider, ServerOptions};
@@ -274,10 +275,9 @@ async fn run_alerts(
     match command {
         AlertsCommand::List { all, format } => {
             replica.refresh().await?;
-            output::write(
-                &[findings::command::list(replica, folder, all).await?],
-                format,
-            )?;
+            let engine = Engine::new(REPORT_LIMITS)?;
+            let rows = findings::command::list(replica, &engine, folder, all).await?;
+            output::write(&[with_typed_names(&rows)?], format)?;
             eprintln!("{}", replica.snapshot()?.as_of());
             Ok(())
         }
@@ -414,7 +414,7 @@ async fn run_analysis(
         rows = with_three_answers(&rows, answer_column)?;
     }
 
-    output::write(&[rows], format)?;
+    output::write(&[with_typed_names(&rows)?], format)?;
     eprintln!("{}", snapshot.as_of());
     Ok(())
 }
@@ -436,6 +436,12 @@ async fn run_query(
 
     let max_rows = matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX);
     let mut batches = tables.query(sql, args.params, max_rows).await?;
+    if saved_query.is_some() {
+        batches = batches
+            .iter()
+            .map(with_typed_names)
+            .collect::<Result<_, _>>()?;
+    }
     if let (Some(saved_query), Format::Csv) = (saved_query, args.format) {
         batches = saved_query.in_csv_order(&batches)?;
     }

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use candor_records::review::ReviewAction;
+use candor_records::names;
+use candor_records::schema::{RecordKind, ServedFrom, Status};
 use serde::{Deserialize, Serialize};
 
 use crate::replica::outline::Span;
@@ -20,8 +21,7 @@ const EXACT_LATENCIES_MAX: usize = 1_000;
 /// The bits of a mantissa that rounding drops. The error is below 0.8 %.
 const DROPPED_BITS: u32 = 46;
 
-const COLUMNS: [&str; 11] = [
-    "action",
+const COLUMNS: [&str; 10] = [
     "cost",
     "cost_saved",
     "kind",
@@ -34,15 +34,13 @@ const COLUMNS: [&str; 11] = [
     "time",
 ];
 
-/// The decisions, calls and reviews of one model version in one period.
+/// The decisions and calls of one model version in one period.
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct Total {
-    /// The name and the version, separated by a space.
+    /// The name and the version as they were typed, separated by a space.
     pub(crate) model: String,
     pub(crate) occurred: Option<Span>,
     pub(crate) decisions: u32,
-    pub(crate) reviews: u32,
-    pub(crate) overrides: u32,
     pub(crate) calls: u32,
     pub(crate) with_status: u32,
     pub(crate) failed: u32,
@@ -119,7 +117,6 @@ fn compute(
     period_of: impl Fn(u64) -> Option<u64>,
 ) -> anyhow::Result<Vec<Total>> {
     let rows = segment.read(&COLUMNS)?;
-    let actions = rows.texts("action");
     let kinds = rows.texts("kind");
     let models = rows.texts("model");
     let versions = rows.texts("model_version");
@@ -133,8 +130,8 @@ fn compute(
     let occurred = rows.occurred();
     let mut totals = BTreeMap::<_, Total>::new();
     for row in 0..rows.len() {
-        let (Some(kind @ ("decision" | "inference" | "review")), Some(time)) =
-            (kinds.get(row), occurred(row))
+        let (Some(kind @ (RecordKind::Decision | RecordKind::Inference)), Some(time)) =
+            (kinds.get(row).and_then(RecordKind::parse), occurred(row))
         else {
             continue;
         };
@@ -144,28 +141,32 @@ fn compute(
 
         let model = [models.get(row), versions.get(row)];
         let total = totals.entry((period, model)).or_insert_with(|| Total {
-            model: model.into_iter().flatten().collect::<Vec<_>>().join(" "),
+            model: model
+                .into_iter()
+                .flatten()
+                .map(names::display)
+                .collect::<Vec<_>>()
+                .join(" "),
             ..Total::default()
         });
 
         Span::include(&mut total.occurred, time.0);
-        match kind {
-            "decision" => total.decisions += 1,
-            "review" => total.add_review(actions.get(row)),
-            _ => {
-                total.add_call(statuses.get(row), origins.get(row));
-                total.add_prices(costs(row), savings(row));
-                if let Some(latency) = latencies(row)
-                    && latency.is_finite()
-                {
-                    let bits = if is_exact {
-                        latency.to_bits()
-                    } else {
-                        rounded_bits(latency)
-                    };
-                    total.latencies.push((bits, 1));
-                }
-            }
+        if kind == RecordKind::Decision {
+            total.decisions += 1;
+            continue;
+        }
+
+        total.add_call(statuses.get(row), origins.get(row));
+        total.add_prices(costs(row), savings(row));
+        if let Some(latency) = latencies(row)
+            && latency.is_finite()
+        {
+            let bits = if is_exact {
+                latency.to_bits()
+            } else {
+                rounded_bits(latency)
+            };
+            total.latencies.push((bits, 1));
         }
     }
 
@@ -179,29 +180,18 @@ fn rounded_bits(latency: f64) -> u64 {
 }
 
 impl Total {
-    /// Counts the same overrides as the saved query of that name.
-    fn add_review(&mut self, action: Option<&str>) {
-        self.reviews += 1;
-        let is_override = action
-            .and_then(ReviewAction::parse)
-            .is_some_and(ReviewAction::is_override);
-        if is_override {
-            self.overrides += 1;
-        }
-    }
-
     fn add_call(&mut self, status: Option<&str>, served_from: Option<&str>) {
         self.calls += 1;
         if let Some(status) = status {
             self.with_status += 1;
-            if status != "ok" {
+            if status != Status::Ok {
                 self.failed += 1;
             }
         }
 
-        match served_from {
-            Some("exact") => self.exact += 1,
-            Some("semantic") => self.semantic += 1,
+        match served_from.and_then(ServedFrom::parse) {
+            Some(ServedFrom::Exact) => self.exact += 1,
+            Some(ServedFrom::Semantic) => self.semantic += 1,
             _ => {}
         }
     }

@@ -178,7 +178,7 @@ class Pages(BrowserTest):
         page.keyboard.type("Her income was proved by letter.")
         tab_to("Record review")
         page.keyboard.press("Enter")
-        page.get_by_role("heading", name="“declined”, changed to “approved”").wait_for()
+        page.get_by_role("heading", name="declined, then overridden to approved").wait_for()
         output = run(CANDOR, "record", "show", self.case, "--contents")
         self.assertIn("u-4 overrode the decision: approved", output)
         self.assertIn("Her income was proved by letter.", output)

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::Entry;
 use candor_ledger::time::Micros;
+use candor_records::case::Case;
 use candor_records::findings::{Kind, basis_of, violations};
 use candor_records::mandate::{Finding, Judgement, Question};
-use candor_records::retraction::is_retraction;
-use candor_records::view::Record;
+use candor_records::schema::{Field, Text, field};
 
 use super::Monitor;
 use super::store::{Facts, FindingStore};
@@ -79,8 +78,8 @@ impl Monitor {
             .chunks(BATCH)
             .map(|seqs| ChangedCases::cases_at(snapshot, seqs));
         for ids in std::iter::once(Ok(rejudged_cases)).chain(batches) {
-            judge.judge_each(snapshot, ids?, |id, entries, judgement| {
-                pass.raise_or_clear(&mut self.store(), id, entries, judgement);
+            judge.judge_each(snapshot, ids?, |id, case, judgement| {
+                pass.raise_or_clear(&mut self.store(), id, case, judgement);
             })?;
         }
         Ok(())
@@ -92,32 +91,32 @@ impl CaseScan {
     fn raise_or_clear(
         &mut self,
         store: &mut FindingStore,
-        case: &str,
-        entries: &[&Entry],
+        id: &str,
+        case: &Case<'_>,
         judgement: &Judgement,
     ) {
         let candidates = [
-            (Kind::Violation, violation_facts(entries, judgement)),
+            (Kind::Violation, violation_facts(case, judgement)),
             (
                 Kind::ReviewDue,
-                review_due_facts(entries, judgement, self.horizon),
+                review_due_facts(case, judgement, self.horizon),
             ),
         ];
 
         for (kind, facts) in candidates {
-            let existing = store.find_by_case(kind, case);
+            let existing = store.find_by_case(kind, id);
             let is_new = existing.is_none();
             let was_open = existing.is_some_and(|status| status.is_open());
             let open = self.open.entry(kind).or_default();
 
-            let Some((mut facts, last)) = facts.zip(entries.last()) else {
+            let Some((mut facts, last)) = facts.zip(case.entries().next_back()) else {
                 if was_open {
                     *open = open.saturating_sub(1);
                 }
-                let is_retracted = entries.iter().copied().any(is_retraction);
+                let is_retracted = !case.retracted().is_empty();
                 store.clear(
                     kind,
-                    case,
+                    id,
                     is_retracted.then_some("an import into this case was retracted"),
                 );
                 continue;
@@ -131,14 +130,14 @@ impl CaseScan {
             if is_new {
                 *open += 1;
             }
-            facts.case = Some(case.to_owned());
+            facts.case = Some(id.to_owned());
             store.raise(facts, Some(last.seq.0));
         }
     }
 }
 
 /// Describes a case's violations, if it has any.
-fn violation_facts(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
+fn violation_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
     let questions: BTreeSet<_> = reasons.iter().map(|finding| finding.question).collect();
@@ -149,11 +148,11 @@ fn violation_facts(entries: &[&Entry], judgement: &Judgement) -> Option<Facts> {
         _ => "is outside the approved bounds",
     });
     let summary = format!("A case {}.", words.collect::<Vec<_>>().join(", and "));
-    case_facts(Kind::Violation, entries, &reasons, summary, basis)
+    case_facts(Kind::Violation, case, &reasons, summary, basis)
 }
 
 /// Describes a case's deadlines up to `horizon`, if it has any.
-fn review_due_facts(entries: &[&Entry], judgement: &Judgement, horizon: Micros) -> Option<Facts> {
+fn review_due_facts(case: &Case<'_>, judgement: &Judgement, horizon: Micros) -> Option<Facts> {
     let is_near = |finding: &&Finding| finding.deadline.is_some_and(|time| time <= horizon);
     let reasons: Vec<_> = judgement.findings.iter().filter(is_near).collect();
     let deadline = reasons
@@ -167,7 +166,7 @@ fn review_due_facts(entries: &[&Entry], judgement: &Judgement, horizon: Micros) 
     );
     case_facts(
         Kind::ReviewDue,
-        entries,
+        case,
         &reasons,
         summary,
         format!("d{}", deadline.0),
@@ -177,21 +176,20 @@ fn review_due_facts(entries: &[&Entry], judgement: &Judgement, horizon: Micros) 
 /// Describes a finding on the record that the first reason is about. The caller sets `case`.
 fn case_facts(
     kind: Kind,
-    entries: &[&Entry],
+    case: &Case<'_>,
     reasons: &[&Finding],
     summary: String,
     basis: String,
 ) -> Option<Facts> {
-    let records = || entries.iter().filter_map(|entry| Record::of(entry));
     let seq = reasons.first()?.entry;
-    let judged = records().find(|record| record.entry.seq == seq)?;
+    let judged = case.records().find(|record| record.entry.seq == seq)?;
     let model_record = std::iter::once(judged)
-        .chain(records())
-        .find(|record| record.text("model").is_some());
-    let text = |name| {
+        .chain(case.records())
+        .find(|record| record.get(field::MODEL).is_some());
+    let text = |name: Field<Text>| {
         Some(
             model_record?
-                .text(name)?
+                .get(name)?
                 .chars()
                 .take(MODEL_NAME_CHARS_MAX)
                 .collect::<String>(),
@@ -207,11 +205,11 @@ fn case_facts(
     details.truncate(DETAILS_MAX);
 
     // The ID leaves the console, and a digest of a case's ID could be guessed.
-    let first_seq = entries.first()?.seq.to_string();
+    let first_seq = case.entries().next()?.seq.to_string();
     Some(Facts {
         details,
-        model: text("model"),
-        version: text("model_version"),
+        model: text(field::MODEL),
+        version: text(field::MODEL_VERSION),
         entry: Some((seq.0, judged.entry.actor.clone())),
         basis,
         ..Facts::new(kind, &[&first_seq], summary)

@@ -13,6 +13,7 @@ use super::message::MessageBuilder;
 use super::settings::{self, AlertSettings};
 use super::store::{FindingStatus, FindingStore};
 use crate::replica::Replica;
+use crate::sql::Engine;
 
 /// Returns a new signing secret.
 pub(crate) fn secret() -> String {
@@ -56,16 +57,15 @@ pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
 /// Brings the findings up to date, and lists the open ones, or all.
 pub(crate) async fn list(
     replica: &Replica,
+    engine: &Engine,
     folder: &Path,
     all: bool,
 ) -> anyhow::Result<RecordBatch> {
     let monitor = Monitor::open(replica, folder)?;
-    monitor
-        .judge_cases(replica, &tokio::sync::Mutex::default())
-        .await;
+    monitor.judge_cases(replica, &engine.summaries).await;
     monitor.raise_failures(None);
     monitor.measure(replica);
-    monitor.analyse(replica).await;
+    monitor.analyse(replica, engine).await;
 
     let problems = monitor.problems().len();
     ensure!(

@@ -39,6 +39,7 @@ use crate::governance::{Judge, Summaries, approvers};
 use crate::monitoring::Selection;
 use crate::monitoring::saved::SavedAnalysis;
 use crate::replica::Replica;
+use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
 pub(crate) use failures::record_failure;
 use measures::TestResult;
@@ -311,14 +312,14 @@ impl Monitor {
     }
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.
-    pub(crate) async fn analyse(&self, replica: &Replica) {
+    pub(crate) async fn analyse(&self, replica: &Replica, engine: &Engine) {
         let mut result = Ok(());
         match SavedAnalysis::read_all(&self.folder) {
             Ok(analyses) => {
                 for saved in analyses {
                     // One analysis that fails does not stop the others. The first error is
                     // reported.
-                    let outcome = self.analyse_one(replica, &saved).await;
+                    let outcome = self.analyse_one(replica, engine, &saved).await;
                     result = result
                         .and(outcome.with_context(|| format!("the analysis `{}`", saved.name)));
                 }
@@ -328,13 +329,18 @@ impl Monitor {
         self.report("fairness", result);
     }
 
-    async fn analyse_one(&self, replica: &Replica, saved: &SavedAnalysis) -> anyhow::Result<()> {
+    async fn analyse_one(
+        &self,
+        replica: &Replica,
+        engine: &Engine,
+        saved: &SavedAnalysis,
+    ) -> anyhow::Result<()> {
         let snapshot = replica.snapshot()?;
         // A second process would double the reads of contents.
         let stored = match self.lock.get() {
             Some(_) => Some(
                 saved
-                    .update(&snapshot, &replica.client, &self.folder)
+                    .update(engine, &snapshot, &replica.client, &self.folder)
                     .await?,
             ),
             None => saved.stored(&snapshot),

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, FindingState, Kind, Step};
+use candor_records::names;
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
@@ -134,11 +135,11 @@ impl Facts {
         }
     }
 
-    /// Returns the model and its version, as recorded.
+    /// Returns the model and its version, as they were typed.
     pub(crate) fn model_version(&self) -> Option<String> {
-        let version = self.version.as_deref().unwrap_or_default();
+        let version = names::display(self.version.as_deref().unwrap_or_default());
         Some(
-            format!("{} {version}", self.model.as_ref()?)
+            format!("{} {version}", names::display(self.model.as_ref()?))
                 .trim_end()
                 .to_owned(),
         )

@@ -15,6 +15,7 @@ use super::message::Message;
 use super::settings::AlertSettings;
 use super::{Facts, Monitor, cases, collect_measurements, record_failure};
 use crate::monitoring::Selection;
+use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, with_ledger};
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
@@ -52,7 +53,8 @@ async fn update(ledger: &Ledger, monitor: &Monitor) {
         .await;
     monitor.raise_failures(None);
     monitor.measure(&replica);
-    monitor.analyse(&replica).await;
+    let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+    monitor.analyse(&replica, &engine).await;
     assert_eq!(Vec::from_iter(monitor.problems()), []);
 }
 

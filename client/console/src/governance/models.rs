@@ -6,6 +6,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::json::from_canonical;
 use candor_records::mandate::{Approvals, Mandate};
+use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 use tokio::task::block_in_place;
 
@@ -35,7 +36,7 @@ impl Models {
         }
 
         for part in snapshot.parts() {
-            if part.outline.may_have_kind(&["model"]) {
+            if part.outline.may_have_kind(&[RecordKind::Model.name()]) {
                 for line in block_in_place(|| model_lines(part))? {
                     events.extend(ModelEvent::from_entry(
                         Entry::parse(line.as_bytes())?,
@@ -62,7 +63,7 @@ impl Models {
 fn model_lines(part: &Segment) -> anyhow::Result<Vec<String>> {
     part.derive("models", &(), || {
         let mut lines = Vec::new();
-        part.each_line(&["model"], |line| {
+        part.each_line(&[RecordKind::Model.name()], |line| {
             lines.push(line.to_owned());
             Ok(())
         })?;
@@ -72,7 +73,8 @@ fn model_lines(part: &Segment) -> anyhow::Result<Vec<String>> {
 
 impl ModelEvent {
     fn from_entry(entry: Entry, line: &str) -> Option<Self> {
-        let record = Record::of(&entry).filter(|record| record.text("event").is_some())?;
+        let record =
+            Record::of(&entry).filter(|record| record.get(field::MODEL_EVENT.text()).is_some())?;
         let Subject::Model(model) = &entry.subject else {
             return None;
         };
@@ -87,7 +89,7 @@ impl ModelEvent {
     }
 
     pub(crate) fn mandate(&self) -> Option<Mandate> {
-        let terms = Record::of(&self.entry)?.field("mandate")?.as_object()?;
+        let terms = Record::of(&self.entry)?.get(field::MANDATE)?.as_object()?;
         Mandate::parse(&from_canonical(terms).into()).ok()
     }
 }

@@ -9,14 +9,15 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 
-use candor_ledger::entry::Entry;
 use candor_ledger::time::Micros;
+use candor_records::case::Case;
 use candor_records::mandate::{Question, Rating};
-use candor_records::retraction;
+use candor_records::schema::field;
 use candor_records::view::{Record, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
 
+use super::results::CaseResults;
 use super::{AnswerSet, Judge, Summary, Tally, next_batch, parse_entries};
 use crate::replica::Snapshot;
 use crate::replica::derived::segment_file_name;
@@ -25,8 +26,10 @@ use crate::replica::segment::Segment;
 use crate::replica::snapshot::each_judged;
 
 mod changed_cases;
+mod result_log;
 
 pub(crate) use changed_cases::{ChangedCases, ScanCursor};
+use result_log::ResultBatch;
 
 /// The state of each segment's answers, by its first entry.
 #[derive(Default)]
@@ -34,7 +37,14 @@ pub(crate) struct Summaries {
     basis: VerdictInputs,
     headers: BTreeMap<u64, SegmentHeader>,
     /// The ID and the rows of the header that was extended last. That is usually the tail's.
-    latest: Option<(u64, Vec<VerdictRow>)>,
+    latest: Option<(u64, SegmentRows)>,
+}
+
+/// The changes that a segment's entries make to their cases.
+#[derive(Default)]
+struct SegmentRows {
+    verdicts: Vec<VerdictRow>,
+    results: Vec<ResultBatch>,
 }
 
 /// The answers about all cases of one snapshot.
@@ -99,6 +109,23 @@ impl Summaries {
         judge: &'v Judge,
         snapshot: &'v Snapshot,
     ) -> anyhow::Result<Verdicts<'v>> {
+        self.reset_if_inputs_changed(judge, snapshot);
+        for part in snapshot.parts() {
+            if !self.is_current(judge, part) {
+                block_in_place(|| self.update_part(judge, snapshot, part))?;
+                // The process may be stopping.
+                yield_now().await;
+            }
+        }
+
+        Ok(Verdicts {
+            summaries: self,
+            judge,
+            snapshot,
+        })
+    }
+
+    fn reset_if_inputs_changed(&mut self, judge: &Judge, snapshot: &Snapshot) {
         let basis = VerdictInputs {
             rules: format!("{} {:?}", env!("CARGO_PKG_VERSION"), Revision::default()),
             first: snapshot.first.0,
@@ -110,22 +137,11 @@ impl Summaries {
                 ..Self::default()
             };
         }
+    }
 
-        for part in snapshot.parts() {
-            let header = self.headers.get(&part.seqs.start);
-            if !header.is_some_and(|header| {
-                header.end == part.seqs.end && header.events == judge.events_seen()
-            }) {
-                block_in_place(|| self.update_part(judge, snapshot, part))?;
-                // The process may be stopping.
-                yield_now().await;
-            }
-        }
-
-        Ok(Verdicts {
-            summaries: self,
-            judge,
-            snapshot,
+    fn is_current(&self, judge: &Judge, part: &Segment) -> bool {
+        self.headers.get(&part.seqs.start).is_some_and(|header| {
+            header.end == part.seqs.end && header.events == judge.events_seen()
         })
     }
 
@@ -152,20 +168,26 @@ impl Summaries {
 
         if header.end < end {
             // Without the stored rows, the segment is judged again from its start.
-            let mut rows = self
-                .stored_rows(snapshot, first, &header)
-                .unwrap_or_else(|| {
-                    header = SegmentHeader {
-                        events: header.events,
-                        ..SegmentHeader::empty_at(first)
-                    };
-                    Vec::new()
-                });
-            rows.extend(header.extend(judge, snapshot, part, end)?);
+            let verdicts = self.stored_rows(snapshot, first, &header);
+            let results = self.stored_results(snapshot, first, &header);
+            let mut rows = if let Some((verdicts, results)) = verdicts.zip(results) {
+                SegmentRows { verdicts, results }
+            } else {
+                header = SegmentHeader {
+                    events: header.events,
+                    ..SegmentHeader::empty_at(first)
+                };
+                SegmentRows::default()
+            };
+
+            let added = header.extend(judge, snapshot, part, end)?;
+            rows.verdicts.extend(added.verdicts);
+            rows.results.extend(added.results);
             header.id = rand::random();
             header.leaf = part.leaf_at(end - 1)?.0;
 
-            self.store_rows(snapshot, first, &header, &rows);
+            self.store_rows(snapshot, first, &header, &rows.verdicts);
+            self.store_results(snapshot, first, &header, &rows.results);
             snapshot.derived.write(&name, &self.basis, &header);
             self.latest = Some((header.id, rows));
         }
@@ -181,7 +203,7 @@ impl Summaries {
         header: &SegmentHeader,
     ) -> Option<Vec<VerdictRow>> {
         match &self.latest {
-            Some((id, rows)) if *id == header.id => Some(rows.clone()),
+            Some((id, rows)) if *id == header.id => Some(rows.verdicts.clone()),
             _ => {
                 let name = segment_file_name(first, "verdicts");
                 snapshot.derived.read(&name, &(&self.basis, header.id))
@@ -249,28 +271,44 @@ impl SegmentHeader {
         snapshot: &Snapshot,
         part: &Segment,
         end: u64,
-    ) -> anyhow::Result<Vec<VerdictRow>> {
+    ) -> anyhow::Result<SegmentRows> {
         let new = self.end..end;
-        let mut rows = Vec::new();
+        let approvals = &judge.models.approvals;
         let cases = Vec::from_iter(snapshot.cases(cases_in(part, &new)?, end)?);
 
+        let mut verdicts = Vec::new();
+        let mut changes = Vec::new();
         let mut remaining = cases.as_slice();
         while !remaining.is_empty() {
             let (batch, seqs) = next_batch(&mut remaining);
             let lines = snapshot.lines_at(seqs)?;
-            for (_, seqs) in batch {
+            for (id, seqs) in batch {
                 let entries = parse_entries(seqs, &lines)?;
-                let entries = Vec::from_iter(&entries);
+                let (earlier, added) =
+                    entries.split_at(seqs.partition_point(|seq| *seq < new.start));
 
-                // Retract the answers that the case had before these entries, then add its new
-                // ones.
-                let earlier = entries.partition_point(|entry| entry.seq.0 < new.start);
-                self.add_case_rows(judge, entries.split_at(earlier).0, true, &mut rows);
-                self.add_case_rows(judge, &entries, false, &mut rows);
+                // Retract the answers that the case had before these entries.
+                let mut case = Case::new(earlier);
+                self.add_case_rows(judge, &case, true, &mut verdicts);
+                let earlier_results = CaseResults::new(&case, approvals);
+
+                for entry in added {
+                    case.push(entry);
+                }
+                self.add_case_rows(judge, &case, false, &mut verdicts);
+                changes
+                    .extend(CaseResults::new(&case, approvals).changes_since(earlier_results, id));
             }
         }
+
         self.end = end;
-        Ok(rows)
+        let events = judge.models.events.len();
+        let results = vec![ResultBatch {
+            end,
+            events,
+            changes,
+        }];
+        Ok(SegmentRows { verdicts, results })
     }
 
     /// Adds the rows of a case: one for the time before each deadline, and one for ever after. With
@@ -278,23 +316,16 @@ impl SegmentHeader {
     fn add_case_rows(
         &mut self,
         judge: &Judge,
-        case: &[&Entry],
+        case: &Case<'_>,
         is_retracted: bool,
         rows: &mut Vec<VerdictRow>,
     ) {
-        let Some(last_entry) = case.last().map(|entry| entry.seq.0) else {
+        let Some(last_entry) = case.entries().next_back().map(|entry| entry.seq.0) else {
             return;
         };
 
-        let retracted = retraction::retracted(case);
-        let records = case.iter().filter_map(|entry| Record::of(entry));
-        let uses = records.filter(|record| record.is("decision") || record.is("inference"));
-
         let mut occurred = None;
-        for record in uses
-            .clone()
-            .filter(|record| !retracted.contains_key(&record.entry.seq))
-        {
+        for record in case.records().filter(|record| record.is_model_use()) {
             Span::include(&mut occurred, record.occurred().0);
         }
 
@@ -319,15 +350,16 @@ impl SegmentHeader {
             rows.push(row);
         }
 
-        for record in uses {
-            let Some(model) = record.text("model") else {
+        let records = case.entries().filter_map(Record::of);
+        for record in records.filter(|record| record.is_model_use()) {
+            let Some(model) = record.get(field::MODEL) else {
                 continue;
             };
-            let version = record.text("model_version").map(str::to_owned);
+            let version = record.get(field::MODEL_VERSION).map(str::to_owned);
             let latest = self.uses.entry((model.to_owned(), version)).or_default();
 
             // An approved use depends only on the events that occurred before it.
-            let second = if is_approved && retracted.is_empty() {
+            let second = if is_approved && case.retracted().is_empty() {
                 record.occurred().as_seconds()
             } else {
                 u64::MAX
@@ -479,12 +511,9 @@ impl Verdicts<'_> {
         {
             rows
         } else {
-            let rows = SegmentHeader::empty_at(first).extend(
-                self.judge,
-                self.snapshot,
-                part,
-                header.end,
-            )?;
+            let rows = SegmentHeader::empty_at(first)
+                .extend(self.judge, self.snapshot, part, header.end)?
+                .verdicts;
             self.summaries
                 .store_rows(self.snapshot, first, header, &rows);
             rows

@@ -5,11 +5,13 @@ use std::time::Duration;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Question, Rating};
+use candor_test_support::mock::TENANT;
 use serde_json::{Value, json};
 
 use super::{Judge, Summaries, Tally};
 use crate::replica::Replica;
 use crate::replica::outline::Span;
+use crate::sql::{Engine, Tables, saved};
 use crate::testing::{Ledger, flip, rows, tables, with_ledger};
 
 fn approve(ledger: &Ledger, subject: &str) {
@@ -295,5 +297,76 @@ fn retracted_records_leave_stored_verdicts_totals_and_views() {
         for _ in 0..2 {
             assert_eq!(state(&ledger.replica().await).await, expected);
         }
+    });
+}
+
+async fn saved_rows(tables: &Tables, name: &str, columns: &str) -> String {
+    let query = saved::find(name).unwrap();
+    let result = tables
+        .query(query.sql, query.all_time().unwrap(), None)
+        .await;
+    rows(&result.unwrap(), columns).join(" ")
+}
+
+#[test]
+fn the_queue_holds_each_required_review_until_it_is_made_or_retracted() {
+    with_ledger(async |ledger| {
+        let replica = ledger.replica().await;
+        let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+        let current = async |tenant| {
+            ledger.seal();
+            replica.refresh().await.unwrap();
+            engine
+                .tables(&replica.snapshot().unwrap(), tenant, None)
+                .await
+                .unwrap()
+        };
+        let queue = async |tables: Tables, columns| {
+            saved_rows(&tables, "waiting-for-review", columns).await
+        };
+
+        approve(&ledger, "model:m/1");
+        let imported = ledger.end().0;
+        let decisions = json!([
+            {"id": "imported", "confidence": 0.5, "source_id": "row"},
+            {"id": "flagged", "review_required": true},
+            {"id": "unsure", "confidence": 0.5},
+            {"id": "claimed", "confidence": 0.5, "override": true, "human_decision": "yes"},
+            {"id": "sure"},
+            {"id": "foreign", "tenant": "other", "review_required": true},
+        ]);
+        decide(&ledger, &decisions);
+        let older = current(Some(TENANT)).await;
+        ledger.fill_segment();
+        let all = "imported unsure claimed flagged";
+        assert_eq!(queue(current(Some(TENANT)).await, "decision").await, all);
+
+        let later = json!([
+            {"id": "unsure", "kind": "review", "by": "anna", "action": "stop"},
+            {"id": "imported", "kind": "import_retraction", "retracted_entries": [imported]},
+        ]);
+        ledger.add_all(&json!({}), &later);
+        ledger.advance(Duration::from_hours(2));
+        assert_eq!(
+            queue(current(Some(TENANT)).await, "decision,due,overdue").await,
+            "claimed,2025-05-14T11:00:00Z,true flagged,,false"
+        );
+        assert_eq!(
+            queue(older, "decision").await,
+            all,
+            "a result keeps to its checkpoint"
+        );
+        assert_eq!(
+            queue(current(None).await, "decision").await,
+            "claimed flagged foreign"
+        );
+
+        for file in ledger.derived(".results") {
+            flip(&file, usize::MAX);
+        }
+        let restarted = tables(&replica).await;
+        let overrides = saved_rows(&restarted, "overrides", "decision,model,action,after").await;
+        assert_eq!(overrides, "claimed,m,override,yes unsure,m,stop,");
+        assert_eq!(queue(restarted, "decision").await, "claimed flagged");
     });
 }

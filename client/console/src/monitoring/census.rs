@@ -4,11 +4,13 @@ use std::collections::{HashMap, HashSet};
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
+use candor_records::schema::RecordKind;
 use tokio::task::{block_in_place, yield_now};
 
+use super::RecordFilter;
 use super::groups::READS_MAX;
 use super::names::Interner;
-use super::{RecordFilter, stored};
+use crate::governance::ResultChange;
 use crate::replica::segment::Segment;
 use crate::sql::Tables;
 use crate::sql::field::field;
@@ -68,7 +70,7 @@ impl<'g> Census<'g> {
     /// Counts the decisions that `filter` accepts.
     pub(super) async fn take(
         tables: &Tables,
-        filter: &RecordFilter<'_>,
+        filter: &RecordFilter,
         grouping: Grouping<'g>,
     ) -> anyhow::Result<Self> {
         let mut census = Self::default();
@@ -90,13 +92,12 @@ impl<'g> Census<'g> {
             }
         }
 
-        for part in tables.snapshot.parts() {
-            for (id, truth) in block_in_place(|| stored::truths(part))? {
-                census.unrecorded.remove(id.as_str());
-                let truth = census.names.number(&truth);
-                census.truths.insert(hash(&[&id]), truth);
-            }
-        }
+        tables
+            .replay_results(|change| census.update_truth(change))
+            .await?;
+        census
+            .unrecorded
+            .retain(|id, _| !census.truths.contains_key(&hash(&[id])));
 
         // Newest first, so that only the latest decision of a case is counted.
         for part in tables.snapshot.parts().rev() {
@@ -114,11 +115,21 @@ impl<'g> Census<'g> {
         Ok(census)
     }
 
+    fn update_truth(&mut self, change: ResultChange) {
+        let ResultChange::Truth(id, truth) = change else {
+            return;
+        };
+        match truth {
+            Some(truth) => self.truths.insert(hash(&[&id]), self.names.number(&truth)),
+            None => self.truths.remove(&hash(&[&id])),
+        };
+    }
+
     /// Counts a segment's decisions, except those that a later one has replaced.
     fn count_segment(
         &mut self,
         part: &Segment,
-        filter: &RecordFilter<'_>,
+        filter: &RecordFilter,
         grouping: Grouping<'_>,
     ) -> anyhow::Result<()> {
         let line_column = matches!(grouping, Grouping::Field(_)).then_some("line");
@@ -133,9 +144,11 @@ impl<'g> Census<'g> {
         let lines = line_column.map(|name| rows.texts(name));
 
         for (row, seq) in rows.seqs().iter().enumerate().rev() {
-            let (Some("decision"), Some(id), Some(occurred)) =
-                (kinds.get(row), ids.get(row), occurred(row))
-            else {
+            let (Some(RecordKind::Decision), Some(id), Some(occurred)) = (
+                kinds.get(row).and_then(RecordKind::parse),
+                ids.get(row),
+                occurred(row),
+            ) else {
                 continue;
             };
 
@@ -189,7 +202,7 @@ impl<'g> Census<'g> {
         if name.is_empty() {
             return None;
         }
-        Some(self.names.number(name))
+        Some(self.names.label(name))
     }
 
     /// Moves one decision of a class to the group that its contents name.

@@ -109,7 +109,7 @@ pub(crate) fn to_table(rows: &[DriftRow]) -> anyhow::Result<RecordBatch> {
 fn compare_series(
     snapshot: &Snapshot,
     models: &Models,
-    filter: &RecordFilter<'_>,
+    filter: &RecordFilter,
 ) -> anyhow::Result<Vec<DriftRow>> {
     let mut names = Interner::default();
     let mut by_series = BTreeMap::<_, SeriesSamples>::new();
@@ -184,7 +184,7 @@ impl DriftRow {
         series: DriftSeries,
         sample: &Sample,
         reference: &Reference,
-        filter: &RecordFilter<'_>,
+        filter: &RecordFilter,
     ) -> Self {
         let Reference {
             approval,

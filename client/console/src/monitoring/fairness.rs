@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{bail, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
+use candor_records::label::Label;
 use clap::Args;
 use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
@@ -18,8 +19,9 @@ use super::parity::{ByGroup, GROUP_MIN, NoVerdict, Parity, Results};
 use super::{Selection, counts, groups, numbers, texts};
 use crate::sql::Tables;
 
-/// The true results that count as positive by default, besides the positive predictions.
-const TRUE_WORDS: [&str; 3] = ["1", "true", "yes"];
+/// The true results that count as positive by default, besides the positive predictions. Each
+/// has its opposite.
+const TRUE_WORDS: [(&str, &str); 2] = [("true", "false"), ("yes", "no")];
 
 /// The number of labels that an error suggests.
 const EXAMPLES_MAX: usize = 20;
@@ -147,7 +149,13 @@ impl Analysis {
         let positive = normalize_labels(&self.positive);
         let mut positive_truth = normalize_labels(&self.positive_truth);
         if positive_truth.is_empty() {
-            positive_truth.extend(positive.iter().cloned().chain(TRUE_WORDS.map(String::from)));
+            positive_truth.clone_from(&positive);
+            for (word, opposite) in TRUE_WORDS {
+                // With `--positive 0`, the true result 1 is negative.
+                if !positive.contains(&label_key(opposite)) {
+                    positive_truth.insert(label_key(word));
+                }
+            }
         }
 
         let truths = census.classes.keys().filter_map(|class| class.truth);
@@ -192,10 +200,15 @@ impl Analysis {
     }
 }
 
+/// Returns the text by which labels are matched: by value, and in any letter case.
+fn label_key(text: &str) -> String {
+    Label::new(text).key().to_lowercase()
+}
+
 fn normalize_labels(values: &[String]) -> BTreeSet<String> {
     values
         .iter()
-        .map(|value| value.trim().to_lowercase())
+        .map(|value| label_key(value))
         .filter(|word| !word.is_empty())
         .collect()
 }
@@ -211,7 +224,7 @@ fn positive_labels(
     let mut distinct = BTreeSet::new();
     distinct.extend(labels);
     let text = |label: &u32| names.get(*label);
-    let is_positive = |label: &u32| positive.contains(&text(label).to_lowercase());
+    let is_positive = |label: &u32| positive.contains(&label_key(text(label)));
     let matches: BTreeSet<_> = distinct.iter().copied().filter(is_positive).collect();
 
     if matches.is_empty() && !distinct.is_empty() {

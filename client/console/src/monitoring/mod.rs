@@ -52,8 +52,9 @@ pub(crate) struct Selection {
 }
 
 /// A [`Selection`] within one snapshot.
-struct RecordFilter<'s> {
-    model: &'s str,
+struct RecordFilter {
+    /// The spellings of the model. Empty for all models.
+    models: Vec<String>,
     period: Span,
     /// The latest time at which a pruned record can have occurred.
     pruned_until: Option<Micros>,
@@ -65,7 +66,6 @@ pub(crate) fn prepare(
     models: &Models,
     snapshot: &Snapshot,
 ) -> anyhow::Result<()> {
-    stored::truths(segment)?;
     stored::uses(segment, models, snapshot.first).map(drop)
 }
 
@@ -83,11 +83,23 @@ impl Selection {
         let first = month_bound("since", &self.since)?;
         let last = month_bound("until", &self.until)?;
 
-        let is_model = ["", model].contains(&self.model.trim());
+        let is_model = is_selected(&self.model_spellings(), model);
         Ok(is_model && month.is_none_or(|month| (first.as_str()..=last.as_str()).contains(&month)))
     }
 
-    fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<RecordFilter<'_>> {
+    fn model_spellings(&self) -> Vec<String> {
+        let typed = self.model.trim();
+        if typed.is_empty() {
+            return Vec::new();
+        }
+
+        // A writer that does not use an SDK can store a name as it is.
+        let mut spellings = candor_records::names::spellings(typed);
+        spellings.push(typed.to_owned());
+        spellings
+    }
+
+    fn filter(&self, snapshot: &Snapshot) -> anyhow::Result<RecordFilter> {
         let time = |name, text: &str| anyhow::Ok(Micros::parse(&time_bound(name, text.trim())?)?.0);
         let oldest = snapshot
             .parts()
@@ -95,7 +107,7 @@ impl Selection {
             .map_or(Micros::MAX, |span| Micros(span.first));
 
         Ok(RecordFilter {
-            model: self.model.trim(),
+            models: self.model_spellings(),
             period: Span {
                 first: time("since", &self.since)?,
                 last: time("until", &self.until)?,
@@ -105,17 +117,17 @@ impl Selection {
     }
 }
 
-impl RecordFilter<'_> {
+impl RecordFilter {
     fn accepts(&self, model: &str, occurred: Micros) -> bool {
-        let is_model = self.model.is_empty() || self.model == model;
+        let is_model = is_selected(&self.models, model);
         is_model && self.period.contains(Span::at(occurred.0))
     }
 
     /// Returns whether a segment's outline allows for a record that the filter accepts.
     fn may_accept(&self, segment: &Segment) -> bool {
         let outline = &segment.outline;
-        let is_model =
-            self.model.is_empty() || outline.may_have("model", |model| model == self.model);
+        let is_model = self.models.is_empty()
+            || outline.may_have("model", |model| is_selected(&self.models, model));
         is_model
             && outline
                 .activity
@@ -128,6 +140,10 @@ impl RecordFilter<'_> {
             self.period.first <= until.0 && month.is_none_or(|month| *month <= *until.to_string())
         })
     }
+}
+
+fn is_selected(spellings: &[String], model: &str) -> bool {
+    spellings.is_empty() || spellings.iter().any(|spelling| spelling == model)
 }
 
 fn texts<R>(rows: &[R], value: fn(&R) -> Option<&str>) -> ArrayRef {

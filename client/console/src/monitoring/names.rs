@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use candor_ledger::time::Micros;
+use candor_records::label::Label;
 
 const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
@@ -11,6 +12,8 @@ const DAY_MICROS: u64 = 86_400 * 1_000_000;
 pub(super) struct Interner {
     texts: Vec<String>,
     numbers: HashMap<String, u32>,
+    /// The number of each label's first spelling, by its key.
+    labels: HashMap<String, u32>,
     /// The number of each day's month, so that no date is formatted for each record.
     months: BTreeMap<u64, u32>,
 }
@@ -25,6 +28,19 @@ impl Interner {
             u32::try_from(self.texts.len()).expect("invariant: so many texts do not fit in memory");
         self.texts.push(text.to_owned());
         self.numbers.insert(text.to_owned(), number);
+        number
+    }
+
+    /// Gives all spellings of a label, such as `1` and `1.0`, the number of the first.
+    pub(super) fn label(&mut self, text: &str) -> u32 {
+        let label = Label::new(text);
+        let key = label.key();
+        if let Some(number) = self.labels.get(key.as_ref()) {
+            return *number;
+        }
+
+        let number = self.number(text);
+        self.labels.insert(key.into_owned(), number);
         number
     }
 

@@ -21,18 +21,13 @@ use tokio::task::block_in_place;
 use super::Selection;
 use super::fairness::{Analysis, FairnessRow};
 use crate::replica::Snapshot;
-use crate::sql::{Engine, Limits};
+use crate::sql::Engine;
 
 /// The name of the file in the console's directory.
 pub(crate) const FILE: &str = "fairness.toml";
 
 /// The subdirectory of the console's directory with the files that assign decisions to groups.
 pub(crate) const GROUPS_DIR: &str = "groups";
-
-const LIMITS: Limits = Limits {
-    memory_bytes: 1 << 30,
-    time: Duration::from_mins(10),
-};
 
 /// The default pause after a run that read contents, since each read adds entries to the ledger.
 const PAUSE_AFTER_READS: Duration = Duration::from_hours(24);
@@ -165,6 +160,7 @@ impl SavedAnalysis {
     /// Runs the analysis if it is due, and returns its latest result.
     pub(crate) async fn update(
         &self,
+        engine: &Engine,
         snapshot: &Snapshot,
         client: &Client,
         folder: &Path,
@@ -214,9 +210,7 @@ impl SavedAnalysis {
         }
 
         let started = Instant::now();
-        let tables = Engine::new(LIMITS)?
-            .tables(snapshot, Some(client.tenant()), None)
-            .await?;
+        let tables = engine.tables(snapshot, Some(client.tenant()), None).await?;
         match analysis.run(&tables, client).await {
             Ok(rows) => {
                 stored.rows = rows;

@@ -1,4 +1,4 @@
-//! What fairness and drift need from a segment's lines, which take long to parse.
+//! What drift needs from a segment's lines, which take long to parse.
 //!
 //! It has only permanent fields, and never a protected attribute.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_records::schema::{Field, RecordKind, Text, field};
 use candor_records::view::{Record, value_text};
 use serde::{Deserialize, Serialize};
 
@@ -36,35 +37,15 @@ pub(super) struct Observation {
     pub(super) bin: Option<usize>,
 }
 
-/// Returns the case and the true result of each outcome that has one, in the ledger's order.
-pub(super) fn truths(segment: &Segment) -> anyhow::Result<Vec<(String, String)>> {
-    if !segment.outline.may_have_kind(&["outcome"]) {
-        return Ok(Vec::new());
-    }
-
-    segment.derive("truths", &(), || {
-        let mut truths = Vec::new();
-        segment.each_line(&["outcome"], |line| {
-            let entry = Entry::parse(line.as_bytes())?;
-            let truth = Record::of(&entry).and_then(|record| record.field("truth"));
-            if let (Subject::Decision(id), Some(truth)) = (&entry.subject, truth) {
-                truths.push((id.clone(), value_text(truth).into_owned()));
-            }
-            Ok(())
-        })?;
-        Ok(truths)
-    })
-}
-
 /// Returns a segment's decisions and calls. `first` is the replica's first entry.
 pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Observations> {
     // A record's mandate is an earlier entry, so only pruning changes it.
     segment.derive("uses", &(env!("CARGO_PKG_VERSION"), first.0), || {
         let mut uses: BTreeMap<SeriesKey, BTreeMap<Observation, u32>> = BTreeMap::new();
         let kinds: &[_] = if models.approvals.has_mandate() {
-            &["decision", "inference"]
+            &[RecordKind::Decision.name(), RecordKind::Inference.name()]
         } else {
-            &["decision"]
+            &[RecordKind::Decision.name()]
         };
 
         segment.each_line(kinds, |line| {
@@ -92,15 +73,15 @@ pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Re
 /// Returns one observation for each field of the reference in a record's mandate. A decision
 /// without a reference has a single one, without a value.
 fn observations(record: Record<'_>, models: &Models) -> Vec<(SeriesKey, Observation)> {
-    let text = |name| record.field(name).and_then(as_text).unwrap_or_default();
+    let text = |name: Field<Text>| record.get(name.raw()).and_then(as_text).unwrap_or_default();
     let series = |reference| SeriesKey {
-        model: text("model"),
-        version: text("model_version"),
+        model: text(field::MODEL),
+        version: text(field::MODEL_VERSION),
         reference,
     };
     let without_value = Observation {
         occurred: record.occurred().0,
-        is_call: record.is("inference"),
+        is_call: record.is_a(RecordKind::Inference),
         ..Observation::default()
     };
 

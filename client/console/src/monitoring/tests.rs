@@ -249,3 +249,44 @@ fn drift_needs_500_records_an_earlier_reference_and_too_few_missing_values_to_ma
         assert!((psi - expected).abs() < 1e-12, "{psi}");
     });
 }
+
+#[test]
+fn a_perfect_model_is_accurate_however_its_labels_are_spelled() {
+    with_ledger(async |ledger| {
+        let spellings = [["0", "0.0", "False", "-0"], ["1", "1.0", "true", "1.00"]];
+        for (id, mut labels) in spellings.into_iter().cycle().take(24).enumerate() {
+            labels.rotate_left(id / 2 % 4);
+            let [prediction, truth, ..] = labels;
+            let band = if id < 12 { "2.0" } else { "2" };
+            let records = json!([
+                {"model": "my%20model", "prediction": prediction, "band": band},
+                {"kind": "outcome", "truth": truth},
+            ]);
+            ledger.add_all(&json!({"id": id.to_string()}), &records);
+        }
+
+        // The earlier true result stands again.
+        let wrong = ledger.end().0;
+        ledger.add(json!({"id": "0", "kind": "outcome", "truth": 1, "source_id": "row"}));
+        ledger.fill_segment();
+        ledger.add(json!({"id": "0", "kind": "import_retraction", "retracted_entries": [wrong]}));
+
+        let tables = tables(&ledger.replica().await).await;
+        for positive in ["1", "1.0", "TRUE", "0"] {
+            let analysis = analysis("my model", positive, "band");
+            let mut found = analysis.run(&tables, &ledger.client).await.unwrap();
+            found.retain(|row| row.slice.month.is_none() && row.group.is_some());
+            let found = rows(
+                &[to_table(&found).unwrap()],
+                "group,selection_rate,accuracy",
+            );
+            assert_eq!(found, ["2,0.5,1.0"], "{positive}");
+        }
+
+        let query = crate::sql::saved::find("approval-rates").unwrap();
+        let shares = tables
+            .query(query.sql, query.all_time().unwrap(), None)
+            .await;
+        assert_eq!(rows(&shares.unwrap(), "share"), ["0.5", "0.5"]);
+    });
+}

@@ -23,7 +23,7 @@ use sha2::Sha256;
 pub(crate) const DIRECTORY: &str = "derived";
 
 /// Change this whenever a stored type, or the way in which it is computed, changes.
-const FORMAT: &str = "candor-console derived 1";
+const FORMAT: &str = "candor-console derived 2";
 
 const TAG_BYTES: usize = 32;
 const KEY_ID_LEN: usize = 16;
@@ -38,6 +38,8 @@ pub(crate) struct Key(Hmac<Sha256>);
 
 /// The derived files of one key.
 pub(crate) struct Derived {
+    /// The console's directory.
+    pub(super) replica: PathBuf,
     folder: PathBuf,
     key: Key,
     /// The tenant whose records the values describe.
@@ -87,16 +89,20 @@ impl Key {
 }
 
 impl Derived {
-    /// Opens a key's directory, and deletes those of other keys that are long unused.
-    pub(super) fn open(replica: &Path, key: &Key, origin: &str, tenant: &str) -> Self {
-        let derived = Self {
+    fn new(replica: &Path, key: &Key, origin: &str, tenant: &str) -> Self {
+        Self {
+            replica: replica.to_owned(),
             folder: replica.join(DIRECTORY).join(key.id()),
             key: key.clone(),
             tenant: tenant.to_owned(),
             origin: origin.to_owned(),
             has_warned: AtomicBool::new(false),
-        };
+        }
+    }
 
+    /// Opens a key's directory, and deletes those of other keys that are long unused.
+    pub(super) fn open(replica: &Path, key: &Key, origin: &str, tenant: &str) -> Self {
+        let derived = Self::new(replica, key, origin, tenant);
         for folder in derived.key_folders().filter(|path| *path != derived.folder) {
             let modified = fs::metadata(&folder).and_then(|meta| meta.modified());
             if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > UNUSED_AFTER)) {
@@ -105,6 +111,13 @@ impl Derived {
             }
         }
         derived
+    }
+
+    /// Opens the files about another tenant's records, which have a key and a directory of their own.
+    pub(super) fn for_tenant(&self, tenant: &str) -> Self {
+        let secret = self.key.0.clone().chain_update(encode(&("tenant", tenant)));
+        let key = Key::new(&secret.finalize().into_bytes());
+        Self::new(&self.replica, &key, &self.origin, tenant)
     }
 
     /// Returns the value that was written with this name and basis.

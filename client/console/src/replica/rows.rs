@@ -111,7 +111,7 @@ const FIELD_COLUMNS: [(&str, FieldColumn, &str); 41] = [
     (
         "overridden",
         FieldColumn::Boolean("override"),
-        "Whether the decision was overridden.",
+        "Whether the decision itself states an override. `case_reviews` has all overrides.",
     ),
     (
         "parent_span_id",
@@ -151,7 +151,7 @@ const FIELD_COLUMNS: [(&str, FieldColumn, &str); 41] = [
     (
         "review_required",
         FieldColumn::Boolean("review_required"),
-        "Whether the decision requires human review.",
+        "Whether the application requested a review. `required_reviews` also has those of mandates.",
     ),
     (
         "reviewed",
@@ -452,7 +452,7 @@ pub(crate) fn table(first: Seq, rows: &[EntryRow]) -> anyhow::Result<RecordBatch
     Ok(RecordBatch::try_new(schema(), columns)?)
 }
 
-fn times(times: impl Iterator<Item = Option<Micros>>) -> ArrayRef {
+pub(crate) fn times(times: impl Iterator<Item = Option<Micros>>) -> ArrayRef {
     let times = times.map(|time| time.and_then(|time| i64::try_from(time.0).ok()));
     Arc::new(
         times

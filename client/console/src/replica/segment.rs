@@ -134,6 +134,17 @@ impl Segment {
         Ok(segment)
     }
 
+    /// Returns the same entries, to be read for the tenant of these derived files.
+    pub(super) fn with_derived(&self, derived: &Arc<Derived>) -> Self {
+        Self {
+            seqs: self.seqs.clone(),
+            outline: self.outline.clone(),
+            rows: self.rows.clone(),
+            retracted: Vec::new(),
+            derived: Arc::clone(derived),
+        }
+    }
+
     fn as_file(&self) -> Option<&SegmentFile> {
         match &self.rows {
             Rows::File(file) => Some(file),

@@ -1,6 +1,7 @@
 //! A consistent view of the replica, and lookups that skip the segments without a match.
 
 use std::collections::HashMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use candor_client::VerifiedCheckpoint;
@@ -32,6 +33,29 @@ impl Snapshot {
     /// Describes the checkpoint that query results are based on.
     pub(crate) fn as_of(&self) -> String {
         super::as_of(&self.checkpoint, self.first)
+    }
+
+    /// Returns the console's directory.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.derived.replica
+    }
+
+    pub(crate) fn tenant(&self) -> &str {
+        &self.derived.tenant
+    }
+
+    /// Returns a snapshot in which to judge another tenant's cases. It marks no retractions.
+    pub(crate) fn for_tenant(&self, tenant: &str) -> Self {
+        let derived = Arc::new(self.derived.for_tenant(tenant));
+        let convert = |part: &Arc<Segment>| Arc::new(part.with_derived(&derived));
+        Self {
+            first: self.first,
+            segments: self.segments.iter().map(convert).collect(),
+            tail: convert(&self.tail),
+            retracted: Arc::default(),
+            checkpoint: Arc::clone(&self.checkpoint),
+            derived,
+        }
     }
 
     /// Returns the files, and then the tail.

@@ -17,22 +17,26 @@ use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::{DataFrame, SQLOptions, SessionConfig, SessionContext, col, lit};
 use futures::TryStreamExt as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 pub(crate) mod field;
 pub(crate) mod guard;
+mod judged;
+pub(crate) mod names;
 pub(crate) mod output;
 pub(crate) mod persons;
 mod planner;
 #[cfg(test)]
 mod reference;
 mod retracted;
+mod reviews;
 pub(crate) mod saved;
 mod segments;
 #[cfg(test)]
 mod tests;
 pub(crate) mod window;
 
+use crate::governance::Summaries;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 use segments::Segments;
@@ -49,6 +53,9 @@ const VIEWS: [(&str, &str, &str); 8] = [
     ("tools", "tool", "Tool calls."),
 ];
 
+/// The table with the `seq` of each entry in a [`Scope`].
+const SCOPE_TABLE: &str = "report_scope";
+
 /// The number of queries that run concurrently. Others wait.
 const CONCURRENT_QUERIES: usize = 4;
 
@@ -59,8 +66,10 @@ pub(crate) struct Limits {
     pub(crate) time: Duration,
 }
 
-/// The state that all queries of one replica share: the memory pool and the file metadata cache.
+/// The state that all queries of one replica share: the memory pool, the file metadata cache and
+/// the results of the cases.
 pub(crate) struct Engine {
+    pub(crate) summaries: Arc<Mutex<Summaries>>,
     runtime: Arc<RuntimeEnv>,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -77,6 +86,10 @@ pub(crate) struct Scope {
 /// The tables of one snapshot, ready for queries.
 pub(crate) struct Tables {
     pub(crate) snapshot: Snapshot,
+    /// `None` for all tenants.
+    tenant: Option<String>,
+    summaries: Arc<Mutex<Summaries>>,
+    reviews_loaded: OnceCell<()>,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -86,6 +99,7 @@ impl Engine {
     pub(crate) fn new(limits: Limits) -> anyhow::Result<Self> {
         let runtime = RuntimeEnvBuilder::new().with_memory_limit(limits.memory_bytes, 1.0);
         Ok(Self {
+            summaries: Arc::default(),
             runtime: runtime.build_arc()?,
             limits,
             permits: Arc::new(Semaphore::new(CONCURRENT_QUERIES)),
@@ -108,6 +122,9 @@ impl Engine {
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
         context.register_udf(persons::function());
+        for function in names::functions() {
+            context.register_udf(function);
+        }
 
         let retracted = retracted::function(Arc::clone(&snapshot.retracted));
         let is_retracted = retracted.call(vec![col("seq")]);
@@ -127,9 +144,9 @@ impl Engine {
                 .sql(&sql)
                 .await?
                 .with_param_values(param_values(scope.params))?;
-            context.register_table("report_scope", seqs.cache().await?.into_view())?;
-            let sql = "SELECT * FROM ledger WHERE seq IN (SELECT seq FROM report_scope)";
-            entries = context.sql(sql).await?;
+            context.register_table(SCOPE_TABLE, seqs.cache().await?.into_view())?;
+            let sql = format!("SELECT * FROM ledger WHERE seq IN (SELECT seq FROM {SCOPE_TABLE})");
+            entries = context.sql(&sql).await?;
         }
 
         for (name, kind, _) in VIEWS {
@@ -162,6 +179,9 @@ impl Engine {
 
         Ok(Tables {
             snapshot: snapshot.clone(),
+            tenant: tenant.map(str::to_owned),
+            summaries: Arc::clone(&self.summaries),
+            reviews_loaded: OnceCell::new(),
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),
@@ -193,6 +213,7 @@ impl Tables {
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
+        self.load_reviews_for(sql).await?;
         self.collect(self.statement(sql, params, max_rows)).await
     }
 
@@ -236,6 +257,7 @@ impl Tables {
         params: Vec<(String, String)>,
         mut visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<()> {
+        self.load_reviews_for(sql).await?;
         let _permit = self.permits.acquire().await?;
         let mut result = planner::start(self.statement(sql, params, None)).await?;
         while let Some(batch) = result.try_next().await? {

@@ -20,6 +20,8 @@ tenant, unless you pass `--all-tenants`.
 | --- | --- |
 | `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/import.md#retract-an-import) records. |
 {views}
+| `case_reviews` | One per [review](#reviews), including those that only a decision states. |
+| `required_reviews` | One per decision or call that [needs a review](#reviews), by its mandate or its own `review_required`. |
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
@@ -31,15 +33,34 @@ tenant, unless you pass `--all-tenants`.
 `entries`, `ledger` and the views have these columns, as do the Parquet files. A column is null \
 if the entry has no such value. `field(line, 'policy.outcome')` returns any permanent field of a record as text, by its dotted path; a number selects an item of a list. `concerns(line, 'A,B')` is true if a record names one of these pseudonyms among its persons. `retracted(seq)` is true for a retracted record of the console's tenant.
 
+Columns have the ledger's spelling. `as_stored('Tuned Tree')` gives `Tuned%20Tree`, and `as_typed(model)` reverses that. `label(prediction)` is equal for equal values, such as `1`, `1.0` and `true`: use it to compare or group results.
+
 | Column | Type | Description |
 | --- | --- | --- |
 {columns}
+
+## Reviews
+
+These two tables have the results that a case's page shows, without retracted records. Join them with `entries` on `seq`. A query that names one waits until the console has judged every case. They are not in the Parquet files, nor in `SHOW TABLES`.
+
+| Table | Column | Description |
+| --- | --- | --- |
+| `case_reviews` | `seq`, `occurred` | The review's record, or the decision that states it, and its time. |
+| | `decision_seq` | The record that was reviewed. |
+| | `action`, `before`, `after` | The action, the model's result and the reviewer's. |
+| | `is_override` | The reviewer overrode, reversed, stopped or did not use the result. |
+| | `is_stated` | Only the decision states the review. |
+| `required_reviews` | `seq`, `occurred` | The decision or call, and its time. |
+| | `due` | The mandate's deadline, if it has one. |
+| | `is_waiting` | The review is missing. |
+| | `is_overdue` | It is missing, and can no longer arrive in time. |
+| | `is_self_reviewed` | Only the actor that decided vouches for the review. |
 
 ## Saved queries
 
 Run a saved query with `candor-console query NAME --param KEY=VALUE`, or open `/queries/NAME` in the \
 web console, which also shows its SQL. Dates and times are in UTC, and a date in `until` includes the \
-whole day. A `person` parameter is converted to all of its pseudonyms.
+whole day. A `person` parameter is converted to all of its pseudonyms. Names are taken in either spelling, and returned as typed.
 
 | Name | Result | Parameters |
 | --- | --- | --- |

@@ -187,13 +187,15 @@ impl SavedQuery {
     /// Moves the columns that this query did not have at first to the end, because programs read
     /// CSV by position.
     pub(crate) fn in_csv_order(&self, batches: &[RecordBatch]) -> anyhow::Result<Vec<RecordBatch>> {
-        let was_added_later = |column: &str| {
-            ["as_stated", "late", "occurred", "stated_by"].contains(&column)
-                || (self.name, column) == ("without-approval", "calls")
+        let generation = |column: &str| match (self.name, column) {
+            (_, "due" | "overdue") => 2,
+            (_, "as_stated" | "late" | "occurred" | "stated_by")
+            | ("without-approval", "calls") => 1,
+            _ => 0,
         };
         let reorder = |batch: &RecordBatch| {
             let mut columns: Vec<_> = (0..batch.num_columns()).collect();
-            columns.sort_by_key(|column| was_added_later(batch.schema_ref().field(*column).name()));
+            columns.sort_by_key(|column| generation(batch.schema_ref().field(*column).name()));
             batch.project(&columns)
         };
         Ok(batches.iter().map(reorder).collect::<Result<_, _>>()?)

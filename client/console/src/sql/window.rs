@@ -12,6 +12,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use tokio::time::timeout;
 
+use super::names::{NAME_COLUMNS, as_typed};
 use super::{Tables, guard, number};
 
 /// A page is shown without the total if counting fails or takes longer.
@@ -42,6 +43,7 @@ impl Tables {
     ) -> anyhow::Result<(Vec<RecordBatch>, Option<usize>)> {
         if let Source::Sql(sql, _) = &source {
             guard::check_complexity(sql)?;
+            self.load_reviews_for(sql).await?;
         }
 
         let Window {
@@ -86,6 +88,10 @@ impl Tables {
         source: Source<'_>,
         window: &Window<'_>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
+        if let Source::Sql(sql, _) = &source {
+            self.load_reviews_for(sql).await?;
+        }
+
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let sort = window.sort;
@@ -110,6 +116,7 @@ fn apply_filter(plan: DataFrame, text: &str) -> Result<DataFrame> {
         .replace('\\', "\\\\")
         .replace('%', "\\%")
         .replace('_', "\\_");
+    let pattern = lit(format!("%{literal}%"));
     let is_integer = text.bytes().all(|byte| byte.is_ascii_digit());
 
     let columns = plan.schema().columns().into_iter();
@@ -122,7 +129,12 @@ fn apply_filter(plan: DataFrame, text: &str) -> Result<DataFrame> {
                 other if is_integer && other.is_integer() => cast(column, DataType::Utf8),
                 _ => return None,
             };
-            Some(text.ilike(lit(format!("%{literal}%"))))
+
+            let matches = text.clone().ilike(pattern.clone());
+            if NAME_COLUMNS.contains(&field.name().as_str()) {
+                return Some(matches.or(as_typed().call(vec![text]).ilike(pattern.clone())));
+            }
+            Some(matches)
         });
 
     let any = tests.reduce(Expr::or).unwrap_or_else(|| lit(false));

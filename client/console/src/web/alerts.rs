@@ -51,7 +51,7 @@ impl Console {
     /// Brings the findings on cases, and the steps of all findings, up to the replica's checkpoint.
     pub(super) async fn update_findings(&self) {
         self.monitor
-            .judge_cases(&self.replica, &self.summaries)
+            .judge_cases(&self.replica, &self.engine.summaries)
             .await;
     }
 
@@ -78,7 +78,7 @@ impl Console {
     async fn watch_fairness(self: Arc<Self>) {
         loop {
             tokio::time::sleep(INTERVAL).await;
-            self.monitor.analyse(&self.replica).await;
+            self.monitor.analyse(&self.replica, &self.engine).await;
         }
     }
 

@@ -7,10 +7,9 @@ use askama::Template;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use candor_ledger::entry::Entry;
-use candor_records::mandate::{Judgement, Rating};
-use candor_records::retraction::standing;
-use candor_records::review::ReviewAction;
-use candor_records::view::{Record, value_text};
+use candor_records::case::Case;
+use candor_records::mandate::{Approvals, Judgement, Rating, ReviewState};
+use candor_records::review::{Review, ReviewAction};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
@@ -163,7 +162,7 @@ impl CaseSelection {
         };
         selection.condition = format!(
             "{} AND {kinds} AND decision IS NOT NULL AND NOT retracted(seq) AND {CONDITION}
-             AND ($case = '' OR decision = $case) AND ($person = '' OR concerns(line, $person))
+             AND ($case = '' OR decision IN ($case, as_stored($case))) AND ($person = '' OR concerns(line, $person))
              AND LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)",
             selection.condition
         );
@@ -334,11 +333,12 @@ impl CaseSelection {
 
         let mut judged = HashMap::new();
         let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
-            let case = JudgedCase {
+            let case = Case::new(entries.iter().copied());
+            let row = JudgedCase {
                 rating: judgement.rating(),
-                review: last_review(entries),
+                review: describe_reviews(&case, &self.judge.models.approvals),
             };
-            judged.insert(id.to_owned(), case);
+            judged.insert(id.to_owned(), row);
         };
         let cases = ("SELECT decision FROM listed", Vec::new());
         self.judge.each_case(tables, cases, add).await?;
@@ -354,17 +354,32 @@ fn concatenate(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
     Ok(concat_batches(&schema, batches)?)
 }
 
-/// Describes a case's latest review, which can have replaced its result.
-fn last_review(entries: &[&Entry]) -> String {
-    let mut records = standing(entries).into_iter().filter_map(Record::of);
-    let Some(review) = records.rfind(|record| record.is("review")) else {
-        return String::new();
+/// Describes the state of a case's review. A later review does not hide an override.
+fn describe_reviews(case: &Case<'_>, approvals: &Approvals) -> String {
+    let mut reviews = case.final_reviews();
+    let last = reviews.pop();
+    let last_override = reviews.into_iter().rfind(Review::is_override);
+    let describe = |review: &Review<'_>| {
+        let action = review.action.map_or("reviewed", ReviewAction::participle);
+        let stated = if review.is_stated() {
+            " (as stated)"
+        } else {
+            ""
+        };
+        match &review.after {
+            Some(after) => format!("{action}: {after}{stated}"),
+            None => format!("{action}{stated}"),
+        }
     };
 
-    let action = ReviewAction::from_record(review).map_or("reviewed", ReviewAction::participle);
-
-    match review.field("prediction") {
-        Some(replacement) => format!("{action}: {}", value_text(replacement)),
-        None => action.to_owned(),
+    match (case.review_state(approvals), last_override, last) {
+        (ReviewState::Awaiting, ..) => ReviewState::Awaiting.name().to_owned(),
+        (_, _, Some(last)) if last.is_override() => describe(&last),
+        (_, Some(earlier), Some(last)) => {
+            format!("{}, then {}", describe(&earlier), describe(&last))
+        }
+        (ReviewState::Overridden, ..) => "overridden before the latest decision".to_owned(),
+        (_, _, Some(last)) => describe(&last),
+        (_, _, None) => String::new(),
     }
 }

@@ -18,6 +18,7 @@ use crate::reports::table::Table;
 struct Dashboard {
     name: &'static str,
     title: &'static str,
+    has_reviews: bool,
     tiles: &'static [fn(&Figures) -> Tile],
     charts: &'static [fn(&Figures) -> Chart],
     queries: &'static [&'static str],
@@ -27,6 +28,7 @@ static DASHBOARDS: [Dashboard; 2] = [
     Dashboard {
         name: "reviews",
         title: "Reviews",
+        has_reviews: true,
         tiles: &[
             Figures::decisions_tile,
             Figures::reviews_tile,
@@ -38,6 +40,7 @@ static DASHBOARDS: [Dashboard; 2] = [
     Dashboard {
         name: "calls",
         title: "Calls",
+        has_reviews: false,
         tiles: &[
             Figures::calls_tile,
             Figures::errors_tile,
@@ -80,8 +83,15 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         .iter()
         .map(|name| view.table(name))
         .collect();
+    let figures = async {
+        if dashboard.has_reviews {
+            Figures::load_with_reviews(&view, &frame.range).await
+        } else {
+            Figures::load(&view, &frame.range).await
+        }
+    };
     let (figures, tables, choices) = tokio::try_join!(
-        Figures::load(&view, &frame.range),
+        figures,
         try_join_all(tables),
         view.filter.choices(&view.tables),
     )?;

@@ -7,6 +7,7 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
 use candor_records::mandate::Rating;
+use candor_records::names;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::datatypes::Float64Type;
 
@@ -17,7 +18,7 @@ use super::error::{PageResult, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
-use super::unit::Unit;
+use super::unit::{Unit, display_name};
 use crate::findings::{FindingStore, drift_id};
 use crate::monitoring::drift::{self, DriftRow, THRESHOLD};
 use crate::reports::table::Table;
@@ -158,7 +159,11 @@ impl Distribution {
 
         let id = drift_id(row);
         Self {
-            model: escaped(&format!("{} {}", series.model, series.version)).to_string(),
+            model: format!(
+                "{} {}",
+                display_name(&series.model),
+                display_name(&series.version)
+            ),
             field: escaped(series.field.as_deref().unwrap_or_default()).to_string(),
             month: series.month.clone(),
             psi: format!("{:.2}", row.psi.unwrap_or_default()),
@@ -200,8 +205,8 @@ fn psi_by_series(rows: &RecordBatch) -> Option<Indexes> {
     let mut indexes = Indexes::new();
     for (row, psi) in values.iter().enumerate() {
         let Some(psi) = psi else { continue };
-        let model = text("model", row)?;
-        let version = text("model_version", row)?;
+        let model = names::display(text("model", row)?);
+        let version = names::display(text("model_version", row)?);
         let name = format!("{model} {version}: {}", text("field", row)?);
         let months = indexes.entry(escaped(&name).to_string()).or_default();
         // A month has several rows if it has several categories or approvals.

@@ -5,6 +5,7 @@ use axum::extract::{Query, State};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_records::schema::field;
 use candor_records::view::Record;
 use serde::Deserialize;
 
@@ -101,7 +102,7 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
     ];
     if let Some(record) = Record::of(entry) {
         facts.insert(2, ("Occurred", format_time(record.occurred()), None));
-        if let Some(id) = record.text("trace_id") {
+        if let Some(id) = record.get(field::TRACE_ID) {
             facts.push(("Trace", escaped(id).to_string(), link("/trace", "id", id)));
         }
     }

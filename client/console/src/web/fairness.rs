@@ -30,7 +30,7 @@ use super::listing::{Listing, ROWS_COMPACT};
 use super::range::Range;
 use super::session::{User, new_secret};
 use super::submission::{HiddenFields, Outcome, OutcomeParams};
-use super::unit::Unit;
+use super::unit::{Unit, display_name};
 use super::view::View;
 use crate::findings::is_analysis_finding;
 use crate::monitoring::GROUP_MIN;
@@ -529,7 +529,12 @@ async fn tables(view: &View, rows: &[FairnessRow], has_groups: bool) -> anyhow::
 }
 
 fn version_label(slice: &Slice) -> String {
-    escaped(format!("{} {}", slice.model, slice.version).trim_end()).to_string()
+    let name = format!(
+        "{} {}",
+        display_name(&slice.model),
+        display_name(&slice.version)
+    );
+    name.trim_end().to_owned()
 }
 
 /// Returns the rows that `accept` selects for each model version, the most used version first.

@@ -17,11 +17,6 @@ use crate::replica::Snapshot;
 use crate::replica::outline::Span;
 use crate::totals::{self, Latencies, Total};
 
-/// Selects the overrides that only a decision states. A review in any segment can replace one.
-const STATED_OVERRIDES: &str = "SELECT CAST(LEAST(d.occurred, d.time) AS BIGINT) FROM decisions AS d
-  LEFT JOIN (SELECT DISTINCT decision FROM reviews WHERE action = 'override') AS r ON r.decision = d.decision
-  WHERE d.overridden AND r.decision IS NULL";
-
 /// One value for each period, if it is known.
 pub(super) type Values = Vec<Option<f64>>;
 
@@ -35,6 +30,7 @@ pub(super) struct Figures {
     pub(super) currency: String,
     filter: PageFilter,
     range: Range,
+    span: Span,
     /// The latencies of each period.
     latencies: BTreeMap<usize, Latencies>,
     overall: Latencies,
@@ -45,6 +41,16 @@ impl Figures {
         let mut figures = Self::within(view, range).await?;
         if let Some(previous) = range.previous() {
             figures.previous = Some(Box::new(Self::within(view, &previous).await?));
+        }
+        Ok(figures)
+    }
+
+    /// Like [`Self::load`], with the reviews and overrides. Those wait until every case is judged.
+    pub(super) async fn load_with_reviews(view: &View, range: &Range) -> anyhow::Result<Self> {
+        let mut figures = Self::load(view, range).await?;
+        figures.add_reviews(view).await?;
+        if let Some(previous) = &mut figures.previous {
+            previous.add_reviews(view).await?;
         }
         Ok(figures)
     }
@@ -60,6 +66,7 @@ impl Figures {
             currency: view.currency.clone(),
             filter: view.filter.clone(),
             range: range.clone(),
+            span,
             latencies: BTreeMap::new(),
             overall: Latencies::default(),
         };
@@ -78,22 +85,26 @@ impl Figures {
         let overall = std::mem::take(&mut figures.overall);
         // These cover the whole range. Stored in one period only, they are their own total.
         figures.add_percentiles(["overall_p50", "overall_p95"], 0, &overall);
-
-        let mut outlines = view.snapshot.parts().map(|part| &part.outline);
-        if outlines.any(|outline| outline.may_have("overridden", |flag| flag == "true")) {
-            let add = |[time]: [Option<&str>; 1]| {
-                let time = time.unwrap_or_default().parse()?;
-                if span.contains(Span::at(time)) {
-                    let period = figures.buckets.position(time);
-                    figures.add("reviews", period, 1.0);
-                    figures.add("overrides", period, 1.0);
-                }
-                Ok(())
-            };
-            let tables = &view.tables;
-            tables.each_row(STATED_OVERRIDES, Vec::new(), add).await?;
-        }
         Ok(figures)
+    }
+
+    async fn add_reviews(&mut self, view: &View) -> anyhow::Result<()> {
+        let Span { first, last } = self.span;
+        let grain = self.buckets.grain();
+        let sql = format!(
+            "SELECT MIN(moment), COUNT(*), COUNT(CASE WHEN is_override THEN 1 END)
+             FROM (SELECT CAST(occurred AS BIGINT) AS moment, is_override FROM case_reviews) AS dated
+             WHERE moment BETWEEN {first} AND {last} GROUP BY moment / {grain}"
+);
+
+        let add = |row: [Option<&str>; 3]| {
+            let [time, reviews, overrides] = row.map(Option::unwrap_or_default);
+            let period = self.buckets.position(time.parse()?);
+            self.add("reviews", period, reviews.parse()?);
+            self.add("overrides", period, overrides.parse()?);
+            Ok(())
+        };
+        view.tables.each_row(&sql, Vec::new(), add).await
     }
 
     fn add_stored(&mut self, snapshot: &Snapshot, span: Span) -> anyhow::Result<()> {
@@ -133,8 +144,6 @@ impl Figures {
 
         let counts = [
             ("decisions", total.decisions),
-            ("reviews", total.reviews),
-            ("overrides", total.overrides),
             ("calls", total.calls),
             ("with_status", total.with_status),
             ("failed", total.failed),

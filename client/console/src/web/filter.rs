@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use candor_ledger::escape::escaped;
+use candor_records::names;
 
 use super::frame::Frame;
+use super::unit::display_name;
 use crate::sql::{Scope, Tables};
 
 /// The condition on a record. It has the parameters of [`PageFilter::params`].
-pub(super) const CONDITION: &str =
-    "($model = '' OR model = $model) AND ($environment = '' OR environment = $environment)";
+pub(super) const CONDITION: &str = "($model = '' OR model IN ($model, as_stored($model))) AND ($environment = '' OR environment IN ($environment, as_stored($environment)))";
 
 /// It reads `ledger`, which no filter restricts.
 const CHOICES_SQL: &str = "SELECT DISTINCT model, environment FROM ledger
@@ -82,6 +83,13 @@ impl PageFilter {
             Ok(())
         };
         tables.each_row(CHOICES_SQL, Vec::new(), add).await?;
+
+        // A link can have a name as it was typed, which must not be offered twice.
+        let stored = names::name(&self.model);
+        if stored != self.model && choices.models.contains(&stored) {
+            choices.models.remove(&self.model);
+            choices.filter.model = stored;
+        }
         Ok(choices)
     }
 }

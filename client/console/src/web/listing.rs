@@ -1,5 +1,6 @@
 //! Tables that sort, filter, page and link. Their state is in the URL, under the table's ID.
 
+use candor_records::names;
 use candor_records::review::ReviewAction;
 use datafusion::arrow::array::RecordBatch;
 
@@ -7,6 +8,7 @@ use super::frame::{Frame, url};
 use super::unit::{Unit, format_thousands, money};
 use super::view::View;
 use crate::reports::table::{Cell, Controls, SortLink, Table};
+use crate::sql::names::{NAME_COLUMNS, with_typed_names};
 use crate::sql::window::{Source, Window};
 
 /// The rows on a page of a table that has the page to itself.
@@ -65,7 +67,11 @@ impl View {
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let frame = Frame::current();
         let state = TableState::from_frame(&frame, id, 0);
-        self.tables.matching(source, &state.window).await
+        let batches = self.tables.matching(source, &state.window).await?;
+        Ok(batches
+            .iter()
+            .map(with_typed_names)
+            .collect::<Result<_, _>>()?)
     }
 
     /// Lists a result as it is, and returns the names of its columns too.
@@ -231,6 +237,12 @@ fn format_cell(column: &str, cell: &mut Cell, currency: &str) {
     let is_rate = column.ends_with("_rate") || column == "accuracy";
     if column == "four_fifths" {
         *cell = Cell::answer(&cell.text, "no");
+    } else if column == "overdue" {
+        let is_overdue = cell.text == "true";
+        *cell = Cell::text(if is_overdue { "overdue" } else { "" });
+        cell.badge = is_overdue.then_some("bad");
+    } else if NAME_COLUMNS.contains(&column) {
+        cell.text = names::display(&cell.text).into_owned();
     } else if ["event", "question"].contains(&column) {
         cell.text = cell.text.replace('_', " ");
     } else if cell.text.is_empty() && (is_rate || ["ratio", "psi"].contains(&column)) {

@@ -70,7 +70,6 @@ mod view;
 
 use crate::bucket::recent::Uploader;
 use crate::findings::Monitor;
-use crate::governance::Summaries;
 use crate::listener::Listener;
 use crate::replica::store::ReplicaMismatch;
 use crate::replica::{CheckResult, Rechecker, Replica};
@@ -116,7 +115,6 @@ struct Console {
     /// The OIDC provider, if single sign-on is enabled.
     provider: Option<Provider>,
     health: Mutex<Health>,
-    summaries: tokio::sync::Mutex<Summaries>,
     analyses: fairness::AnalysisRuns,
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
@@ -295,7 +293,6 @@ impl Console {
             sessions: Sessions::new(with_sign_in_link),
             provider: options.provider,
             health: Mutex::default(),
-            summaries: tokio::sync::Mutex::default(),
             analyses: fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
             scrapers: alerts::Scrapers::default(),

@@ -52,7 +52,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         .query_verdicts(|verdicts| verdicts.tally(None))
         .await?;
     let frame = Frame::current();
-    let figures = Figures::load(&view, &frame.range).await?;
+    let figures = Figures::load_with_reviews(&view, &frame.range).await?;
     let mut questions = QuestionCounts::from_tally(&tally);
     questions.retain(|row| !row.worst_first().is_empty());
 

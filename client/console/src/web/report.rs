@@ -50,7 +50,7 @@ pub(super) async fn form_page(
         models.extend(model.map(str::to_owned));
         Ok(())
     };
-    let sql = "SELECT DISTINCT model FROM lifecycle ORDER BY model LIMIT 200";
+    let sql = "SELECT DISTINCT as_typed(model) FROM lifecycle ORDER BY 1 LIMIT 200";
     tables.each_row(sql, Vec::new(), add).await?;
 
     render(&ReportPage {

@@ -11,7 +11,7 @@ use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::frame::{Frame, url};
 use super::session::User;
-use super::unit::format_thousands;
+use super::unit::{display_name, format_thousands};
 use crate::sql::persons::pseudonyms;
 
 const TEXT_BYTES_MAX: usize = 2_000;
@@ -25,9 +25,9 @@ const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
     WHEN 'Model' THEN model WHEN 'Subject' THEN subject ELSE decision END AS name, COUNT(*) AS entries
   FROM (
     SELECT decision, trace_id, model, subject, CASE
-      WHEN decision = $text OR (subject = $text AND decision IS NOT NULL) THEN 'Case'
+      WHEN decision IN ($text, as_stored($text)) OR (subject = $text AND decision IS NOT NULL) THEN 'Case'
       WHEN trace_id IN ($text, $lower) OR (span_id IN ($text, $lower) AND trace_id IS NOT NULL) THEN 'Trace'
-      WHEN model = $text THEN 'Model'
+      WHEN model IN ($text, as_stored($text)) THEN 'Model'
       WHEN subject = $text OR starts_with(subject, $fingerprint) THEN 'Subject'
       WHEN strpos(lower(decision), $lower) > 0 THEN 'Similar case' END AS what
     FROM entries WHERE SHOWN
@@ -155,7 +155,7 @@ impl Match {
         let is_fingerprint = what == "Subject" && name.starts_with("fingerprint:");
         Self {
             what: if is_fingerprint { "Fingerprint" } else { what }.to_owned(),
-            name: escaped(name).to_string(),
+            name: display_name(name),
             entries: format_thousands(entries),
             url,
         }

@@ -720,3 +720,31 @@ fn a_check_of_no_entries_is_not_a_yes() {
         assert_eq!(passed(), Some(true));
     });
 }
+
+#[test]
+fn a_name_with_a_space_is_shown_as_typed_and_found_in_either_spelling() {
+    with_ledger(async |ledger| {
+        let records = json!([
+            {"model": "Tuned%20Tree", "model_version": "May%201", "prediction": "no"},
+            {"kind": "review", "action": "stop", "reviewer": "Anna%20Berg"},
+        ]);
+        ledger.add_all(&json!({"id": "a"}), &records);
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        for name in ["Tuned+Tree", "Tuned%2520Tree"] {
+            for (path, expected) in [
+                ("/cases?model", ">May 1<"),
+                ("/cases?rows-filter", ">May 1<"),
+                ("/model?name", ">May 1<"),
+                (
+                    "/queries/overrides?format=csv&model",
+                    "Tuned Tree,May 1,no,stop,,Anna Berg",
+                ),
+            ] {
+                user.get(&format!("{path}={name}"))
+                    .await
+                    .expect(200, expected);
+            }
+        }
+    });
+}

@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
+use candor_records::schema::{CaptureMethod, Field, RecordKind, Text, ToolPermission, field};
 use candor_records::view::{Record, value_text};
 
 use super::Shared;
@@ -13,7 +14,7 @@ use super::error::{PageResult, render};
 use super::frame::{Frame, url};
 use super::listing::badge;
 use super::session::User;
-use super::unit::Unit;
+use super::unit::{Unit, display_name};
 
 const SPANS_MAX: usize = 1_000;
 
@@ -98,7 +99,9 @@ impl Tree {
     pub(super) fn for_case<'e>(entries: impl Iterator<Item = &'e Entry>) -> Option<Self> {
         let is_run = |record: &Record<'_>| RUN_KINDS.iter().any(|kind| record.is(kind));
         let is_step = |record: &Record<'_>| {
-            is_run(record) || record.is("inference") || record.text("span_id").is_some()
+            is_run(record)
+                || record.is_a(RecordKind::Inference)
+                || record.get(field::SPAN_ID).is_some()
         };
         let steps: Vec<_> = entries.filter_map(Record::of).filter(is_step).collect();
         if !steps.iter().any(is_run) {
@@ -116,9 +119,9 @@ impl Tree {
         let start = |record: Record<'_>| {
             let millis = u32::try_from(record.occurred().as_millis() - first_millis);
             // In a coding agent's log, a tool has the time of its result.
-            let is_logged =
-                record.text("capture") == Some("telemetry") && record.text("span_id").is_none();
-            let elapsed = if is_logged && record.is("tool") {
+            let is_logged = record.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
+                && record.get(field::SPAN_ID).is_none();
+            let elapsed = if is_logged && record.is_a(RecordKind::Tool) {
                 latency(record).unwrap_or(0.0)
             } else {
                 0.0
@@ -164,16 +167,17 @@ impl Tree {
 }
 
 fn latency(record: Record<'_>) -> Option<f64> {
-    let millis: f64 = value_text(record.field("latency_ms")?).parse().ok()?;
-    (millis.is_finite() && millis >= 0.0).then_some(millis)
+    record
+        .get(field::LATENCY_MS)
+        .filter(|millis| *millis >= 0.0)
 }
 
 /// Returns a step's status, and the class of its badge.
 fn status(record: Record<'_>) -> Option<(String, &'static str)> {
     // A permission is the agent's own statement, so it is never green.
-    if record.is("tool_permission") {
-        let permission = record.text("tool_permission")?;
-        let class = if permission == "allowed" {
+    if record.is_a(RecordKind::ToolPermission) {
+        let permission = record.get(field::TOOL_PERMISSION.text())?;
+        let class = if permission == ToolPermission::Allowed {
             "neutral"
         } else {
             "warn"
@@ -181,27 +185,27 @@ fn status(record: Record<'_>) -> Option<(String, &'static str)> {
         return Some((escaped(permission).to_string(), class));
     }
 
-    let status = escaped(record.text("status")?).to_string();
+    let status = escaped(record.get(field::STATUS.text())?).to_string();
     badge("status", &status).map(|class| (status, class))
 }
 
 /// Returns the note beside a step: a caveat, or else its tokens, cost and MCP server.
 fn annotation(record: Record<'_>) -> String {
-    if record.is("tool_permission") {
+    if record.is_a(RecordKind::ToolPermission) {
         return "not a human review".to_owned();
     }
-    if record.field("same_call_as").is_some() {
+    if record.has(field::SAME_CALL_AS) {
         return "second report, not counted".to_owned();
     }
 
     let facts = [
-        ("", "tokens.input", " tokens in"),
-        ("", "tokens.output", " out"),
-        ("cost ", "cost", ""),
-        ("on ", "mcp_server", ""),
+        ("", field::TOKENS_INPUT.raw(), " tokens in"),
+        ("", field::TOKENS_OUTPUT.raw(), " out"),
+        ("cost ", field::COST.raw(), ""),
+        ("on ", field::MCP_SERVER.raw(), ""),
     ];
     let facts = facts.into_iter().filter_map(|(before, field, after)| {
-        let value = value_text(record.field(field)?);
+        let value = value_text(record.get(field)?);
         Some(format!("{before}{}{after}", escaped(&value)))
     });
     facts.collect::<Vec<_>>().join(", ")
@@ -230,7 +234,7 @@ fn describe(record: Record<'_>) -> (String, &'static str, String) {
         .find_map(|field| record.field(field))
         .map_or_else(
             || format!("entry {}", record.entry.seq),
-            |name| escaped(&value_text(name)).to_string(),
+            |name| display_name(&value_text(name)),
         );
     (kind.to_owned(), colour, name)
 }
@@ -238,16 +242,18 @@ fn describe(record: Record<'_>) -> (String, &'static str, String) {
 /// Orders the records so that each is followed by its children, and returns each with its depth.
 fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
     // Span IDs are unique only within a trace.
-    let key = |record: Record<'e>, field| Some((record.text("trace_id"), record.text(field)?));
+    let key = |record: Record<'e>, span: Field<Text>| {
+        Some((record.get(field::TRACE_ID), record.get(span)?))
+    };
     let spans: BTreeSet<_> = records
         .iter()
-        .filter_map(|record| key(*record, "span_id"))
+        .filter_map(|record| key(*record, field::SPAN_ID))
         .collect();
 
     let mut children = BTreeMap::<_, Vec<_>>::new();
     let mut pending = Vec::new();
     for record in records.iter().rev().copied() {
-        match key(record, "parent_span_id").filter(|parent| spans.contains(parent)) {
+        match key(record, field::PARENT_SPAN_ID).filter(|parent| spans.contains(parent)) {
             Some(parent) => children.entry(parent).or_default().push(record),
             None => pending.push((record, 0)),
         }
@@ -257,7 +263,7 @@ fn depth_first<'e>(records: &[Record<'e>]) -> Vec<(Record<'e>, usize)> {
     loop {
         while let Some((record, depth)) = pending.pop() {
             ordered.push((record, depth));
-            let child_records = key(record, "span_id").and_then(|span| children.remove(&span));
+            let child_records = key(record, field::SPAN_ID).and_then(|span| children.remove(&span));
             pending.extend(
                 child_records
                     .into_iter()

@@ -2,6 +2,7 @@
 
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_records::names;
 
 /// The unit of a figure.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,4 +126,9 @@ pub(super) fn with_plain_times(text: &str) -> String {
     };
     let word = |word: &str| plain(word).unwrap_or_else(|| word.to_owned());
     text.split(' ').map(word).collect::<Vec<_>>().join(" ")
+}
+
+/// Returns a stored name as it was typed, with invisible characters escaped.
+pub(super) fn display_name(stored: &str) -> String {
+    escaped(&names::display(stored)).to_string()
 }

@@ -198,7 +198,7 @@ impl Console {
         select: impl FnOnce(&Verdicts<'_>) -> anyhow::Result<T>,
     ) -> anyhow::Result<(View, Judge, T)> {
         // Taking the view under the lock keeps it from being older than the summaries.
-        let mut summaries = self.summaries.lock().await;
+        let mut summaries = self.engine.summaries.lock().await;
         let view = self.view().await?;
         let judge = Judge::load(&view.snapshot, &self.folder)?;
         let verdicts = summaries.update(&judge, &view.snapshot).await?;

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use candor_ledger::digest::sha256_parts;
-use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::entry::Subject;
+use candor_records::case::Case;
 use candor_records::mandate::{Judgement, Rating};
 use serde::{Deserialize, Serialize};
 
@@ -135,12 +136,11 @@ impl Verdicts<'_> {
         let first = part.seqs.start;
         let mut rows = match self.summaries.stored_rows(self.snapshot, first, header) {
             Some(rows) => rows,
-            None => SegmentHeader::empty_at(first).extend(
-                self.judge,
-                self.snapshot,
-                part,
-                header.end,
-            )?,
+            None => {
+                SegmentHeader::empty_at(first)
+                    .extend(self.judge, self.snapshot, part, header.end)?
+                    .verdicts
+            }
         };
         rows.retain(|row| times_of_interest(*row, 0).next().is_some());
         Ok(rows)
@@ -181,7 +181,7 @@ impl Judge {
         &self,
         snapshot: &Snapshot,
         ids: Vec<String>,
-        mut visit: impl FnMut(&str, &[&Entry], &Judgement),
+        mut visit: impl FnMut(&str, &Case<'_>, &Judgement),
     ) -> anyhow::Result<()> {
         let mut cases = Vec::from_iter(snapshot.cases(ids, u64::MAX)?);
         cases.sort_unstable_by(|(_, left), (_, right)| right.last().cmp(&left.last()));
@@ -192,12 +192,9 @@ impl Judge {
             let lines = snapshot.lines_at(seqs)?;
             for (id, seqs) in batch {
                 let entries = parse_entries(seqs, &lines)?;
-                let entries = Vec::from_iter(&entries);
-                visit(
-                    id,
-                    &entries,
-                    &self.judge_case(&entries, self.as_of).unwrap_or_default(),
-                );
+                let case = Case::new(&entries);
+                let judgement = self.judge_case(&case, self.as_of).unwrap_or_default();
+                visit(id, &case, &judgement);
             }
         }
         Ok(())

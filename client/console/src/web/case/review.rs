@@ -4,6 +4,7 @@ use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, NewRecord};
 use candor_records::review::ReviewAction;
+use candor_records::schema::{RecordFields, RecordKind, field};
 
 use crate::web::Shared;
 use crate::web::error::PageError;
@@ -47,13 +48,16 @@ fn review_record(form: &Fields) -> anyhow::Result<NewRecord> {
         return Err(invalid("prediction", message));
     }
 
-    let fields = serde_json::json!({
-        "action": action.name(), "reviewer": form.word("reviewer")?, "prediction": form.optional("prediction"),
-        "reason_code": form.has("contested").then_some("contested"),
-    });
+    let fields = RecordFields::new(RecordKind::Review)
+        .with(field::REVIEW_ACTION, action)
+        .with(field::REVIEWER, form.word("reviewer")?)
+        .with_optional(field::PREDICTION, form.optional("prediction"))
+        .with_optional(
+            field::REASON_CODE,
+            form.has("contested").then_some("contested"),
+        );
     let subject = candor_records::parse_subject(form.get("id")).map_err(anyhow::Error::msg)?;
-    let schema = candor_records::schema_of("review");
-    let record = NewRecord::new(subject, "review", &schema, &fields.to_string())?;
+    let record = NewRecord::typed(subject, fields)?;
     Ok(match reason {
         Some(reason) => record.with("reason", "text/plain; charset=utf-8", reason),
         None => record,

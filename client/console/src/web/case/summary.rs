@@ -7,15 +7,15 @@ use askama::Template;
 use candor_client::Story;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{Finding, Judgement, Question, Rating};
-use candor_records::retraction::{retracted, standing};
-use candor_records::review::ReviewAction;
+use candor_records::case::Case;
+use candor_records::mandate::{Approvals, Finding, Judgement, Question, Rating, Requirement};
+use candor_records::schema::{Field, Json, RecordKind, Status, field};
 use candor_records::view::{Record, value_text};
 
 use super::timeline::Timeline;
 use crate::replica::format_time;
 use crate::web::frame::url;
-use crate::web::unit::{pluralize, sentence};
+use crate::web::unit::{display_name, pluralize, sentence};
 
 /// The number of sentences of one kind. The timeline and the answers have all.
 const SENTENCES_MAX: usize = 4;
@@ -45,46 +45,31 @@ type CitedReason = (String, Seq);
 
 impl CaseSummary {
     pub(super) fn new(story: &Story, timeline: &Timeline, judgement: &Judgement) -> Self {
-        let entries: Vec<_> = story
-            .trail
-            .entries
-            .iter()
-            .map(|event| &event.entry)
-            .collect();
-        let records: Vec<_> = standing(&entries)
-            .into_iter()
-            .filter_map(Record::of)
-            .collect();
-        let of_kind = |kind| -> Vec<_> {
-            records
-                .iter()
-                .copied()
-                .filter(|record| record.is(kind))
-                .collect()
-        };
-        let decisions = of_kind("decision");
-        let calls = of_kind("inference");
+        let case = story.case();
+        let decisions: Vec<_> = case.records_of(RecordKind::Decision).collect();
+        let calls: Vec<_> = case.records_of(RecordKind::Inference).collect();
 
         let mut sentences = keep_last(decisions.iter().copied().map(describe_decision).collect());
-        sentences.extend(describe_calls(&calls, of_kind("tool").len()));
+        sentences.extend(describe_calls(
+            &calls,
+            case.records_of(RecordKind::Tool).count(),
+        ));
         for (heading, label) in [("Human review", "Review"), ("Outcome", "Outcome")] {
             let mut steps = timeline.headlines(heading);
-            steps.retain(|(seq, _, _)| records.iter().any(|record| record.entry.seq == *seq));
+            steps.retain(|(seq, _, _)| !case.retracted().contains_key(seq));
             let steps = steps
                 .into_iter()
                 .map(|(_, headline, time)| format!("{label} on {time}: {headline}."));
             sentences.extend(keep_last(steps.collect()));
         }
 
-        if !decisions.is_empty() && of_kind("review").is_empty() {
-            sentences.push("No human review is recorded.".to_owned());
-        }
+        sentences.extend(describe_missing_review(&case, &story.approvals()));
 
         Self {
-            headline: headline(&decisions, of_kind("review").last().copied(), calls.len()),
+            headline: headline(&case, calls.len()),
             sentences,
-            retracted: retracted(&entries).len(),
-            models: decisions.iter().chain(&calls).filter_map(model).collect(),
+            retracted: case.retracted().len(),
+            models: case.models().into_iter().map(model_link).collect(),
             verdict: CaseVerdict::from_judgement(judgement),
         }
     }
@@ -94,43 +79,46 @@ fn keep_last(mut sentences: Vec<String>) -> Vec<String> {
     sentences.split_off(sentences.len().saturating_sub(SENTENCES_MAX))
 }
 
-fn escaped_field(record: Record<'_>, field: &str) -> Option<String> {
-    Some(escaped(&value_text(record.field(field)?)).to_string())
+/// States how the case ended.
+fn headline(case: &Case<'_>, calls: usize) -> String {
+    match (case.ending(), calls) {
+        (Some(ending), _) if case.decision().is_some() => format!("Decided: {}", escaped(&ending)),
+        (Some(ending), _) => format!("No decision stands: {}", escaped(&ending)),
+        (None, 0) => "No decision is recorded".to_owned(),
+        (None, calls) => format!("{}, and no decision", pluralize(calls, "model call")),
+    }
 }
 
-/// States the latest decision's result, and what a later review made of it.
-fn headline(decisions: &[Record<'_>], review: Option<Record<'_>>, calls: usize) -> String {
-    let Some(decision) = decisions.last() else {
-        return match calls {
-            0 => "No decision is recorded".to_owned(),
-            calls => format!("{}, and no decision", pluralize(calls, "model call")),
-        };
-    };
+/// Names the most urgent review that is missing, or says that there is none at all.
+fn describe_missing_review(case: &Case<'_>, approvals: &Approvals) -> Option<String> {
+    let mut due = case.due(approvals);
+    due.retain(Requirement::is_review);
 
-    let review = review.filter(|review| review.entry.seq > decision.entry.seq);
-    let result = escaped_field(*decision, "prediction");
-    let replacement = review.and_then(|review| escaped_field(review, "prediction"));
-    let change = match (review.and_then(ReviewAction::from_record), replacement) {
-        (_, Some(replacement)) if Some(&replacement) != result.as_ref() => {
-            format!(", changed to “{replacement}” by a reviewer")
-        }
-        (Some(action), _) if action.is_override() => ", set aside by a reviewer".to_owned(),
-        _ => String::new(),
-    };
-
-    match result {
-        Some(result) => format!("Decided: “{result}”{change}"),
-        None => format!("A decision without a recorded result{change}"),
+    if let Some(deadline) = due.iter().filter_map(|required| required.deadline).min() {
+        Some(format!(
+            "The case awaits a human review, with the deadline {}.",
+            format_time(deadline)
+        ))
+    } else if !due.is_empty() {
+        Some("The case awaits a human review.".to_owned())
+    } else if case.decision().is_some() && case.reviews().is_empty() {
+        Some("No human review is recorded.".to_owned())
+    } else {
+        None
     }
 }
 
 fn describe_decision(decision: Record<'_>) -> String {
-    let clause = |before: &str, field, after: &str| {
-        escaped_field(decision, field)
-            .map_or_else(String::new, |value| format!("{before}{value}{after}"))
+    let clause = |before: &str, field: Field<Json>, after: &str| {
+        decision.get(field).map_or_else(String::new, |value| {
+            format!("{before}{}{after}", escaped(&value_text(value)))
+        })
     };
-    let who = match model(&decision) {
-        Some((name, _)) => format!("The model {name}"),
+    let who = match decision.get(field::MODEL) {
+        Some(name) => format!(
+            "The model {}",
+            model_name(name, decision.get(field::MODEL_VERSION))
+        ),
         None => "A system that names no model".to_owned(),
     };
     let late = if decision.is_late() {
@@ -142,17 +130,19 @@ fn describe_decision(decision: Record<'_>) -> String {
 
     format!(
         "{who} decided{} on {}{}{}.{late}",
-        clause(" “", "prediction", "”"),
+        clause(" “", field::PREDICTION.raw(), "”"),
         format_time(decision.occurred()),
-        clause(", in the category ", "category", ""),
-        clause(", with a confidence of ", "confidence", ""),
+        clause(", in the category ", field::CATEGORY.raw(), ""),
+        clause(", with a confidence of ", field::CONFIDENCE.raw(), ""),
     )
 }
 
 fn describe_calls(calls: &[Record<'_>], tools: usize) -> Option<String> {
     let first = format_time(calls.iter().map(|call| call.occurred()).min()?);
-    let statuses = calls.iter().filter_map(|call| call.text("status"));
-    let failed = match statuses.filter(|status| *status != "ok").count() {
+    let statuses = calls
+        .iter()
+        .filter_map(|call| call.get(field::STATUS.text()));
+    let failed = match statuses.filter(|status| *status != Status::Ok).count() {
         0 => String::new(),
         failed => format!(" Calls that did not succeed: {failed}."),
     };
@@ -167,16 +157,17 @@ fn describe_calls(calls: &[Record<'_>], tools: usize) -> Option<String> {
     ))
 }
 
-/// Returns the name of a record's model version, and the URL of its page.
-fn model(record: &Record<'_>) -> Option<(String, String)> {
-    let name = record.text("model")?;
-    let version = record.text("model_version");
+fn model_name(name: &str, version: Option<&str>) -> String {
+    match version {
+        Some(version) => format!("{} version {}", display_name(name), display_name(version)),
+        None => display_name(name),
+    }
+}
+
+/// Returns the name of a model version, and the URL of its page.
+fn model_link((name, version): (&str, Option<&str>)) -> (String, String) {
     let params = [("name", name), ("version", version.unwrap_or_default())];
-    let name = match version {
-        Some(version) => format!("{} version {}", escaped(name), escaped(version)),
-        None => escaped(name).to_string(),
-    };
-    Some((name, url("/model", &params)))
+    (model_name(name, version), url("/model", &params))
 }
 
 impl CaseVerdict {

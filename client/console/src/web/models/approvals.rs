@@ -7,6 +7,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::json::from_canonical;
 use candor_records::mandate::{Document, Mandate, document_title};
+use candor_records::schema::{ModelEvent, field};
 use candor_records::view::Record;
 use candor_runtime::now;
 
@@ -32,7 +33,7 @@ pub(super) fn current(lifecycle: &[Entry], approvers: &[String]) -> Vec<Approval
 
     let mut approvals: Vec<Approval> = Vec::new();
     for (index, event) in events.iter().enumerate().rev() {
-        if event.text("event") != Some("deployment_approved") {
+        if event.get(field::MODEL_EVENT) != Some(ModelEvent::DeploymentApproved) {
             continue;
         }
 
@@ -58,7 +59,7 @@ pub(super) fn state(approvals: &[Approval]) -> &'static str {
 impl Approval {
     fn from_event(event: Record<'_>) -> Self {
         let terms = event
-            .field("mandate")
+            .get(field::MANDATE)
             .and_then(Value::as_object)
             .map(from_canonical);
         let mandate = terms.clone().map(|terms| Mandate::parse(&terms.into()));
@@ -76,7 +77,7 @@ impl Approval {
             recorded: format_time(event.entry.time),
             proposal: Proposal {
                 mandate: terms.unwrap_or_default(),
-                artifact: event.text("artifact").map(str::to_owned),
+                artifact: event.get(field::ARTIFACT).map(str::to_owned),
             },
             mandate: mandate.and_then(Result::ok),
             problems: Vec::from_iter(problem.map(|text| ("no mandate", text))),
@@ -95,9 +96,9 @@ impl Approval {
     fn find_problems(&mut self, events: &[Record<'_>], index: usize, approvers: &[String]) {
         let mut problems = Vec::new();
         for event in events.iter().skip(index) {
-            let name = match event.text("event") {
-                Some("retired") => "retired",
-                Some("rollback") => "rolled back",
+            let name = match event.get(field::MODEL_EVENT) {
+                Some(ModelEvent::Retired) => "retired",
+                Some(ModelEvent::Rollback) => "rolled back",
                 _ => continue,
             };
             let time = format_time(event.occurred());
@@ -135,8 +136,10 @@ impl Approval {
 
 /// Returns the metrics whose latest result states that it did not pass.
 fn failed_metrics<'e>(events: &[Record<'e>]) -> Vec<&'e str> {
-    let lists = events.iter().filter_map(|event| event.field("evaluations"));
-    let items = lists.filter_map(Value::as_array).flatten();
+    let lists = events
+        .iter()
+        .filter_map(|event| event.get(field::EVALUATIONS));
+    let items = lists.flatten();
     let results = items.filter_map(|item| {
         let item = item.as_object()?;
         let metric = item.get("metric")?.as_str()?;

@@ -7,9 +7,8 @@ use candor_client::{ChangeOptions, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::mandate::{
-    DOCUMENT_EVENT, DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title,
-};
+use candor_records::mandate::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
+use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use serde::Deserialize;
 
 use super::{escape_text, version_in_form};
@@ -157,12 +156,13 @@ fn document_record(
         (None, None) => return Err(invalid(FIELD, "Choose a file, or enter its SHA-256.")),
     };
 
-    let fields = serde_json::json!({
-        "event": DOCUMENT_EVENT, "document_kind": form.word("kind")?, "document_title": form.optional("title"),
-        "document_digest": format!("sha-256:{digest}"), "document_url": url,
-    });
-    let schema = candor_records::schema_of("model");
-    let record = NewRecord::new(subject, "model", &schema, &fields.to_string())?;
+    let fields = RecordFields::new(RecordKind::Model)
+        .with(field::MODEL_EVENT, ModelEvent::DocumentAdded)
+        .with(field::DOCUMENT_KIND, form.word("kind")?)
+        .with_optional(field::DOCUMENT_TITLE, form.optional("title"))
+        .with(field::DOCUMENT_DIGEST, format!("sha-256:{digest}"))
+        .with_optional(field::DOCUMENT_URL, url);
+    let record = NewRecord::typed(subject, fields)?;
     Ok(match file {
         Some((media_type, bytes)) => record.with(DOCUMENT_ROLE, media_type, bytes),
         None => record,

@@ -11,6 +11,7 @@ use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_records::mandate::Mandate;
+use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
@@ -198,13 +199,16 @@ fn approval_record(
         return Err(invalid("until", "The last day is in the past."));
     }
 
-    let fields = json!({
-        "event": "deployment_approved", "artifact": proposal.artifact, "mandate": terms,
-    });
-    let schema = candor_records::schema_of("model");
-    let record = NewRecord::new(subject.clone(), "model", &schema, &fields.to_string())?;
+    let fields = RecordFields::new(RecordKind::Model)
+        .with(field::MODEL_EVENT, ModelEvent::DeploymentApproved)
+        .with_optional(field::ARTIFACT, proposal.artifact.as_deref())
+        .with(field::MANDATE, terms);
+    let record = NewRecord::typed(subject.clone(), fields)?;
     ensure!(
-        client.ledger_fields(&record).get("mandate").is_some(),
+        client
+            .ledger_fields(&record)
+            .get(field::MANDATE.name())
+            .is_some(),
         "The mandate contains prose or personal data, which cannot be permanent. Use short labels."
     );
     Ok(record)

@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::escape::escaped;
+use candor_records::names;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 mod approvals;
@@ -162,7 +163,7 @@ async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Tabl
 
 /// Reads the lifecycles of one model's versions, or of all if the name is empty.
 async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
-    let sql = "SELECT line FROM lifecycle WHERE $model = '' OR model = $model ORDER BY seq";
+    let sql = "SELECT line FROM lifecycle WHERE $model = '' OR model IN ($model, as_stored($model)) ORDER BY seq";
     let params = vec![("model".to_owned(), name.to_owned())];
     let mut lifecycles = Lifecycles::new();
     let add = |entry: Entry| {
@@ -177,8 +178,8 @@ async fn lifecycles(tables: &Tables, name: &str) -> anyhow::Result<Lifecycles> {
 
 /// Returns the subject of a model version, if the ledger can have it.
 fn model_subject(name: &str, version: &str) -> anyhow::Result<Subject> {
-    let name = name.to_owned();
-    let version = version.to_owned();
+    let name = names::name(name);
+    let version = names::name(version);
     let subject = Subject::Model(Model { name, version });
     Ok(Subject::parse(&subject.to_string())?)
 }

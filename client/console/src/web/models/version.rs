@@ -7,6 +7,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use candor_ledger::entry::Entry;
 use candor_records::mandate::{DOCUMENT_KINDS, Mandate};
+use candor_records::names;
 
 use super::approvals::{self, Approval};
 use super::documents::{DocumentGroup, document_groups};
@@ -24,22 +25,23 @@ use crate::web::frame::{Frame, url};
 use crate::web::listing::{Listing, ROWS_COMPACT, badge};
 use crate::web::session::User;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams};
+use crate::web::unit::display_name;
 use crate::web::upload::FILE_MIB_MAX;
 use crate::web::view::View;
 
 const VERSIONS_SQL: &str = "SELECT model_version, MAX(seq) FROM entries
-    WHERE model = $name AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
+    WHERE model IN ($name, as_stored($name)) AND model_version IS NOT NULL AND kind IN ('decision', 'inference', 'model')
     GROUP BY model_version ORDER BY 2 DESC LIMIT 50";
 
 const HISTORY_SQL: &str =
     "SELECT LEAST(occurred, time) AS occurred, time, event, actor, seq AS entry
-    FROM lifecycle WHERE model = $name AND model_version = $version ORDER BY 1 DESC, seq DESC";
+    FROM lifecycle WHERE model IN ($name, as_stored($name)) AND model_version IN ($version, as_stored($version)) ORDER BY 1 DESC, seq DESC";
 
 const RESULTS_SQL: &str = "
-    SELECT category, prediction AS result, COUNT(*) AS decisions,
+    SELECT category, MIN(prediction) AS result, COUNT(*) AS decisions,
       COUNT(*) * 1.0 / SUM(COUNT(*)) OVER (PARTITION BY category) AS share
-    FROM decisions WHERE model = $name AND COALESCE(model_version, '') = $version
-    GROUP BY category, prediction ORDER BY category, decisions DESC, prediction";
+    FROM decisions WHERE model IN ($name, as_stored($name)) AND COALESCE(model_version, '') IN ($version, as_stored($version))
+    GROUP BY category, label(prediction) ORDER BY category, decisions DESC, result";
 
 #[derive(Template)]
 #[template(path = "models/version.html")]
@@ -92,7 +94,7 @@ pub(super) async fn page(
 
     let mut lifecycles = lifecycles(&view.tables, &name).await?;
     let lifecycle = lifecycles
-        .remove(&(name.clone(), version.clone()))
+        .remove(&(names::name(&name), names::name(&version)))
         .unwrap_or_default();
     let accepted = approvers(&console.folder)?;
     let approvals = approvals::current(&lifecycle, &accepted);
@@ -103,7 +105,7 @@ pub(super) async fn page(
 
     let latest = approvals.first().map(|approval| &approval.proposal);
     let initial = draft.as_ref().map(|draft| &draft.proposal).or(latest);
-    let link = |version: String| (escape_text(&version), version_url(&name, &version));
+    let link = |version: String| (display_name(&version), version_url(&name, &version));
     render(&VersionPage {
         versions: versions.into_iter().map(link).collect(),
         outcome: done.outcome(&console, &user),
@@ -175,7 +177,13 @@ impl VersionPage {
 
     /// Returns the URL of another page about this version.
     fn about(&self, path: &str) -> String {
-        url(path, &[("model", &self.name), ("version", &self.version)])
+        url(
+            path,
+            &[
+                ("model", &names::display(&self.name)),
+                ("version", &names::display(&self.version)),
+            ],
+        )
     }
 
     fn may_approve(&self, actor: &str) -> bool {

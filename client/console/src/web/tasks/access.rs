@@ -10,12 +10,15 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
+use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
 use candor_records::view::Record;
 use candor_runtime::now;
 use serde::Deserialize;
+use tokio::task::block_in_place;
 
 use super::{count, escape_text, format_thousands, pluralize, time};
-use crate::replica::format_time;
+use crate::governance::Judge;
+use crate::replica::{Snapshot, format_time};
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
@@ -25,9 +28,13 @@ use crate::web::frame::Frame;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::unit::display_name;
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";
+
+/// The day on which a request was received.
+const RECEIVED: Field<Text> = Field::new("received");
 
 /// The number of cases and of answered requests that are listed.
 const LISTED_MAX: usize = 100;
@@ -36,8 +43,6 @@ const DAY_MILLIS: u64 = 86_400_000;
 
 const CASES_SQL: &str = "
     SELECT r.decision, MIN(LEAST(r.occurred, r.time)) AS occurred, COUNT(*) AS records,
-      last_value(r.model ORDER BY r.seq) FILTER (WHERE r.model IS NOT NULL) AS model,
-      last_value(r.prediction ORDER BY r.seq) FILTER (WHERE r.prediction IS NOT NULL) AS prediction,
       COUNT(r.content) - COUNT(e.content) AS stored, COUNT(e.content) AS erased,
       COUNT(CASE WHEN r.kind = 'access' AND r.reason_code = $reason THEN 1 END) AS answers, MIN(r.time) AS time
     FROM entries AS r
@@ -176,13 +181,15 @@ fn access_record(submission: &Submission) -> anyhow::Result<NewRecord> {
         return Err(invalid("received", message));
     }
 
-    let fields = serde_json::json!({
-        "approver": form.word_without("approver", person)?, "person": person, "reader": "data-subject",
-        "reason_code": REASON, "received": day(received), "what": what,
-    });
+    let fields = RecordFields::new(RecordKind::Access)
+        .with(field::APPROVER, form.word_without("approver", person)?)
+        .with(field::PERSON, person)
+        .with(field::READER, "data-subject")
+        .with(field::REASON_CODE, REASON)
+        .with(RECEIVED, day(received))
+        .with(field::WHAT, what);
     let subject = Subject::Decision(format!("{REASON}-{:.12}", submission.key));
-    let schema = candor_records::schema_of("access");
-    let record = NewRecord::new(subject, "access", &schema, &fields.to_string())?;
+    let record = NewRecord::typed(subject, fields)?;
     Ok(match form.optional("note") {
         Some(note) => record.with("note", "text/plain; charset=utf-8", note),
         None => record,
@@ -195,7 +202,7 @@ async fn closed_requests(
     person: Option<&str>,
 ) -> anyhow::Result<Vec<ClosedRequest>> {
     let search = Search {
-        kind: Some("access".to_owned()),
+        kind: Some(RecordKind::Access.to_string()),
         person: person.map(str::to_owned),
         ..Search::default()
     };
@@ -203,7 +210,7 @@ async fn closed_requests(
 
     let records = entries.iter().filter_map(|item| Record::of(&item.entry));
     let answers = records
-        .filter(|record| record.text("reason_code") == Some(REASON))
+        .filter(|record| record.get(field::REASON_CODE) == Some(REASON))
         .filter_map(|record| {
             let Subject::Decision(id) = &record.entry.subject else {
                 return None;
@@ -212,9 +219,12 @@ async fn closed_requests(
             Some(ClosedRequest {
                 id: id.clone(),
                 time: format_time(record.entry.time),
-                received: escape_text(record.text("received")),
-                what: escape_text(record.text("what")).replace('-', " "),
-                approver: escape_text(record.text("approver")),
+                received: escape_text(record.get(RECEIVED)),
+                what: escape_text(record.get(field::WHAT)).replace('-', " "),
+                approver: record
+                    .get(field::APPROVER)
+                    .map(display_name)
+                    .unwrap_or_default(),
                 actor: record.entry.actor.clone(),
             })
         });
@@ -231,6 +241,7 @@ impl PersonData {
         tables
             .each_row(CASES_SQL, params, |row| held.add_case(row))
             .await?;
+        block_in_place(|| held.add_results(&tables.snapshot))?;
 
         let search = Search {
             person: Some(person.to_owned()),
@@ -247,8 +258,9 @@ impl PersonData {
         };
 
         // The replica can lag behind the ledger, or be pruned.
-        let is_answer =
-            |record: Record<'_>| record.is("access") && record.text("reason_code") == Some(REASON);
+        let is_answer = |record: Record<'_>| {
+            record.is_a(RecordKind::Access) && record.get(field::REASON_CODE) == Some(REASON)
+        };
         let mut records = results
             .entries
             .iter()
@@ -260,18 +272,8 @@ impl PersonData {
     }
 
     /// Adds a row of [`CASES_SQL`].
-    fn add_case(&mut self, row: [Option<&str>; 9]) -> anyhow::Result<()> {
-        let [
-            id,
-            occurred,
-            records,
-            model,
-            prediction,
-            stored,
-            erased,
-            answers,
-            recorded,
-        ] = row;
+    fn add_case(&mut self, row: [Option<&str>; 7]) -> anyhow::Result<()> {
+        let [id, occurred, records, stored, erased, answers, recorded] = row;
         let records = count(records)?;
         let stored = count(stored)?;
         let erased = count(erased)?;
@@ -287,8 +289,8 @@ impl PersonData {
                 id: id.unwrap_or_default().to_owned(),
                 occurred: format_time(time(occurred)?),
                 recorded: format_time(time(recorded)?),
-                model: escape_text(model),
-                prediction: escape_text(prediction),
+                model: String::new(),
+                prediction: String::new(),
                 records,
                 contents: match (stored, erased) {
                     (0, 0) => "None",
@@ -299,6 +301,24 @@ impl PersonData {
             });
         }
         Ok(())
+    }
+
+    /// Fills in the models and the ending of each listed case. Its reviews need not name the person.
+    fn add_results(&mut self, snapshot: &Snapshot) -> anyhow::Result<()> {
+        let ids = self.cases.iter().map(|row| row.id.clone()).collect();
+        let judge = Judge::load(snapshot, snapshot.directory())?;
+        judge.judge_each(snapshot, ids, |id, case, _| {
+            let mut models: Vec<_> = case
+                .models()
+                .iter()
+                .map(|(name, _)| display_name(name))
+                .collect();
+            models.dedup();
+            if let Some(row) = self.cases.iter_mut().find(|row| row.id == id) {
+                row.model = models.join(", ");
+                row.prediction = escape_text(case.ending().as_deref());
+            }
+        })
     }
 
     /// Says how many cases the table omits.

@@ -11,6 +11,7 @@ use candor_client::{ChangeOptions, Client, Search};
 use candor_ledger::entry::{Body, Entry, Model, Subject};
 use candor_ledger::fingerprint::{Fingerprint, name_problem};
 use candor_ledger::ids::Seq;
+use candor_records::schema::field;
 use candor_records::view::Record;
 use candor_runtime::now;
 use futures::future::try_join_all;
@@ -28,6 +29,7 @@ use crate::web::queries::{file, spreadsheet};
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::unit::display_name;
 
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
@@ -292,7 +294,7 @@ async fn search_condition(client: &Client, query: &str) -> anyhow::Result<String
 fn entry_fingerprint(entry: &Entry) -> Option<Fingerprint> {
     match &entry.subject {
         Subject::Fingerprint(fingerprint) => Some(*fingerprint),
-        _ => Fingerprint::parse(Record::of(entry)?.text("fingerprint")?).ok(),
+        _ => Fingerprint::parse(Record::of(entry)?.get(field::FINGERPRINT)?).ok(),
     }
 }
 

@@ -7,7 +7,8 @@ use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
-use candor_records::mandate::{Finding, Mandate, Question, Rating};
+use candor_records::mandate::{Mandate, Question, Rating};
+use candor_records::schema::RecordKind;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 
@@ -15,11 +16,11 @@ use super::cached::Dated;
 use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
-use crate::governance::{GOVERNED, Judge, Tally, Verdicts, approvers};
+use crate::governance::{GOVERNED, Judge, Tally, approvers};
 use crate::replica::format_time;
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
-use crate::sql::{Tables, number, saved};
+use crate::sql::{Tables, number};
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
 use crate::web::status::{Check, ChecklistItem, Status};
@@ -33,15 +34,12 @@ const BACKUP_DAYS_MAX: u64 = 2;
 /// The page must also appear while the cluster is unreachable.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The number of cases beyond their mandate's bounds that are searched for missing reviews.
-const CASES_MAX: usize = 100;
-
 /// The number of models that an item names.
 const NAMED_MAX: usize = 10;
 
 /// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
-    SELECT u.model, u.model_version, a.actor, a.mandate
+    SELECT as_typed(u.model), as_typed(u.model_version), a.actor, a.mandate
     FROM (SELECT DISTINCT model, model_version FROM decisions) AS u
     LEFT JOIN (
       SELECT model, model_version, actor, field(line, 'mandate') AS mandate,
@@ -50,15 +48,12 @@ const MANDATES_SQL: &str = "
     ) AS a ON a.model = u.model AND a.model_version = u.model_version AND a.place = 1
     ORDER BY 1, 2";
 
-/// Counts the decisions whose required review only their own actor vouches for.
-const SELF_REVIEWED_SQL: &str = "
-    SELECT COUNT(CASE WHEN is_claimed AND NOT is_reviewed THEN 1 END) AS own
-    FROM (
-      SELECT BOOL_OR(d.reviewed OR r.seq IS NOT NULL) AS is_claimed,
-        BOOL_OR(COALESCE(r.actor <> d.actor, FALSE)) AS is_reviewed
-      FROM reviews AS r RIGHT JOIN decisions AS d ON r.decision = d.decision AND r.seq > d.seq
-      WHERE d.review_required GROUP BY d.seq
-    ) AS checked";
+/// Counts the required reviews. One without a deadline is overdue if it has waited since `$limit`.
+const REVIEWS_SQL: &str = "
+    SELECT COUNT(CASE WHEN is_waiting THEN 1 END) AS waiting,
+      COUNT(CASE WHEN is_waiting AND due IS NULL AND occurred < CAST($limit AS TIMESTAMPTZ) THEN 1 END) AS old,
+      COUNT(CASE WHEN is_overdue THEN 1 END) AS missed, COUNT(CASE WHEN is_self_reviewed THEN 1 END) AS own
+    FROM required_reviews";
 
 #[derive(Template)]
 #[template(path = "tasks/readiness.html")]
@@ -153,11 +148,9 @@ async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Mic
 pub(in crate::web) async fn record_items(
     console: Arc<Console>,
 ) -> anyhow::Result<Vec<ChecklistItem>> {
-    let select = |verdicts: &Verdicts<'_>| {
-        let beyond = verdicts.newest(None, Some(Question::WithinBounds), Rating::No, CASES_MAX)?;
-        Ok((verdicts.tally(None)?, beyond))
-    };
-    let (view, judge, (tally, beyond)) = console.query_verdicts(select).await?;
+    let (view, judge, tally) = console
+        .query_verdicts(|verdicts| verdicts.tally(None))
+        .await?;
 
     let tables = &view.tables;
     let complete = overview::completeness(&view);
@@ -184,11 +177,8 @@ pub(in crate::web) async fn record_items(
             check_verdicts(&tally, tables),
         )
         .link("/findings", "Findings"),
-        ChecklistItem::from_result(
-            "No review is overdue",
-            check_reviews(tables, &judge, &beyond, &tally).await,
-        )
-        .link("/dashboards/reviews", "Reviews"),
+        ChecklistItem::from_result("No review is overdue", check_reviews(tables, &tally).await)
+            .link("/dashboards/reviews", "Reviews"),
         ChecklistItem::from_result(
             "An old case can be retrieved",
             check_retrieval(&console, tables).await,
@@ -414,43 +404,25 @@ async fn check_mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check>
     })
 }
 
-/// Checks that no review is overdue. `beyond` selects the cases beyond their mandate's bounds.
-/// `tally` covers all cases.
-async fn check_reviews(
-    tables: &Tables,
-    judge: &Judge,
-    beyond: &str,
-    tally: &Tally,
-) -> anyhow::Result<Check> {
-    let missed = judge
-        .findings(tables, (beyond, Vec::new()), Finding::is_review_overdue)
-        .await?
-        .num_rows();
-
+/// Checks that no review is overdue. `tally` covers all cases.
+async fn check_reviews(tables: &Tables, tally: &Tally) -> anyhow::Result<Check> {
     let limit = Micros(now().0.saturating_sub(REVIEW_DAYS_MAX * DAY_MICROS));
-    let sql = format!(
-        "SELECT COUNT(*) AS waiting, COUNT(CASE WHEN occurred < CAST('{limit}' AS TIMESTAMPTZ) THEN 1 END) AS old
-         FROM (\n{}\n) AS waiting",
-        saved::find("waiting-for-review")?.sql
-    );
-    let mut waiting = 0;
-    let mut old = 0;
-    let set = |[total, overdue]: [Option<&str>; 2]| {
-        waiting = count(total)?;
-        old = count(overdue)?;
-        Ok(())
-    };
-    tables.each_row(&sql, Vec::new(), set).await?;
+    let params = vec![("limit".to_owned(), limit.to_string())];
+    let counts = tables.query(REVIEWS_SQL, params, None).await?;
+    let column = |name| anyhow::Ok(number(&counts, name)?.unwrap_or(0).unsigned_abs());
+    let waiting = column("waiting")?;
+    let old = column("old")?;
+    let missed = column("missed")?;
 
-    let caveats = review_caveats(tables, tally).await?;
+    let caveats = review_caveats(tables, tally, column("own")?)?;
     let status = match (old > 0 || missed > 0, caveats.is_empty()) {
         (true, _) => Status::Failed,
         (false, false) => Status::Unknown,
         (false, true) => Status::Ok,
     };
     let text = format!(
-        "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days. Past the \
-         deadline of a mandate: {missed}. {}",
+        "Waiting for review: {}, of which {old} for more than {REVIEW_DAYS_MAX} days without a \
+         deadline. Past the deadline of a mandate: {missed}. {}",
         pluralize(waiting, "decision"),
         caveats.join(" ")
     );
@@ -458,16 +430,18 @@ async fn check_reviews(
 }
 
 /// Returns the reasons why a review could be overdue although none was found to be.
-async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<String>> {
-    let result = tables.query(SELF_REVIEWED_SQL, Vec::new(), None).await?;
-    let self_reviewed = number(&result, "own")?;
+fn review_caveats(
+    tables: &Tables,
+    tally: &Tally,
+    self_reviewed: u64,
+) -> anyhow::Result<Vec<String>> {
     let cases = |answer| tally.count(Some(Question::WithinBounds), answer);
 
     let mut caveats = Vec::new();
     if first_decision(tables)?.is_none() {
         caveats.push("No decision is recorded.".to_owned());
     }
-    if let Some(self_reviewed @ 1..) = self_reviewed {
+    if self_reviewed > 0 {
         caveats.push(format!(
             "Reviewed only according to the actor that decided: {self_reviewed}."
         ));
@@ -487,11 +461,6 @@ async fn review_caveats(tables: &Tables, tally: &Tally) -> anyhow::Result<Vec<St
         ));
     }
 
-    if cases(Rating::No) > CASES_MAX.try_into()? {
-        caveats.push(format!(
-            "Only the newest {CASES_MAX} cases beyond their bounds were searched."
-        ));
-    }
     if tables.is_pruned() {
         caveats.push("Pruned entries were not searched.".to_owned());
     }
@@ -506,7 +475,8 @@ fn first_decision(tables: &Tables) -> anyhow::Result<Option<(String, Micros)>> {
         let ids = rows.texts("decision");
         let kinds = rows.texts("kind");
         let times = rows.times("time");
-        let mut decisions = (0..rows.len()).filter(|row| kinds.get(*row) == Some("decision"));
+        let mut decisions =
+            (0..rows.len()).filter(|row| kinds.get(*row) == Some(RecordKind::Decision.name()));
         if let Some((id, time)) = decisions.find_map(|row| ids.get(row).zip(times(row))) {
             return Ok(Some((id.to_owned(), time)));
         }

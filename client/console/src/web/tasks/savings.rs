@@ -8,7 +8,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 
-use super::{count, escape_text, format_thousands, pluralize, record_task};
+use super::{count, format_thousands, pluralize, record_task};
 use crate::web::error::PageError;
 use crate::web::frame::Frame;
 use crate::web::panels::{Tile, change};
@@ -17,7 +17,7 @@ use crate::web::range::Range;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, Submission};
-use crate::web::unit::{Unit, money};
+use crate::web::unit::{Unit, display_name, money};
 use crate::web::view::View;
 use crate::web::{Console, Shared};
 
@@ -233,7 +233,7 @@ pub(super) async fn save(
 
 impl ModelUsage {
     fn name(&self) -> String {
-        escape_text(Some(self.model.as_deref().unwrap_or("(no model named)")))
+        display_name(self.model.as_deref().unwrap_or("(no model named)"))
     }
 
     /// Returns what was paid and what was saved, unless the model has no price at all.

@@ -1,0 +1,150 @@
+//! The results of a [`Case`] that are stored for SQL, the dashboards and the analyses.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::time::Micros;
+use candor_records::case::Case;
+use candor_records::mandate::{Approvals, Requirement};
+use candor_records::review::Review;
+use candor_records::schema::RecordKind;
+use candor_records::view::SHIPPING_ALLOWANCE;
+use serde::{Deserialize, Serialize};
+
+/// The results of one case. The keys are sequence numbers.
+pub(super) struct CaseResults {
+    reviews: BTreeMap<u64, StoredReview>,
+    required: BTreeMap<u64, RequiredReview>,
+    truth: Option<String>,
+}
+
+/// The new value of one result. `None` removes it.
+#[derive(Clone, Deserialize, Serialize)]
+pub(crate) enum ResultChange {
+    /// By the entry that records or states the review.
+    Review(u64, Option<StoredReview>),
+    /// By the entry that needs the review.
+    Required(u64, Option<RequiredReview>),
+    /// By the case's ID.
+    Truth(String, Option<String>),
+}
+
+/// A [`Review`], without its entries.
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
+pub(crate) struct StoredReview {
+    pub(crate) occurred: u64,
+    pub(crate) decision_seq: Option<u64>,
+    pub(crate) action: Option<String>,
+    pub(crate) before: Option<String>,
+    pub(crate) after: Option<String>,
+    pub(crate) is_override: bool,
+    pub(crate) is_stated: bool,
+}
+
+/// The [`Requirement`] of a review.
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
+pub(crate) struct RequiredReview {
+    pub(crate) occurred: u64,
+    pub(crate) due: Option<u64>,
+    pub(crate) is_waiting: bool,
+    /// Whether it was reviewed only according to the actor that decided.
+    pub(crate) is_self_reviewed: bool,
+}
+
+impl CaseResults {
+    pub(super) fn new(case: &Case<'_>, approvals: &Approvals) -> Self {
+        let reviews = case
+            .reviews()
+            .iter()
+            .map(|review| (review.record.entry.seq.0, StoredReview::new(review)))
+            .collect();
+
+        Self {
+            reviews,
+            required: required_reviews(case, approvals),
+            truth: case.truth().map(|truth| truth.to_string()),
+        }
+    }
+
+    /// Returns the changes that turn the earlier results of the case `id` into these.
+    pub(super) fn changes_since(self, earlier: Self, id: &str) -> Vec<ResultChange> {
+        let mut changes = differences(earlier.reviews, self.reviews, ResultChange::Review);
+        changes.extend(differences(
+            earlier.required,
+            self.required,
+            ResultChange::Required,
+        ));
+        if self.truth != earlier.truth {
+            changes.push(ResultChange::Truth(id.to_owned(), self.truth));
+        }
+        changes
+    }
+}
+
+fn required_reviews(case: &Case<'_>, approvals: &Approvals) -> BTreeMap<u64, RequiredReview> {
+    let last_reviews: BTreeMap<_, _> = case
+        .records_of(RecordKind::Review)
+        .map(|review| (&review.entry.actor, review.entry.seq))
+        .collect();
+
+    let mut required = BTreeMap::new();
+    for requirement in case
+        .requirements(approvals)
+        .into_iter()
+        .filter(Requirement::is_review)
+    {
+        let entry = requirement.record.entry;
+        let has_other_reviewer = last_reviews
+            .iter()
+            .any(|(actor, seq)| **actor != entry.actor && *seq > entry.seq);
+        let review = RequiredReview {
+            occurred: requirement.record.occurred().0,
+            due: requirement.deadline.map(|time| time.0),
+            is_waiting: requirement.is_open,
+            is_self_reviewed: !requirement.is_open && !has_other_reviewer,
+        };
+        required.insert(entry.seq.0, review);
+    }
+    required
+}
+
+fn differences<T: PartialEq>(
+    mut before: BTreeMap<u64, T>,
+    after: BTreeMap<u64, T>,
+    change: fn(u64, Option<T>) -> ResultChange,
+) -> Vec<ResultChange> {
+    let mut changes = Vec::new();
+    for (seq, value) in after {
+        if before.remove(&seq).as_ref() != Some(&value) {
+            changes.push(change(seq, Some(value)));
+        }
+    }
+    changes.extend(before.into_keys().map(|seq| change(seq, None)));
+    changes
+}
+
+impl StoredReview {
+    fn new(review: &Review<'_>) -> Self {
+        let reviewed = if review.is_stated() {
+            Some(review.record)
+        } else {
+            review.decision
+        };
+        Self {
+            occurred: review.record.occurred().0,
+            decision_seq: reviewed.map(|record| record.entry.seq.0),
+            action: review.action.map(|action| action.name().to_owned()),
+            before: review.before.as_ref().map(ToString::to_string),
+            after: review.after.as_ref().map(ToString::to_string),
+            is_override: review.is_override(),
+            is_stated: review.is_stated(),
+        }
+    }
+}
+
+impl RequiredReview {
+    /// Like [`Requirement::is_overdue`], which changes with time and so cannot be stored.
+    pub(crate) fn is_overdue(&self, as_of: Micros) -> bool {
+        let delay = self.due.map_or(0, |due| as_of.0.saturating_sub(due));
+        self.is_waiting && u128::from(delay) > SHIPPING_ALLOWANCE.as_micros()
+    }
+}

@@ -1,0 +1,162 @@
+//! The tables `case_reviews` and `required_reviews`, which have the stored results of the cases.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use candor_ledger::time::Micros;
+use datafusion::arrow::array::{
+    ArrayRef, AsArray as _, BooleanArray, RecordBatch, StringArray, UInt64Array,
+};
+use datafusion::common::JoinType;
+
+use super::{SCOPE_TABLE, Tables};
+use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries};
+use crate::replica::rows::times;
+
+const REVIEWS: &str = "case_reviews";
+const REQUIRED: &str = "required_reviews";
+
+/// The rows of both tables, by `seq`.
+#[derive(Default)]
+struct ReviewRows {
+    reviews: BTreeMap<u64, StoredReview>,
+    required: BTreeMap<u64, RequiredReview>,
+}
+
+impl Tables {
+    /// Registers the tables if a statement names one. Other statements need not wait until every
+    /// case is judged, and that wait does not count towards a time limit.
+    pub(super) async fn load_reviews_for(&self, sql: &str) -> anyhow::Result<()> {
+        let sql = sql.to_ascii_lowercase();
+        if sql.contains(REVIEWS) || sql.contains(REQUIRED) {
+            self.reviews_loaded
+                .get_or_try_init(|| Box::pin(self.load_reviews()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Replays the results of all cases of the replica's tenant, whatever the scope.
+    pub(crate) async fn replay_results(
+        &self,
+        apply: impl FnMut(ResultChange) + Send,
+    ) -> anyhow::Result<()> {
+        let mut summaries = self.summaries.lock().await;
+        summaries.replay_results(&self.snapshot, apply).await
+    }
+
+    async fn load_reviews(&self) -> anyhow::Result<()> {
+        let mut rows = ReviewRows::default();
+        for tenant in self.tenants().await? {
+            let apply = |change| rows.apply(change);
+            if tenant == self.snapshot.tenant() {
+                self.replay_results(apply).await?;
+            } else {
+                let snapshot = self.snapshot.for_tenant(&tenant);
+                Summaries::default()
+                    .replay_results(&snapshot, apply)
+                    .await?;
+            }
+        }
+
+        let scope = if self.context.table_exist(SCOPE_TABLE)? {
+            Some(self.context.table(SCOPE_TABLE).await?)
+        } else {
+            None
+        };
+        let as_of = self.snapshot.checkpoint.sealed();
+        for (name, batch) in [
+            (REVIEWS, rows.reviews_table()?),
+            (REQUIRED, rows.required_table(as_of)?),
+        ] {
+            let mut table = self.context.read_batch(batch)?;
+            if let Some(scope) = &scope {
+                table = table.join(scope.clone(), JoinType::LeftSemi, &["seq"], &["seq"], None)?;
+            }
+            self.context.register_table(name, table.into_view())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the tenants whose cases the tables have.
+    async fn tenants(&self) -> anyhow::Result<Vec<String>> {
+        if let Some(tenant) = &self.tenant {
+            return Ok(vec![tenant.clone()]);
+        }
+
+        let sql = "SELECT DISTINCT tenant FROM ledger WHERE decision IS NOT NULL";
+        let mut tenants = Vec::new();
+        for batch in self.collect(self.statement(sql, Vec::new(), None)).await? {
+            let names = batch.column(0).as_string_view();
+            tenants.extend(names.iter().flatten().map(str::to_owned));
+        }
+        Ok(tenants)
+    }
+}
+
+impl ReviewRows {
+    fn apply(&mut self, change: ResultChange) {
+        match change {
+            ResultChange::Review(seq, review) => set(&mut self.reviews, seq, review),
+            ResultChange::Required(seq, required) => set(&mut self.required, seq, required),
+            ResultChange::Truth(..) => {}
+        }
+    }
+
+    fn reviews_table(&self) -> anyhow::Result<RecordBatch> {
+        let rows = || self.reviews.values();
+        Ok(RecordBatch::try_from_iter([
+            ("seq", seqs(self.reviews.keys().copied().map(Some))),
+            (
+                "occurred",
+                times(rows().map(|row| Some(Micros(row.occurred)))),
+            ),
+            ("decision_seq", seqs(rows().map(|row| row.decision_seq))),
+            ("action", texts(rows().map(|row| row.action.as_deref()))),
+            ("before", texts(rows().map(|row| row.before.as_deref()))),
+            ("after", texts(rows().map(|row| row.after.as_deref()))),
+            ("is_override", flags(rows().map(|row| row.is_override))),
+            ("is_stated", flags(rows().map(|row| row.is_stated))),
+        ])?)
+    }
+
+    fn required_table(&self, as_of: Micros) -> anyhow::Result<RecordBatch> {
+        let rows = || self.required.values();
+        Ok(RecordBatch::try_from_iter([
+            ("seq", seqs(self.required.keys().copied().map(Some))),
+            (
+                "occurred",
+                times(rows().map(|row| Some(Micros(row.occurred)))),
+            ),
+            (
+                "due",
+                times(rows().map(|row| Some(Micros(row.due?).min(Micros::MAX)))),
+            ),
+            ("is_waiting", flags(rows().map(|row| row.is_waiting))),
+            ("is_overdue", flags(rows().map(|row| row.is_overdue(as_of)))),
+            (
+                "is_self_reviewed",
+                flags(rows().map(|row| row.is_self_reviewed)),
+            ),
+        ])?)
+    }
+}
+
+fn set<T>(rows: &mut BTreeMap<u64, T>, seq: u64, row: Option<T>) {
+    match row {
+        Some(row) => rows.insert(seq, row),
+        None => rows.remove(&seq),
+    };
+}
+
+fn seqs(values: impl Iterator<Item = Option<u64>>) -> ArrayRef {
+    Arc::new(values.collect::<UInt64Array>())
+}
+
+fn texts<'t>(values: impl Iterator<Item = Option<&'t str>>) -> ArrayRef {
+    Arc::new(values.collect::<StringArray>())
+}
+
+fn flags(values: impl Iterator<Item = bool>) -> ArrayRef {
+    Arc::new(values.map(Some).collect::<BooleanArray>())
+}
