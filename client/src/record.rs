@@ -14,6 +14,7 @@ use candor_ledger::time::Micros;
 use candor_proto::{header, record_v1 as wire};
 use candor_records::digests::Keyed;
 use candor_records::privacy::PrivacyPolicy;
+use candor_records::schema::RecordKind;
 use zeroize::Zeroizing;
 
 use crate::client::Client;
@@ -517,7 +518,7 @@ impl Client {
     /// the text, `answer_text`, and not the events.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
     pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
         let trail = self.auditlog(&subject.to_string()).await?;
         let mut models = Vec::new();
@@ -525,7 +526,7 @@ impl Client {
             let search = Search {
                 model: Some(model),
                 model_version,
-                kind: Some("model".to_owned()),
+                kind: Some(RecordKind::Model.to_string()),
                 ..Search::default()
             };
             models.extend(self.find_all(&search).await?.into_iter().rev());
@@ -588,14 +589,13 @@ impl Client {
                 }
 
                 let read = match self.read_content(event.entry.seq, role).await {
-                    // The content key was erased or belongs to another tenant key. The rest of the
-                    // timeline is still useful.
-                    Err(problem @ (Error::NotOpened { .. } | Error::Rejected { .. })) => {
-                        RecordContent {
-                            media_type: "text/plain; charset=utf-8".to_owned(),
-                            value: format!("cannot be read: {problem}").into(),
-                        }
-                    }
+                    // Its key was erased, which the timeline says.
+                    Err(error) if error.is_erased() => continue,
+                    // It belongs to another tenant key. The rest of the timeline is still useful.
+                    Err(problem @ Error::NotOpened { .. }) => RecordContent {
+                        media_type: "text/plain; charset=utf-8".to_owned(),
+                        value: format!("cannot be read: {problem}").into(),
+                    },
                     read => read?,
                 };
                 contents.insert((event.entry.seq, role.clone()), read);

@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use anyhow::{Context as _, anyhow};
 use candor_client::{ChangeOptions, NewRecord, Story};
 use candor_ledger::digest::sha256_parts;
-use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_records::mandate::{Histogram, Limit, Mandate, Tail};
+use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -125,17 +125,19 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
     }
 
     let name = args.model.strip_prefix("model:").unwrap_or(&args.model);
-    let subject = Subject::parse(&format!("model:{name}")).map_err(|_| {
+    let subject = candor_records::parse_subject(&format!("model:{name}")).map_err(|_| {
         Usage(format!(
             "invalid model `{}`: expected NAME/VERSION",
             escaped(name)
         ))
     })?;
-    let fields =
-        json!({ "event": "deployment_approved", "artifact": args.artifact, "mandate": mandate });
-    let schema = candor_records::schema_of("model");
-    let record = NewRecord::new(subject, "model", &schema, &fields.to_string())?;
-    if record.record.get("mandate").is_none() {
+
+    let fields = RecordFields::new(RecordKind::Model)
+        .with(field::MODEL_EVENT, ModelEvent::DeploymentApproved)
+        .with_optional(field::ARTIFACT, args.artifact.as_ref())
+        .with(field::MANDATE, mandate);
+    let record = NewRecord::typed(subject, fields)?;
+    if field::MANDATE.read(&record.record).is_none() {
         let problem = "the mandate contains prose or personal data, which cannot be permanent: \
                        use short labels";
         return Err(Usage(problem.to_owned()).into());
@@ -146,7 +148,7 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
         Ok(client.add_record(record, ChangeOptions::default()).await?)
     })?;
     output.print(recorded_json(&recorded), || {
-        let subject = &recorded.entry.subject;
+        let subject = candor_records::names::display_subject(&recorded.entry.subject);
         format!("approved   {subject}\n{}", recorded_text(&recorded))
     })
 }

@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{ChangeOptions, NewRecord, Recorded};
 use candor_ledger::entry::{Model, Subject};
-use candor_records::privacy::encode_name;
+use candor_records::names;
+use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -81,7 +82,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
         _ => None,
     };
     if let Some(recorded) = &recorded {
-        let subject = &recorded.entry.subject;
+        let subject = names::display_subject(&recorded.entry.subject);
         eprintln!(
             "recorded   {subject}\n{}",
             recorded_text(recorded).trim_end()
@@ -103,16 +104,13 @@ fn record_deployed(
     version: &str,
     checksum: &str,
 ) -> anyhow::Result<Recorded> {
-    let name = encode_name(name);
-    let version = encode_name(version);
+    let name = names::name(name);
+    let version = names::name(version);
     let subject = Subject::Model(Model { name, version });
-    let fields = json!({ "event": "deployed", "artifact": checksum }).to_string();
-    let record = NewRecord::new(
-        subject,
-        "model",
-        &candor_records::schema_of("model"),
-        &fields,
-    )?;
+    let fields = RecordFields::new(RecordKind::Model)
+        .with(field::MODEL_EVENT, ModelEvent::Deployed)
+        .with(field::ARTIFACT, checksum);
+    let record = NewRecord::typed(subject, fields)?;
 
     session::block_on(async {
         let client = args.connection.client()?;

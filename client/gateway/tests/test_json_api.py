@@ -75,6 +75,25 @@ class JsonApi(unittest.TestCase):
         body = {"records": records, "wait": status != 202}
         return self.call("records", body, status=status, **options)
 
+    def test_a_case_has_the_summary_and_the_verdict_that_the_cli_prints(self):
+        case, model = new_id(), f"Tuned {new_id()}"
+        mandate = Path(tempfile.mkdtemp()) / "mandate.json"
+        bound = {"field": "prediction", "one_of": [1], "review_within_hours": 2}
+        mandate.write_text(json.dumps({"bounds": [bound]}))
+        run("mandate", "approve", f"{model}/1", str(mandate))
+        self.add(decision(case, model=model, model_version="1", prediction=0, human_decision=1))
+
+        shown = self.call(f"cases/{case}", approvers="risk")
+        summary = shown["summary"]
+        self.assertEqual(summary["decision"]["model"], model)
+        self.assertEqual(summary["ending"], "0, then overridden to 1 (as the decision states)")
+        self.assertEqual([due["kind"] for due in summary["due"]], ["review"])
+        self.assertEqual(shown["judgement"]["governed"], "no")
+
+        printed = json.loads(run("record", "show", case, "--approver", "risk", "--output", "json"))
+        self.assertEqual(printed["summary"], summary)
+        self.assertEqual(printed["judgement"], shown["judgement"])
+
     def test_a_caller_has_its_own_rights_and_never_the_gateways(self):
         case = new_id()
         body = {"records": [decision(case), decision(case, note="private")], "evidence": True}

@@ -6,10 +6,10 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, reserved};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::schema::field;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -89,7 +89,7 @@ fn is_routine(entry: &Entry) -> bool {
     match &entry.body {
         Body::Seal(_) => true,
         Body::RecordAdd(record) if entry.tenant == TRAIL_TENANT => {
-            record.record.get("event").and_then(Value::as_str) == Some("ledger_read")
+            field::CLUSTER_EVENT.read(&record.record) == Some("ledger_read")
         }
         // An index run counts as activity: it proves nothing until a checker has cosigned it.
         _ => reserved::kind_of(entry).is_some_and(|kind| kind != reserved::INDEX),

@@ -1,5 +1,6 @@
 //! Judges a decision's timeline against the approvals of its models.
 
+use candor_ledger::time::Micros;
 use candor_records::mandate::{Approvals, Judgement};
 
 use crate::response::story::Story;
@@ -11,13 +12,16 @@ impl Story {
     /// The model's events come from a node's search, which is not proved to be complete. The
     /// console and the auditor work on all entries, so only they can rule out a withheld event.
     pub fn judge(&self, approvers: &[String]) -> Judgement {
-        let sealed = self
-            .trail
-            .checkpoint
-            .as_ref()
-            .map(|checkpoint| checkpoint.sealed());
-        let as_of = sealed.unwrap_or_default();
-        self.case().verdict(&self.approvals(), approvers, as_of)
+        self.case()
+            .verdict(&self.approvals(), approvers, self.as_of())
+    }
+
+    /// Returns the time up to which the entries are known.
+    pub(crate) fn as_of(&self) -> Micros {
+        match &self.trail.checkpoint {
+            Some(checkpoint) => checkpoint.sealed(),
+            None => Micros::default(),
+        }
     }
 
     /// Returns the approvals of the models involved.

@@ -29,6 +29,7 @@ pub enum PageError {
 #[derive(Template)]
 #[template(path = "article.html")]
 struct Article {
+    summary: Vec<String>,
     timeline: String,
     verdict: Vec<Vec<String>>,
 }
@@ -58,6 +59,7 @@ impl Story {
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
         let article = Article {
+            summary: self.summary(),
             timeline: timeline_html(&self.timeline()),
             verdict: ComplianceReport::of(self.trail.clone()).verdict(),
         };

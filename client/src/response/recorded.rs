@@ -10,6 +10,7 @@ use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
+use candor_records::schema::field;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
 
@@ -100,7 +101,7 @@ impl Recorded {
 
 pub(crate) fn occurred(entry: &Entry) -> Micros {
     let stated = match &entry.body {
-        Body::RecordAdd(add) => add.record.get("occurred").and_then(|value| value.as_str()),
+        Body::RecordAdd(add) => field::OCCURRED.text().read(&add.record),
         _ => None,
     };
     let stated = stated.and_then(|time| candor_records::parse_timestamp(time).ok());

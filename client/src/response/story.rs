@@ -7,9 +7,11 @@ use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
+use candor_records::names;
+use candor_records::schema::field;
 use candor_records::timeline::Timeline;
 pub use candor_records::timeline::{Chapter, Step};
-use candor_records::view::Record;
+use candor_records::view::{Record, seconds};
 
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::report::ComplianceReport;
@@ -34,8 +36,8 @@ impl Story {
     pub(crate) fn referenced_models(trail: &AuditTrail) -> BTreeSet<(String, Option<String>)> {
         let models = trail.entries.iter().filter_map(|event| {
             let record = Record::of(&event.entry)?;
-            let text = |name| record.text(name).map(str::to_owned);
-            Some((text("model")?, text("model_version")))
+            let version = record.get(field::MODEL_VERSION).map(str::to_owned);
+            Some((record.get(field::MODEL)?.to_owned(), version))
         });
         models.collect()
     }
@@ -65,8 +67,33 @@ impl Story {
         }
         match &self.trail.subject {
             Subject::Decision(id) => format!("decision {id}"),
-            other => other.to_string(),
+            other => names::display_subject(other),
         }
+    }
+
+    /// Returns the lines above the timeline: how the case ended, and what is due. They are escaped.
+    pub(crate) fn summary(&self) -> Vec<String> {
+        let case = self.case();
+        let mut lines = Vec::new();
+        if let Some(ending) = case.ending() {
+            lines.push(format!("Result: {}", escaped(&ending)));
+        }
+
+        for due in case.due(&self.approvals()) {
+            let state = if due.is_overdue(self.as_of()) {
+                "Overdue"
+            } else {
+                "Due"
+            };
+            let kind = escaped(&due.kind);
+            let seq = due.record.entry.seq;
+            let deadline = due
+                .deadline
+                .map(|time| format!(", by {}", seconds(time)))
+                .unwrap_or_default();
+            lines.push(format!("{state}: {kind} for entry {seq}{deadline}"));
+        }
+        lines
     }
 
     pub(crate) fn timeline(&self) -> Timeline<'_> {
@@ -101,6 +128,10 @@ impl Story {
 impl fmt::Display for Story {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "Timeline of {}", escaped(&self.title()))?;
+        for line in self.summary() {
+            writeln!(f, "{line}")?;
+        }
+
         for Chapter { heading, steps } in self.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use candor_ledger::canonical::Value;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, Subject, Write};
 use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceError};
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::NodeHash;
+use candor_records::schema::{HoldAction, RecordKind, field};
 use candor_records::timeline::irregular_model_events;
 
 use crate::proof::checkpoint::VerifiedCheckpoint;
@@ -58,7 +58,7 @@ impl AuditTrail {
     /// Contents under a hold must not be erased.
     pub fn hold(&self) -> Option<&TrailEntry> {
         let is_hold = |event: &&TrailEntry| match &event.entry.body {
-            Body::RecordAdd(record) => record.kind == "hold",
+            Body::RecordAdd(record) => record.kind == RecordKind::Hold,
             _ => false,
         };
         let last = self.entries.iter().rev().find(is_hold)?;
@@ -66,8 +66,8 @@ impl AuditTrail {
             return None;
         };
 
-        let action = record.record.get("action").and_then(Value::as_str);
-        if action == Some("lift") {
+        let action = field::HOLD_ACTION.read(&record.record);
+        if action == Some(HoldAction::Lift) {
             None
         } else {
             Some(last)

@@ -106,9 +106,13 @@ export class Candor {
     return this.#transport.json("/records", { ...options, query });
   }
 
-  /** Returns everything that is recorded about a decision or a model, without the contents. */
-  async case(subject: string, options: RequestOptions = {}): Promise<Case> {
-    return this.#transport.json(pathOf(subject), options);
+  /**
+   * Returns everything that is recorded about a decision or a model, without the contents.
+   * `approvers` lists the actors whose approvals its verdict accepts.
+   */
+  async case(subject: string, options: RequestOptions & { approvers?: readonly string[] } = {}): Promise<Case> {
+    const query = { approvers: options.approvers?.join(",") };
+    return this.#transport.json(pathOf(subject), { signal: options.signal, query });
   }
 
   /** Reads one content of a record. The ledger records the access. */

@@ -290,6 +290,7 @@ fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
 
     let fields = json!({
         "subject": timeline.trail.subject.to_string(),
+        "summary": timeline.case().to_json(&timeline.approvals()),
         "events": events.collect::<Result<Vec<_>, _>>()?,
         "models": models.collect::<Result<Vec<_>, _>>()?,
         "results": results.collect::<Result<Vec<_>, _>>()?,

@@ -10,6 +10,8 @@ use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_records::schema::RecordKind;
+use candor_records::summary::CaseSummary;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -86,6 +88,12 @@ struct Case {
     subject: String,
     /// Whether a legal hold protects its contents.
     on_hold: bool,
+    /// What was decided, how it ended, and what is due.
+    summary: CaseSummary,
+    /// The verdict, as `candor record show --judge` prints it: `governed` (`yes`, `no` or
+    /// `not_evidenced`), `as_stated` and `findings`.
+    #[schemars(with = "Map<String, Value>")]
+    judgement: Value,
     /// Its records, oldest first.
     records: Vec<Record>,
     /// The contents that were erased.
@@ -124,7 +132,25 @@ struct Step {
 
 impl ResponseBody for Case {}
 
-async fn show(call: ApiCall, _: NoParameters) -> Result<Case, Problem> {
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct CaseQuery {
+    /// The actors whose approvals you accept, separated by commas. Without any, the verdict is at
+    /// best `not_evidenced`.
+    approvers: Option<String>,
+}
+
+impl CaseQuery {
+    fn approvers(&self) -> Vec<String> {
+        let names = self.approvers.iter().flat_map(|list| list.split(','));
+        names
+            .map(|name| name.trim().to_owned())
+            .filter(|name| !name.is_empty())
+            .collect()
+    }
+}
+
+async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
     let subject = call.subject()?;
     check_size(&call.client, &subject).await?;
     let story = call
@@ -162,6 +188,8 @@ async fn show(call: ApiCall, _: NoParameters) -> Result<Case, Problem> {
     Ok(Case {
         subject: subject.to_string(),
         on_hold: story.trail.hold().is_some(),
+        summary: CaseSummary::new(&story.case(), &story.approvals()),
+        judgement: story.judge(&query.approvers()).to_json(),
         records: Record::from_entries(&call.client, &entries).await?,
         erased: erased_contents(&story.trail),
         models: Record::from_entries(&call.client, &models).await?,
@@ -260,7 +288,7 @@ async fn get_evidence(call: ApiCall, query: EvidenceQuery) -> Result<Evidence, P
 async fn check_size(client: &Client, subject: &Subject) -> Result<(), Problem> {
     let mut search = search_for(subject);
     if matches!(subject, Subject::Model(_)) {
-        search.kind = Some("model".to_owned());
+        search.kind = Some(RecordKind::Model.to_string());
     }
 
     let newest = client

@@ -14,6 +14,7 @@ use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::time::Micros;
+use candor_records::schema::field;
 
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
@@ -338,7 +339,7 @@ impl<'a> OutgoingRecord<'a> {
 
         // An erasure also covers the calls that were in flight.
         if self.batch.origin == Origin::Call
-            && let Some(occurred) = record.record.get("occurred").and_then(Value::as_str)
+            && let Some(occurred) = field::OCCURRED.text().read(&record.record)
             && let Ok(occurred) = Micros::parse(occurred)
         {
             self.since = self.since.min(occurred);

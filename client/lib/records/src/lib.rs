@@ -8,7 +8,6 @@ use candor_schemas as schemas;
 
 mod aliases;
 pub mod case;
-mod case_json;
 pub mod digests;
 mod fields;
 #[cfg(feature = "files")]
@@ -34,6 +33,8 @@ pub mod review;
 pub mod schema;
 mod shape;
 mod subject;
+#[doc(hidden)]
+pub mod summary;
 mod time;
 pub mod timeline;
 pub mod typed;

@@ -1,28 +1,25 @@
 //! The allowed order of a model's lifecycle events.
 
+use crate::schema::ModelEvent::{
+    self, Deployed, DeploymentApproved, Deprecated, DocumentAdded, EvaluationCompleted, Retired,
+    Rollback, TrainingCompleted, TrainingStarted,
+};
+
 /// The event that adds a document to a model version. It is no step of the lifecycle.
-pub const DOCUMENT_EVENT: &str = "document_added";
+pub const DOCUMENT_EVENT: &str = DocumentAdded.name();
 
 /// Each event, with the events that may precede it. Evaluations are not listed, because a model may
 /// be evaluated at any time.
-const TRANSITIONS: [(&str, &[&str]); 7] = [
+const TRANSITIONS: [(ModelEvent, &[ModelEvent]); 7] = [
+    (TrainingStarted, &[TrainingStarted, TrainingCompleted]),
+    (TrainingCompleted, &[TrainingStarted]),
+    (DeploymentApproved, &[TrainingCompleted, Rollback]),
+    (Deployed, &[DeploymentApproved]),
+    (Rollback, &[Deployed]),
+    (Deprecated, &[Deployed, Rollback]),
     (
-        "training_started",
-        &["training_started", "training_completed"],
-    ),
-    ("training_completed", &["training_started"]),
-    ("deployment_approved", &["training_completed", "rollback"]),
-    ("deployed", &["deployment_approved"]),
-    ("rollback", &["deployed"]),
-    ("deprecated", &["deployed", "rollback"]),
-    (
-        "retired",
-        &[
-            "training_completed",
-            "deployment_approved",
-            "rollback",
-            "deprecated",
-        ],
+        Retired,
+        &[TrainingCompleted, DeploymentApproved, Rollback, Deprecated],
     ),
 ];
 
@@ -43,16 +40,15 @@ pub fn check_model_event<'s>(
         .into_iter()
         .filter(|event| *event != DOCUMENT_EVENT)
         .collect();
-    let last = before
-        .iter()
-        .rfind(|event| **event != "evaluation_completed");
-    let Some((_, predecessors)) = TRANSITIONS.iter().find(|(name, _)| *name == event) else {
+    let last = before.iter().rfind(|event| **event != EvaluationCompleted);
+    let Some(&(event, predecessors)) = TRANSITIONS.iter().find(|(known, _)| event == *known) else {
         return match last {
-            Some(&"retired") => Err(format!("`{event}` follows `retired`")),
+            Some(last) if *last == Retired => Err(format!("`{event}` follows `retired`")),
             _ => Ok(()),
         };
     };
 
+    let predecessors: Vec<_> = predecessors.iter().map(|event| event.name()).collect();
     let expected = predecessors.join("` or `");
     match last {
         Some(last) if predecessors.contains(last) => Ok(()),
@@ -60,8 +56,8 @@ pub fn check_model_event<'s>(
             "`{event}` follows `{last}` instead of `{expected}`"
         )),
         // A third-party model was trained elsewhere, so an evaluation is enough for its approval.
-        None if event.starts_with("training_") => Ok(()),
-        None if event == "deployment_approved" && !before.is_empty() => Ok(()),
+        None if matches!(event, TrainingStarted | TrainingCompleted) => Ok(()),
+        None if event == DeploymentApproved && !before.is_empty() => Ok(()),
         None => Err(format!(
             "`{event}` has no `{}` before it",
             prerequisite(event)
@@ -70,11 +66,11 @@ pub fn check_model_event<'s>(
 }
 
 /// Returns the event to suggest when `event` has no predecessor.
-fn prerequisite(event: &str) -> &'static str {
+fn prerequisite(event: ModelEvent) -> ModelEvent {
     match event {
-        "deployment_approved" => "evaluation_completed",
-        "deployed" => "deployment_approved",
-        _ => "deployed",
+        DeploymentApproved => EvaluationCompleted,
+        Deployed => DeploymentApproved,
+        _ => Deployed,
     }
 }
 

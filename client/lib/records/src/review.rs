@@ -5,6 +5,9 @@ pub use crate::schema::ReviewAction;
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, is_not_after};
 
+/// The remark after a review that has no record of its own.
+pub(crate) const AS_STATED: &str = "(as the decision states)";
+
 /// A human review. Its texts are as recorded, so escape them for display.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -90,7 +93,7 @@ impl<'e> Review<'e> {
         };
 
         if self.is_stated() {
-            return format!("{phrase} (as the decision states)");
+            return format!("{phrase} {AS_STATED}");
         }
         phrase
     }

@@ -13,6 +13,7 @@ use candor_gateway::Price;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{RequestId, Seq};
+use candor_records::schema::{RecordFields, RecordKind, field};
 use candor_services::human::{Count, HumanDuration};
 use tokio::time::Instant;
 
@@ -227,8 +228,8 @@ impl Demo<'_> {
     /// Step 5: demonstrates what only an outsider can detect.
     pub(crate) async fn rewrite(&mut self) -> anyhow::Result<()> {
         // An outcome, because a decision without an approval would be a violation in the console.
-        let fields = r#"{"action": "declined"}"#;
-        let record = NewRecord::new(loan_subject(), "outcome", "candor.outcome/1", fields)?;
+        let fields = RecordFields::new(RecordKind::Outcome).with(field::OUTCOME_ACTION, "declined");
+        let record = NewRecord::typed(loan_subject(), fields)?;
         let recorded = self
             .client()?
             .add_record(record, ChangeOptions::default())

@@ -4,6 +4,7 @@ use std::fmt;
 
 use candor_ledger::entry::Entry;
 
+use crate::schema::{CaptureMethod, field};
 use crate::view::Record;
 
 /// How a record was captured. It informs the reader, and no judgement depends on it.
@@ -23,7 +24,7 @@ pub enum Capture {
 pub fn capture(entry: &Entry) -> Capture {
     // A gateway numbers every call that it sees.
     let is_call = |record: Record<'_>| {
-        record.text("capture") == Some("gateway") && record.field("source_seq").is_some()
+        record.get(field::CAPTURE) == Some(CaptureMethod::Gateway) && record.has(field::SOURCE_SEQ)
     };
     match Record::of(entry) {
         Some(record) if record.is_late() => Capture::ImportedLater,

@@ -11,18 +11,22 @@ use candor_ledger::entry::{Body, Entry, Erase, RecordAdd, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
+use crate::case::Case;
 use crate::json;
 use crate::mandate::{Mandate, Term};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
-use crate::review::ReviewAction;
+use crate::review::Review;
+use crate::schema::{Field, RecordKind, Text, field};
 use crate::view::{Record, Revision, SHIPPING_ALLOWANCE};
-use crate::{findings, retraction};
+use crate::{findings, names, retraction};
 
 mod capture;
+mod headline;
 mod model_events;
 
 pub use crate::view::seconds;
 pub use capture::{Capture, capture};
+use headline::{Headline, describe_stated_review, format_value};
 pub use model_events::irregular_model_events;
 
 /// The role of the content that is the key of a record's other contents.
@@ -30,6 +34,9 @@ const KEY_ROLE: &str = "key";
 
 /// The heading of the records of a tenant's register, which is no case.
 const REGISTER: &str = "The tenant's keys and settings";
+
+/// The heading of the reviews.
+const REVIEWS: &str = "Human review";
 
 /// The entries that a timeline describes.
 #[derive(Clone, Debug, Default)]
@@ -48,61 +55,66 @@ pub struct Timeline<'t> {
 }
 
 /// The chapters in display order, each with the record kinds that it lists.
-const CHAPTERS: [(&str, &[&str]); 6] = [
-    ("Decision", &["decision"]),
+const CHAPTERS: [(&str, &[RecordKind]); 6] = [
+    ("Decision", &[RecordKind::Decision]),
     (
         "Processing steps",
-        &["agent", "api_call", "inference", "tool"],
+        &[
+            RecordKind::Agent,
+            RecordKind::ApiCall,
+            RecordKind::Inference,
+            RecordKind::Tool,
+        ],
     ),
-    ("Human review", &["review"]),
-    ("Outcome", &["outcome"]),
-    ("Disclosures", &["access"]),
-    ("Legal holds", &["hold"]),
+    (REVIEWS, &[RecordKind::Review]),
+    ("Outcome", &[RecordKind::Outcome]),
+    ("Disclosures", &[RecordKind::Access]),
+    ("Legal holds", &[RecordKind::Hold]),
 ];
 
 /// The kinds that were other records in [`Revision::V1`], and are processing steps since.
-const STEP_KINDS_SINCE_V2: [&str; 6] = [
-    "agent_step",
-    "guardrail",
-    "prompt_template",
-    "retrieval",
-    "tool_permission",
-    "user_prompt",
+const STEP_KINDS_SINCE_V2: [RecordKind; 6] = [
+    RecordKind::AgentStep,
+    RecordKind::Guardrail,
+    RecordKind::PromptTemplate,
+    RecordKind::Retrieval,
+    RecordKind::ToolPermission,
+    RecordKind::UserPrompt,
 ];
 
 /// Labels for fields whose names are not self-explanatory.
 const LABELS: [(&str, &str); 11] = [
-    ("alternatives", "alternative predictions"),
-    ("args_hash", "digest of the arguments"),
-    ("authority", "on the authority of"),
-    ("consequence", "impact"),
-    ("context", "context sources"),
-    ("input_hash", "digest of the input"),
-    ("latency_ms", "latency in milliseconds"),
-    ("output_hash", "digest of the output"),
-    ("person", "person concerned (pseudonym)"),
-    ("review_required", "human review required"),
-    ("reviewed", "reviewed by a human"),
+    (field::ALTERNATIVES.name(), "alternative predictions"),
+    (field::ARGS_HASH.name(), "digest of the arguments"),
+    (field::AUTHORITY.name(), "on the authority of"),
+    (field::CONSEQUENCE.name(), "impact"),
+    (field::CONTEXT.name(), "context sources"),
+    (field::INPUT_HASH.name(), "digest of the input"),
+    (field::LATENCY_MS.name(), "latency in milliseconds"),
+    (field::OUTPUT_HASH.name(), "digest of the output"),
+    (field::PERSON.name(), "person concerned (pseudonym)"),
+    (field::REVIEW_REQUIRED.name(), "human review required"),
+    (field::REVIEWED.name(), "reviewed by a human"),
 ];
 
 /// Fields that are hidden because they only order the steps or serve programs.
 const HIDDEN_FIELDS: [&str; 16] = [
-    "amended",
-    "call_id",
-    "capture",
-    "first_chunk_ms",
-    "http_status",
-    "model_checksum",
-    "occurred",
-    "parent_span_id",
-    "read_seq",
-    "response_id",
-    "source",
-    "source_id",
-    "source_seq",
-    "span_id",
-    "step",
-    "trace_id",
+    field::AMENDED.name(),
+    field::CALL_ID.name(),
+    field::CAPTURE.name(),
+    field::FIRST_CHUNK_MS.name(),
+    field::HTTP_STATUS.name(),
+    field::MODEL_CHECKSUM.name(),
+    field::OCCURRED.name(),
+    field::PARENT_SPAN_ID.name(),
+    field::READ_SEQ.name(),
+    field::RESPONSE_ID.name(),
+    field::SOURCE.name(),
+    field::SOURCE_ID.name(),
+    field::SOURCE_SEQ.name(),
+    field::SPAN_ID.name(),
+    field::STEP.name(),
+    field::TRACE_ID.name(),
 ];
 
 /// A section of a timeline. Its strings are as recorded and may contain any character, so escape
@@ -159,7 +171,7 @@ impl Timeline<'_> {
     /// Returns the timeline as structured data, for custom rendering.
     pub fn chapters(&self) -> Vec<Chapter> {
         let records = self.records();
-        let is_known = |kind: &str| CHAPTERS.iter().any(|(_, kinds)| kinds.contains(&kind));
+        let case = Case::new(self.entries.iter().copied());
         let chapter = |heading, is_in: &dyn Fn(&RecordEntry<'_>) -> bool| {
             let records: Vec<_> = records.iter().filter(|item| is_in(item)).collect();
             let steps = as_tree(&records)
@@ -173,12 +185,18 @@ impl Timeline<'_> {
 
         let mut chapters: Vec<Chapter> = CHAPTERS
             .iter()
-            .map(|(heading, kinds)| chapter(heading, &|item| kinds.contains(&item.listed_as())))
+            .map(|(heading, kinds)| chapter(heading, &|item| item.is_listed_among(kinds)))
             .collect();
+        if self.revision >= Revision::V3 {
+            add_stated_reviews(&case, &mut chapters);
+        }
         chapters.push(chapter("Retractions", &|item| item.is_retraction()));
 
         let is_other = |item: &RecordEntry<'_>| {
-            !is_known(item.listed_as()) && !item.is_register() && !item.is_retraction()
+            let is_known = CHAPTERS
+                .iter()
+                .any(|(_, kinds)| item.is_listed_among(kinds));
+            !is_known && !item.is_register() && !item.is_retraction()
         };
         chapters.push(chapter("Other records", &is_other));
         chapters.push(chapter(REGISTER, &|item| item.is_register()));
@@ -202,20 +220,9 @@ impl Timeline<'_> {
         chapters.retain(|chapter| !chapter.steps.is_empty());
         self.flag_model_events(&mut chapters);
         if self.revision != Revision::V1 {
-            self.mark_retracted(&mut chapters);
+            mark_retracted(&case, &mut chapters);
         }
         chapters
-    }
-
-    fn mark_retracted(&self, chapters: &mut [Chapter]) {
-        let retracted = retraction::retracted(&self.entries);
-        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
-            if let Some(seq) = retracted.get(&step.seq) {
-                step.headline.insert_str(0, "retracted: ");
-                let by = ("retracted by".to_owned(), format!("entry {seq}"));
-                step.details.insert(0, by);
-            }
-        }
     }
 
     /// Adds a warning to each model event that is out of order.
@@ -247,10 +254,10 @@ impl Timeline<'_> {
             let Some(record) = records.get(&step.seq) else {
                 continue;
             };
-            if ["hold", "model", "review"]
-                .iter()
-                .any(|kind| record.is(kind))
-            {
+            if matches!(
+                record.kind(),
+                Some(RecordKind::Hold | RecordKind::Model | RecordKind::Review)
+            ) {
                 let actor = record.entry.actor.clone();
                 step.details.insert(0, ("recorded by".to_owned(), actor));
             }
@@ -265,15 +272,13 @@ impl Timeline<'_> {
 
     fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
         let RecordEntry { entry, record, .. } = item;
-        let (headline, in_headline) = item.headline();
-        let members = record
-            .record
-            .iter()
-            .filter(|(name, _)| !in_headline.contains(name) && item.shows(name));
+        let mut fields = item.displayed_fields();
+        let headline = item.headline(&mut fields);
+        let members = fields.iter().filter(|(name, _)| item.shows(name));
 
         let labelled = |(name, value): (&str, &Value)| {
             // Its nested lists cannot be told apart in plain language.
-            if name == "mandate" && value.as_object().is_some() {
+            if name == field::MANDATE.name() && value.as_object().is_some() {
                 return (name.to_owned(), value.to_text());
             }
             let label = match LABELS.iter().find(|(field, _)| *field == name) {
@@ -286,29 +291,32 @@ impl Timeline<'_> {
         let mut details = Vec::new();
         let mut persons = item.persons();
         for (name, value) in members {
-            match name {
+            let is_v1 = self.revision == Revision::V1;
+            if name == field::PERSON.name() && !is_v1 {
                 // They are listed together, at the place of the first.
-                "person" if self.revision != Revision::V1 => details.append(&mut persons),
-                "mandate" if self.revision != Revision::V1 => {
-                    details.extend(
-                        describe_mandate(value, self.revision)
-                            .unwrap_or_else(|| vec![labelled((name, value))]),
-                    );
-                }
-                _ => details.push(labelled((name, value))),
+                details.append(&mut persons);
+            } else if name == field::MANDATE.name()
+                && !is_v1
+                && let Some(terms) = describe_mandate(value, self.revision)
+            {
+                details.extend(terms);
+            } else {
+                details.push(labelled((name, value)));
             }
         }
 
         details.append(&mut persons);
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
             let decrypted = self.contents.get(&(entry.seq, role.as_str()));
-            match (self.find_erasure(&content.digest), decrypted) {
+            match (self.find_erasure(record, &content.digest), decrypted) {
                 (
                     Some(Erase {
                         approver, reason, ..
                     }),
                     _,
                 ) => {
+                    let approver = self.revision.display(approver);
+                    let reason = self.revision.display(reason);
                     let description =
                         format!("erased with the approval of {approver}; reason: {reason}");
                     details.push((role.clone(), description));
@@ -334,11 +342,18 @@ impl Timeline<'_> {
         }
     }
 
-    fn find_erasure(&self, digest: &[u8; 32]) -> Option<&Erase> {
-        self.entries.iter().find_map(|entry| match &entry.body {
-            Body::Erase(erase) if erase.digest == *digest => Some(&**erase),
-            _ => None,
-        })
+    /// Returns the erasure of a content. Since revision 3, that of its record's key counts too.
+    fn find_erasure(&self, record: &RecordAdd, digest: &[u8; 32]) -> Option<&Erase> {
+        let find = |digest: &[u8; 32]| {
+            self.entries.iter().find_map(|entry| match &entry.body {
+                Body::Erase(erase) if erase.digest == *digest => Some(&**erase),
+                _ => None,
+            })
+        };
+        if self.revision < Revision::V3 {
+            return find(digest);
+        }
+        find(digest).or_else(|| find(&record.content.get(KEY_ROLE)?.digest))
     }
 
     fn model_lifecycle(&self) -> Vec<Step> {
@@ -347,10 +362,41 @@ impl Timeline<'_> {
                 return None;
             };
             let step = self.step(&self.record_entry(entry)?, 0);
-            let headline = format!("{} {}: {}", model.name, model.version, step.headline);
+            let name = self.revision.display(&model.name);
+            let version = self.revision.display(&model.version);
+            let headline = format!("{name} {version}: {}", step.headline);
             Some(Step { headline, ..step })
         });
         events.collect()
+    }
+}
+
+/// Lists the reviews that have no record of their own, before those that have one.
+fn add_stated_reviews(case: &Case<'_>, chapters: &mut [Chapter]) {
+    let stated = case.reviews().into_iter().filter(Review::is_stated);
+    let steps = stated.map(|review| Step {
+        time: seconds(review.record.occurred()),
+        depth: 0,
+        headline: describe_stated_review(&review),
+        seq: review.record.entry.seq,
+        details: vec![("stated by".to_owned(), review.record.entry.actor.clone())],
+    });
+
+    if let Some(chapter) = chapters
+        .iter_mut()
+        .find(|chapter| chapter.heading == REVIEWS)
+    {
+        chapter.steps.splice(..0, steps);
+    }
+}
+
+fn mark_retracted(case: &Case<'_>, chapters: &mut [Chapter]) {
+    for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+        if let Some(seq) = case.retracted().get(&step.seq) {
+            step.headline.insert_str(0, "retracted: ");
+            let by = ("retracted by".to_owned(), format!("entry {seq}"));
+            step.details.insert(0, by);
+        }
     }
 }
 
@@ -392,7 +438,7 @@ pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(Stri
 pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
     const EXPECTED: [(&str, &str); 3] = [
         ("Decision", "No decision is recorded."),
-        ("Human review", "No human review is recorded."),
+        (REVIEWS, "No human review is recorded."),
         ("Outcome", "No outcome is recorded."),
     ];
     if matches!(chapters, [only] if only.heading == REGISTER) {
@@ -409,16 +455,18 @@ pub fn missing_chapters(chapters: &[Chapter]) -> Vec<&'static str> {
 
 /// Orders the steps depth-first by parent span, and returns each with its depth.
 fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>, usize)> {
-    let id = |item: &RecordEntry<'_>, name| text(&item.record.record, name);
+    let id = |item: &RecordEntry<'_>, field: Field<Text>| {
+        field.read(&item.record.record).map(str::to_owned)
+    };
     let spans: BTreeSet<_> = records
         .iter()
-        .filter_map(|item| id(item, "span_id"))
+        .filter_map(|item| id(item, field::SPAN_ID))
         .collect();
 
     let mut children: BTreeMap<String, Vec<&RecordEntry<'_>>> = BTreeMap::new();
     let mut stack: Vec<(&RecordEntry<'_>, usize)> = Vec::new();
     for item in records {
-        match id(item, "parent_span_id").filter(|parent| spans.contains(parent)) {
+        match id(item, field::PARENT_SPAN_ID).filter(|parent| spans.contains(parent)) {
             Some(parent) => children.entry(parent).or_default().push(item),
             None => stack.push((item, 0)),
         }
@@ -429,7 +477,7 @@ fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>,
     loop {
         while let Some((item, depth)) = stack.pop() {
             tree.push((item, depth));
-            let steps = id(item, "span_id")
+            let steps = id(item, field::SPAN_ID)
                 .and_then(|span| children.remove(&span))
                 .unwrap_or_default()
                 .into_iter()
@@ -446,21 +494,28 @@ fn as_tree<'t, 's>(records: &[&'t RecordEntry<'s>]) -> Vec<(&'t RecordEntry<'s>,
 }
 
 impl RecordEntry<'_> {
-    fn kind(&self) -> &str {
-        &self.record.kind
+    /// Returns the kind, if the revision knows it.
+    fn kind(&self) -> Option<RecordKind> {
+        RecordKind::parse(&self.record.kind)
+            .filter(|kind| self.revision != Revision::V1 || !STEP_KINDS_SINCE_V2.contains(kind))
     }
 
-    fn is_step_since_v2(&self) -> bool {
-        self.revision != Revision::V1 && STEP_KINDS_SINCE_V2.contains(&self.kind())
-    }
-
-    /// Returns the kind in whose chapter the record is listed.
-    fn listed_as(&self) -> &str {
-        if self.is_step_since_v2() {
-            "agent"
-        } else {
-            self.kind()
+    /// Returns whether the record belongs to the chapter of these kinds.
+    fn is_listed_among(&self, kinds: &[RecordKind]) -> bool {
+        match self.kind() {
+            Some(kind) if STEP_KINDS_SINCE_V2.contains(&kind) => kinds.contains(&RecordKind::Agent),
+            Some(kind) => kinds.contains(&kind),
+            None => false,
         }
+    }
+
+    /// Returns the permanent fields, with names as the revision shows them.
+    fn displayed_fields(&self) -> Object {
+        let RecordAdd { kind, record, .. } = self.record;
+        if self.revision < Revision::V3 {
+            return record.clone();
+        }
+        json::to_canonical(&names::display_fields(kind, record))
     }
 
     fn is_register(&self) -> bool {
@@ -486,12 +541,10 @@ impl RecordEntry<'_> {
 
     /// Returns a label and a value for each person concerned. Under revision 1 it returns nothing.
     fn persons(&self) -> Vec<(String, String)> {
-        let fields =
-            ["person", tenant::PERSONS_FIELD].map(|name| self.record_unless_v1()?.field(name));
-        let persons = fields.into_iter().flatten().flat_map(|value| {
-            let several = value.as_array();
-            several.unwrap_or_else(|| std::slice::from_ref(value))
-        });
+        let persons = self
+            .record_unless_v1()
+            .into_iter()
+            .flat_map(Record::persons);
         persons.map(describe_person).collect()
     }
 
@@ -508,12 +561,9 @@ impl RecordEntry<'_> {
             facts.push((format!("recorded{late}"), seconds(entry.time)));
         }
 
-        let stated = record.text("occurred").map(Micros::parse_typed);
+        let stated = record.get(field::OCCURRED);
         let latest_plausible = entry.time.plus_millis(SHIPPING_ALLOWANCE.as_secs() * 1_000);
-        if let Some(future) = stated
-            .and_then(Result::ok)
-            .filter(|time| *time > latest_plausible)
-        {
+        if let Some(future) = stated.filter(|time| *time > latest_plausible) {
             let warning = format!("it states a time after its recording, {}", seconds(future));
             facts.push(("warning".to_owned(), warning));
         }
@@ -526,21 +576,30 @@ impl RecordEntry<'_> {
             return seconds(record.occurred());
         }
 
-        let occurred = text(&self.record.record, "occurred").and_then(|time| {
-            let (truncated, _) = time
-                .split_once('.')
-                .unwrap_or((time.trim_end_matches('Z'), ""));
-            Some(format!("{truncated}Z")).filter(|time| time.len() == "2026-01-01T00:00:00Z".len())
-        });
+        let occurred = field::OCCURRED
+            .text()
+            .read(&self.record.record)
+            .and_then(|time| {
+                let (truncated, _) = time
+                    .split_once('.')
+                    .unwrap_or((time.trim_end_matches('Z'), ""));
+                Some(format!("{truncated}Z"))
+                    .filter(|time| time.len() == "2026-01-01T00:00:00Z".len())
+            });
         occurred.unwrap_or_else(|| seconds(self.entry.time))
     }
 
     /// The sort key. Many programs report only whole seconds and a step number; others report
     /// sub-second times.
     fn sort_key(&self) -> (String, i64, Micros, Seq) {
-        let step = self.record.record.get("step").and_then(Value::as_int);
-        let occurred =
-            text(&self.record.record, "occurred").and_then(|time| Micros::parse(&time).ok());
+        let step = field::STEP
+            .raw()
+            .read(&self.record.record)
+            .and_then(Value::as_int);
+        let occurred = field::OCCURRED
+            .text()
+            .read(&self.record.record)
+            .and_then(|time| Micros::parse(time).ok());
         let occurred = self
             .record_unless_v1()
             .map(Record::occurred)
@@ -549,130 +608,19 @@ impl RecordEntry<'_> {
         (self.time(), step.unwrap_or(0), occurred, self.entry.seq)
     }
 
-    /// Returns a one-sentence summary, and the fields that it covers.
-    fn headline(&self) -> (String, &'static [&'static str]) {
+    /// Returns a one-sentence summary, and removes the fields that it covers.
+    fn headline(&self, fields: &mut Object) -> String {
         if self.revision != Revision::V1
             && let Some(step) = findings::Step::of(self.entry)
         {
-            return (step.to_string(), &[]);
+            return step.to_string();
         }
 
-        let fields = &self.record.record;
-        let field = |name| fields.get(name).map(format_value).unwrap_or_default();
-        let prefixed = |before: &str, name| match field(name) {
-            text if text.is_empty() => text,
-            text => format!("{before}{text}"),
-        };
-
-        match self.kind() {
-            "decision" => {
-                let decided = match field("prediction") {
-                    text if text.is_empty() => "decided".to_owned(),
-                    text => text,
-                };
-                let model = prefixed(", by model ", "model");
-                let version = prefixed(" ", "model_version");
-                let names = &["prediction", "model", "model_version"];
-                (format!("{decided}{model}{version}"), names)
-            }
-            "agent" => (format!("{} started", field("agent")), &["agent"]),
-            "api_call" => {
-                let summary = format!("called {} {}", field("method"), field("operation"));
-                (summary, &["method", "operation"])
-            }
-            "inference" => {
-                let model = field("model");
-                let version = prefixed(" ", "model_version");
-                (
-                    format!("called model {model}{version}"),
-                    &["model", "model_version"],
-                )
-            }
-            "tool" => {
-                let tool = field("tool");
-                let status = prefixed(": ", "status");
-                (format!("called tool {tool}{status}"), &["tool", "status"])
-            }
-            "review" => {
-                let summary = ReviewAction::parse(&field("action"))
-                    .map_or("reviewed the decision", ReviewAction::past_tense);
-                let reviewer = field("reviewer");
-                let instead = prefixed(": ", "prediction");
-                let names = &["action", "prediction", "reviewer"];
-                (format!("{reviewer} {summary}{instead}"), names)
-            }
-            "outcome" => {
-                let action = field("action");
-                let system = prefixed(", in ", "system");
-                (format!("{action}{system}"), &["action", "system"])
-            }
-            "access" => {
-                let reader = field("reader");
-                let what = prefixed(": ", "what");
-                (format!("disclosed to {reader}{what}"), &["reader", "what"])
-            }
-            "hold" => {
-                let summary = match field("action").as_str() {
-                    "lift" => "lifted the legal hold",
-                    _ => "placed a legal hold: the contents must not be erased",
-                };
-                (
-                    format!("{} {summary}", field("approver")),
-                    &["action", "approver"],
-                )
-            }
-            "model" => (field("event").replace('_', " "), &["event"]),
-            _ if self.is_step_since_v2() => self.step_headline(),
-            _ if self.is_retraction() => ("retracted an import".to_owned(), &[]),
-            _ if self.is_register() => ("changed the register".to_owned(), &[]),
-            other => (other.to_owned(), &[]),
-        }
-    }
-
-    /// Like [`RecordEntry::headline`], for the kinds in [`STEP_KINDS_SINCE_V2`].
-    fn step_headline(&self) -> (String, &'static [&'static str]) {
-        let field = |name| text(&self.record.record, name);
-        let summary = match self.kind() {
-            "tool_permission" => {
-                let tool = field("tool").unwrap_or_default();
-                let permission = field("tool_permission").unwrap_or_else(|| "unknown".to_owned());
-                let summary =
-                    format!("permission for tool {tool}: {permission} (not a human review)");
-                return (summary, &["tool", "tool_permission"]);
-            }
-            "user_prompt" => "received a prompt",
-            "guardrail" => "ran a guardrail",
-            "prompt_template" => "filled in a template",
-            "retrieval" => "retrieved documents",
-            _ if field("same_call_as").is_some() => "reported a call that has its own record",
-            _ => "took a step",
-        };
-        let summary = match field("step_name") {
-            Some(name) => format!("{summary}: {name}"),
-            None => summary.to_owned(),
-        };
-        (summary, &["step_name"])
-    }
-}
-
-/// Formats a value in plain language.
-fn format_value(value: &Value) -> String {
-    match value {
-        Value::Null => "none".to_owned(),
-        Value::Bool(true) => "yes".to_owned(),
-        Value::Bool(false) => "no".to_owned(),
-        Value::Int(number) => number.to_string(),
-        Value::Str(text) => text.clone(),
-        Value::Array(items) => items
-            .iter()
-            .map(format_value)
-            .collect::<Vec<_>>()
-            .join("; "),
-        Value::Object(members) => {
-            let members = members
-                .iter()
-                .map(|(name, value)| format!("{} {}", name.replace('_', " "), format_value(value)));
-            members.collect::<Vec<_>>().join(", ")
+        match self.kind().and_then(|kind| Headline(fields).write(kind)) {
+            Some(headline) => headline,
+            None if self.is_retraction() => "retracted an import".to_owned(),
+            None if self.is_register() => "changed the register".to_owned(),
+            None => self.record.kind.clone(),
         }
     }
 }
@@ -684,8 +632,4 @@ fn format_content(media_type: &str, text: &str) -> String {
         Some(object) if media_type.contains("json") => format_value(&object),
         _ => text.trim().to_owned(),
     }
-}
-
-fn text(fields: &Object, name: &str) -> Option<String> {
-    fields.get(name).and_then(Value::as_str).map(str::to_owned)
 }

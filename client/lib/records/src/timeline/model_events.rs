@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
-use candor_ledger::time::Micros;
 
 use crate::check_model_event;
+use crate::schema::{RecordKind, field};
 
 /// Checks each model's events in the order in which they occurred. Entries are in ledger order.
 pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Seq, String)> {
@@ -17,16 +17,13 @@ pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> V
             continue;
         };
 
-        let field = |name| record.record.get(name)?.as_str();
-        if record.kind != "model" {
+        if record.kind != RecordKind::Model {
             continue;
         }
-        let Some(event) = field("event") else {
+        let Some(event) = field::MODEL_EVENT.text().read(&record.record) else {
             continue;
         };
-        let time = field("occurred")
-            .and_then(|time| Micros::parse_typed(time).ok())
-            .unwrap_or(entry.time);
+        let time = field::OCCURRED.read(&record.record).unwrap_or(entry.time);
 
         let events = models.entry(&entry.subject).or_default();
         let position = events.partition_point(|(other, _, _)| *other <= time);

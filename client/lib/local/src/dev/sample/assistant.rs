@@ -4,6 +4,7 @@ use candor_client::{FingerprintFields, HARDWARE_UNDISCLOSED, NewContent, prompt_
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::mandate::Tail;
+use candor_records::schema::{RecordKind, Status};
 use serde_json::{Value, json};
 
 use super::lender::ERASED_CUSTOMER;
@@ -78,7 +79,7 @@ const FREQUENT: [(&str, &str); 5] = [
 
 /// A step of the refund agent. Steps are numbered from 1.
 struct Step {
-    kind: &'static str,
+    kind: RecordKind,
     name: &'static str,
     /// The step that caused this one.
     parent: Option<u64>,
@@ -87,7 +88,7 @@ struct Step {
 }
 
 const fn step(
-    kind: &'static str,
+    kind: RecordKind,
     name: &'static str,
     parent: Option<u64>,
     start_ms: u64,
@@ -102,22 +103,23 @@ const fn step(
     }
 }
 
+#[rustfmt::skip]
 const AGENT_STEPS: [Step; 9] = [
-    step("agent", "refund-agent", None, 0, 6_400),
-    step("inference", "plan the refund", Some(1), 20, 1_250),
-    step("tool", "get_account", Some(1), 1_300, 180),
-    step("agent", "fee-checker", Some(1), 1_500, 2_300),
-    step("tool", "list_payments", Some(4), 1_520, 340),
+    step(RecordKind::Agent, "refund-agent", None, 0, 6_400),
+    step(RecordKind::Inference, "plan the refund", Some(1), 20, 1_250),
+    step(RecordKind::Tool, "get_account", Some(1), 1_300, 180),
+    step(RecordKind::Agent, "fee-checker", Some(1), 1_500, 2_300),
+    step(RecordKind::Tool, "list_payments", Some(4), 1_520, 340),
     step(
-        "inference",
+        RecordKind::Inference,
         "check the fee against the payments",
         Some(4),
         1_900,
         1_850,
     ),
-    step("tool", "issue_refund", Some(1), 3_850, 1_100),
-    step("tool", "post_to_account", Some(7), 3_950, 820),
-    step("inference", "write the reply", Some(1), 5_000, 1_350),
+    step(RecordKind::Tool, "issue_refund", Some(1), 3_850, 1_100),
+    step(RecordKind::Tool, "post_to_account", Some(7), 3_950, 820),
+    step(RecordKind::Inference, "write the reply", Some(1), 5_000, 1_350),
 ];
 
 /// One customer's request.
@@ -163,7 +165,7 @@ impl Generator<'_> {
         let is_outage = false;
         let with_bins = false;
         let draw = || match self.draw_status(is_outage) {
-            "timeout" => TIMEOUT_MS.to_string(),
+            Status::Timeout => TIMEOUT_MS.to_string(),
             _ => self.draw_latency(profile).to_string(),
         };
         let mandate = json!({
@@ -211,16 +213,16 @@ impl Generator<'_> {
         }
     }
 
-    fn draw_status(&mut self, is_outage: bool) -> &'static str {
+    fn draw_status(&mut self, is_outage: bool) -> Status {
         let error_per_mille = if is_outage { 300 } else { 12 };
         let timeout_per_mille = if is_outage { 300 } else { 8 };
 
         if self.year.chance(error_per_mille) {
-            "error"
+            Status::Error
         } else if self.year.chance(timeout_per_mille) {
-            "timeout"
+            Status::Timeout
         } else {
-            "ok"
+            Status::Ok
         }
     }
 
@@ -243,10 +245,10 @@ impl Generator<'_> {
     fn add_fresh_call(&mut self, chat: &Chat, time: Micros, is_outage: bool) -> anyhow::Result<()> {
         let status = self.draw_status(is_outage);
         let mut fields = match status {
-            "timeout" => {
+            Status::Timeout => {
                 json!({ "error_type": "timeout", "http_status": 504, "latency_ms": TIMEOUT_MS })
             }
-            "error" => {
+            Status::Error => {
                 json!({
                     "error_type": "overloaded",
                     "http_status": 503,
@@ -266,7 +268,7 @@ impl Generator<'_> {
         let prompt = format!("This is {}. When is my next payment due?", chat.person);
         let response =
             format!("Your next payment of {amount}.00 is due on day {day} of the month.");
-        let response = (status == "ok").then_some(response.as_str());
+        let response = (status == Status::Ok).then_some(response.as_str());
         self.add_call(chat, time, fields, &prompt, response)
     }
 
@@ -320,17 +322,17 @@ impl Generator<'_> {
                 "step": number,
                 "person": chat.person,
                 "latency_ms": duration_ms * scale_percent / 100,
-                "status": "ok",
+                "status": Status::Ok,
             });
 
-            if kind == "inference" {
+            if kind == RecordKind::Inference {
                 let (tokens, cost) = self.draw_usage(chat.profile);
                 extend(&mut fields, json!({ "tokens": tokens, "cost": cost }));
                 let prompt = format!("{} was charged a late fee twice. Now {name}.", chat.person);
                 let response = "The second fee of 12.00 was a mistake, and is refunded.";
                 self.add_call(chat, time, fields, &prompt, Some(response))?;
             } else {
-                extend(&mut fields, json!({ kind: name }));
+                extend(&mut fields, json!({ kind.name(): name }));
                 self.year
                     .add(Actor::Assistant, &chat.subject, kind, time, fields)?;
             }
@@ -368,7 +370,7 @@ impl Generator<'_> {
             "span_id": hex_id(&chat.trace_id, SPAN_ID_DIGITS),
             "guardrails": [{ "name": "personal-data", "verdict": verdict }],
             "served_from": "fresh",
-            "status": "ok",
+            "status": Status::Ok,
             "source": "synthetic-gateway",
             "source_seq": self.calls,
             // Identifies the call after an interruption, when a cache hit has another `read_seq`.
@@ -376,9 +378,13 @@ impl Generator<'_> {
         });
         extend(&mut fields, details);
 
-        let call = self
-            .year
-            .add(Actor::Assistant, &chat.subject, "inference", time, fields)?;
+        let call = self.year.add(
+            Actor::Assistant,
+            &chat.subject,
+            RecordKind::Inference,
+            time,
+            fields,
+        )?;
         if let Some(call) = call {
             call.record.contents.push(text_content("prompt", prompt));
             if let Some(response) = response {

@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::mandate::Tail;
+use candor_records::schema::{HoldAction, RecordKind, ReviewAction, Status};
 use serde_json::json;
 
 use super::models::{self, Version};
@@ -221,7 +222,7 @@ impl Loan {
             "risk": if self.is_large { "high" } else { "medium" },
             "review_required": self.needs_review(),
             "latency_ms": 35 + year.skewed(0, 260),
-            "status": "ok",
+            "status": Status::Ok,
             "features": {
                 "amount": amount * 1_000,
                 "debt_to_income_percent": debt_percent,
@@ -231,14 +232,19 @@ impl Loan {
             "age_band": age_band,
             "explanation": format!("Debt payments are {debt_percent}% of income, {reason} the limit of 40%."),
         });
-        year.add(Actor::Lender, &self.subject, "decision", self.time, fields)?;
+        year.add(
+            Actor::Lender,
+            &self.subject,
+            RecordKind::Decision,
+            self.time,
+            fields,
+        )?;
 
         if self.number == UNREVIEWED {
             let officer = Actor::Officer;
-            let hold =
-                json!({ "action": "set", "approver": officer.name(), "reason_code": "complaint" });
+            let hold = json!({ "action": HoldAction::Set, "approver": officer.name(), "reason_code": "complaint" });
             let time = self.time_after(9 * DAY_MS);
-            year.add(officer, &self.subject, "hold", time, hold)?;
+            year.add(officer, &self.subject, RecordKind::Hold, time, hold)?;
         }
         Ok(())
     }
@@ -256,14 +262,20 @@ impl Loan {
         let fields = json!({
             "reviewer": format!("synthetic-reviewer-{}", year.between(1, 4)),
             "role": "credit-officer",
-            "action": if is_override { "override" } else { "confirm" },
+            "action": if is_override { ReviewAction::Override } else { ReviewAction::Confirm },
             "prediction": is_override.then_some(prediction(is_granted)),
             "reason_code": is_override.then_some(if is_granted { "income-verified" } else { "undisclosed-debt" }),
             "duration_ms": year.skewed(2 * MINUTE_MS, 25 * MINUTE_MS),
         });
 
         let time = self.time_after(year.skewed(HOUR_MS, 40 * HOUR_MS));
-        year.add(Actor::Reviewer, &self.subject, "review", time, fields)?;
+        year.add(
+            Actor::Reviewer,
+            &self.subject,
+            RecordKind::Review,
+            time,
+            fields,
+        )?;
         Ok(is_granted)
     }
 
@@ -283,7 +295,13 @@ impl Loan {
 
         let fields = json!({ "action": action, "truth": pays, "system": "synthetic-core-banking" });
         let time = self.time_after(year.between(45 * DAY_MS, 75 * DAY_MS));
-        year.add(Actor::Servicing, &self.subject, "outcome", time, fields)?;
+        year.add(
+            Actor::Servicing,
+            &self.subject,
+            RecordKind::Outcome,
+            time,
+            fields,
+        )?;
         Ok(())
     }
 }

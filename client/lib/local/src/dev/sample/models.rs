@@ -3,6 +3,7 @@
 use anyhow::anyhow;
 use candor_ledger::entry::{Model, Subject};
 use candor_records::mandate::{Histogram, Limit, Tail};
+use candor_records::schema::{ModelEvent, RecordKind};
 use serde_json::{Value, json};
 
 use super::year::{Actor, HOUR_MS, Year, digest};
@@ -38,13 +39,16 @@ impl Version {
         let steps = [
             (
                 12,
-                json!({ "event": "training_completed", "training_data": "synthetic-data" }),
+                json!({ "event": ModelEvent::TrainingCompleted, "training_data": "synthetic-data" }),
             ),
             (
                 8,
-                json!({ "event": "evaluation_completed", "evaluations": evaluation }),
+                json!({ "event": ModelEvent::EvaluationCompleted, "evaluations": evaluation }),
             ),
-            (1, json!({ "event": "deployed", "artifact": artifact })),
+            (
+                1,
+                json!({ "event": ModelEvent::Deployed, "artifact": artifact }),
+            ),
         ];
         for (days_before, fields) in steps {
             self.add_event(year, Actor::Platform, self.since + days_before, fields)?;
@@ -52,7 +56,7 @@ impl Version {
 
         let approver = Actor::Approver;
         let approval = json!({
-            "event": "deployment_approved",
+            "event": ModelEvent::DeploymentApproved,
             "approver": approver.name(),
             "artifact": artifact,
             "mandate": mandate,
@@ -64,7 +68,7 @@ impl Version {
                 year,
                 Actor::Platform,
                 self.since - 7,
-                json!({ "event": "retired" }),
+                json!({ "event": ModelEvent::Retired }),
             ),
             None => Ok(()),
         }
@@ -84,7 +88,7 @@ impl Version {
         let time = year
             .day(age)
             .plus_millis(year.between(9 * HOUR_MS, 17 * HOUR_MS));
-        year.add(actor, &subject, "model", time, fields)?;
+        year.add(actor, &subject, RecordKind::Model, time, fields)?;
         Ok(())
     }
 }

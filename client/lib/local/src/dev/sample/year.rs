@@ -4,6 +4,7 @@ use candor_client::{FingerprintFields, NewRecord};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
+use candor_records::schema::RecordKind;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -135,7 +136,7 @@ impl Year {
         &mut self,
         actor: Actor,
         subject: &Subject,
-        kind: &str,
+        kind: RecordKind,
         occurred: impl Into<Option<Micros>>,
         mut fields: Value,
     ) -> anyhow::Result<Option<&mut SampleRecord>> {
@@ -146,6 +147,7 @@ impl Year {
             None => {}
         }
 
+        let kind = kind.name();
         let schema = candor_records::schema_of(kind);
         self.records.push(SampleRecord {
             actor,
