@@ -35,6 +35,10 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     }
 
     shell.run("record show early --config clerk/client.toml");
+    shell.refused(
+        "record show early --contents --config clerk/client.toml",
+        "`read` or `audit`",
+    );
     shell.run("export --out entries --config clerk/client.toml");
     shell.refused(
         &format!("record read {early} prompt --config clerk/client.toml"),

@@ -451,12 +451,7 @@ impl<'a> Judge<'a> {
     fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
         let actor = &record.entry.actor;
         let stated = record.get(field::AUTHORITY);
-        let applicable = || {
-            mandate
-                .authorities
-                .iter()
-                .filter(|authority| stated.is_none_or(|name| name == authority.name))
-        };
+        let applicable = || mandate.authorities_for(record);
         let under = stated.map_or(String::new(), |name| format!(" under `{name}`"));
 
         if !applicable().any(|authority| authority.decide.contains(actor)) {

@@ -9,7 +9,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::label::Label;
-use crate::view::{Revision, SHIPPING_ALLOWANCE, is_not_after, seconds};
+use crate::schema::field;
+use crate::view::{Record, Revision, SHIPPING_ALLOWANCE, is_not_after, seconds};
 use crate::{names, typed};
 
 mod approvals;
@@ -155,6 +156,14 @@ impl Mandate {
     /// Returns the kinds of [`Document`]s that the model version needs before it is used.
     pub fn required_documents(&self) -> &[String] {
         &self.requires.documents
+    }
+
+    /// Returns the authority that a record states, or all of them if it states none.
+    fn authorities_for(&self, record: Record<'_>) -> impl Iterator<Item = &Authority> {
+        let stated = record.get(field::AUTHORITY);
+        self.authorities
+            .iter()
+            .filter(move |authority| stated.is_none_or(|name| name == authority.name))
     }
 
     /// Returns the shortest deadline in hours.

@@ -56,9 +56,10 @@ impl Requirement<'_> {
         self.is_open && self.deadline.is_some_and(|due| with_allowance(due) < as_of)
     }
 
-    /// Orders the requirements for one record: a mandate's come first, by deadline.
-    fn urgency(&self) -> (bool, Micros) {
+    /// Orders the requirements for one record: open ones first, then a mandate's, by deadline.
+    fn urgency(&self) -> (bool, bool, Micros) {
         (
+            !self.is_open,
             self.approval.is_none(),
             self.deadline.unwrap_or(Micros::MAX),
         )
@@ -104,25 +105,22 @@ impl<'e> Case<'e> {
             // The use borrows from the approvals, which the result must not.
             let position =
                 records.partition_point(|record| record.entry.seq < model_use.record.entry.seq);
-            if let Some(record) = records.get(position) {
-                requirements.extend(required_for(*record, model_use));
+            let Some(record) = records.get(position) else {
+                continue;
+            };
+
+            for mut required in required_for(*record, model_use) {
+                let found = by_kind.get(required.kind.as_str()).into_iter().flatten();
+                if found.rev().any(|candidate| closes(*candidate, model_use)) {
+                    required.is_open = false;
+                }
+                requirements.push(required);
             }
         }
 
         let slot = |required: &Requirement<'_>| (required.record.entry.seq, required.kind.clone());
         requirements.sort_by_cached_key(|required| (slot(required), required.urgency()));
         requirements.dedup_by_key(|required| slot(required));
-
-        for required in &mut requirements {
-            let mut found = by_kind
-                .get(required.kind.as_str())
-                .into_iter()
-                .flatten()
-                .rev();
-            if found.any(|record| is_in_order(*record, required.record, Reading::Stated)) {
-                required.is_open = false;
-            }
-        }
         requirements
     }
 
@@ -145,6 +143,23 @@ impl<'e> Case<'e> {
             ReviewState::Reviewed
         }
     }
+}
+
+/// Returns whether a record of the required kind ends the wait. Where the mandate names reviewers,
+/// nobody else can take a decision out of their queue.
+fn closes(record: Record<'_>, model_use: &ModelUse<'_>) -> bool {
+    if record.is_a(RecordKind::Review)
+        && let Some((_, mandate)) = model_use.terms()
+    {
+        let mut reviewers = mandate
+            .authorities_for(model_use.record)
+            .flat_map(|authority| &authority.review)
+            .peekable();
+        if reviewers.peek().is_some() && !reviewers.any(|actor| *actor == record.entry.actor) {
+            return false;
+        }
+    }
+    is_in_order(record, model_use.record, Reading::Stated)
 }
 
 /// Returns the requirements of one use, as they are before any other record is considered.

@@ -58,6 +58,7 @@ fn a_case_says_how_it_ended() {
         json!([{"review_required": true}, retraction(2)]),
         json!([{"review_required": "yes"}]),
         json!([{"confidence": "0.6", "reviewed": true}]),
+        json!([{"confidence": "0.6"}, {"action": "confirm", "by": "service"}]),
         json!([changed]),
     ];
 
@@ -84,6 +85,7 @@ fn a_case_says_how_it_ended() {
         unreviewed | - | declined, then retracted
         awaiting | declined | declined
         awaiting | declined | declined, then reviewed (as the decision states)
+        awaiting | declined | declined, then confirmed
         overridden | approved | no recorded decision, then overridden to approved"]];
     expected.assert_eq(&lines.join("\n"));
 }
