@@ -115,7 +115,10 @@ pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
 pub use record::deduplicate::Deduplicator;
-pub use record::erase::{ErasedValue, Erasure, ErasurePreview, Remaining, RemainingReason};
+pub use record::erase::ErasureTarget;
+pub use record::erase::outcome::{
+    ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
+};
 pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
 pub use record::import::{ExportSurvey, Repetition};

@@ -75,6 +75,18 @@ impl Client {
         })
     }
 
+    /// Appends a lookup as of the ledger's first entry, and waits until it is sealed.
+    pub(crate) async fn record_past_lookup(&self, fingerprint: Fingerprint) -> Result<(), Error> {
+        let deadline = self.inner.deadline(None);
+        let response = self
+            .request_as_of(fingerprint, Moment::After(Seq(0)), deadline)
+            .await?;
+        self.inner
+            .wait_for_seal(response.own, None, deadline)
+            .await
+            .map(drop)
+    }
+
     /// Sends the request and verifies as much of the response as is possible without the lifecycle.
     async fn request_as_of(
         &self,

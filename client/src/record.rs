@@ -36,6 +36,7 @@ use crate::verify::entry::verify_sealed_entry;
 use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
 
+mod barrier;
 mod by_id;
 mod conceal;
 pub(crate) mod deduplicate;
@@ -668,13 +669,21 @@ impl Client {
         approver: &str,
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
+        // The nodes refuse a text that has no stored form, and say why.
+        let stored = |text: &str| match candor_records::names::check(text) {
+            Ok(()) => candor_records::names::name(text),
+            Err(_) => text.to_owned(),
+        };
+        let reason = &stored(reason);
+        let approver = &stored(approver);
+
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::EraseRequest {
                 request_id: id.to_string(),
                 subject: subject.to_string(),
                 digest: tagged(&digest),
-                reason: reason.to_owned(),
-                approver: approver.to_owned(),
+                reason: reason.clone(),
+                approver: approver.clone(),
                 wait_for: acknowledgement(options.wait_for),
                 known_size: channel.known_size(),
             });

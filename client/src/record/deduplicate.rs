@@ -6,7 +6,6 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::fingerprint::Fingerprint;
 use candor_records::digests::Keyed;
 use candor_records::schema::{CaptureMethod, RecordKind, field};
 use futures::future::try_join_all;
@@ -16,7 +15,6 @@ use crate::error::Error;
 use crate::record::conceal::{conceal, normalize_fields, normalize_subject};
 use crate::record::search::NextPage;
 use crate::request::key_ring::{KeyError, KeyRing};
-use crate::request::options::{GetOptions, WaitFor};
 use crate::request::record::{NewRecord, Search};
 
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
@@ -283,18 +281,6 @@ impl Client {
             }
         }
         passes(None, Keyed::None)
-    }
-
-    /// Read barrier: makes everything recorded before this call visible to this client's later
-    /// searches, which then skip lagging nodes. Appends an entry and waits until it is sealed.
-    #[doc(hidden)]
-    pub async fn read_barrier(&self) -> Result<(), Error> {
-        let options = GetOptions {
-            wait_for: Some(WaitFor::Sealed),
-            ..GetOptions::default()
-        };
-        let sentinel = Fingerprint(sha3_256(candor_proto::READ_BARRIER));
-        self.look_up(sentinel, None, options).await.map(drop)
     }
 
     /// Returns the digests of a subject's records that a search finds, and the keys that they name.

@@ -1,129 +1,111 @@
 //! Erases everything that can be erased about a decision or a person.
 
-use std::collections::BTreeSet;
-use std::fmt;
-
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
-use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
-use candor_ledger::escape::escaped;
+use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::privacy::{self, PrivacyPolicy, Storage};
-use candor_records::retraction::Retraction;
+use candor_records::{names, privacy};
 
+use self::eraser::{Eraser, records_of};
+use self::outcome::{Erasure, ErasurePreview};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
 use crate::record::erasure_request::{ErasureRequest, decision_target, decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
-use crate::request::options::{ChangeOptions, WaitFor};
-use crate::request::record::{KEY_ROLE, Search};
-use crate::response::recorded::Recorded;
+use crate::request::options::WaitFor;
 use crate::response::trail::AuditTrail;
 
-/// The outcome of an erasure.
-#[derive(Clone, Debug, Default)]
+mod eraser;
+mod nested;
+pub(crate) mod outcome;
+mod roles;
+
+/// The kind of the record by which Python names the person of a nested decision afterwards.
+const PERSON_LINK_KIND: &str = "person_link";
+
+/// The scope of an erasure.
+#[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct Erasure {
-    /// The contents and cached outputs that this call erased.
-    pub erased: Vec<ErasedValue>,
-    /// What still exists, and why.
-    pub remaining: Vec<Remaining>,
-    /// The parts of the ledger in which the erasure could not look for the person.
-    pub not_covered: Vec<Gap>,
+pub enum ErasureTarget<'t> {
+    /// The contents of every decision about a person, under all of [`Client::pseudonyms`], those of
+    /// the decisions inside them that name nobody, and the cached outputs of their calls. A record
+    /// about several persons is erased for any of them.
+    Person(&'t str),
+    /// A decision's or model's contents with these roles. Without roles, all its contents and the
+    /// cached outputs of its calls, or the latest output of a fingerprint.
+    Subject(&'t Subject, &'t [String]),
 }
 
-/// The effect that an erasure would have.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct ErasurePreview {
-    /// The contents and cached outputs that it would erase, each as its subject and a description.
-    pub erasable: Vec<(Subject, String)>,
-    /// What would still exist, and why.
-    pub remaining: Vec<Remaining>,
-    /// The parts of the ledger in which it could not look for the person.
-    pub not_covered: Vec<Gap>,
-}
+impl ErasureTarget<'_> {
+    /// Refuses a reason or approver that contains the person's identifier. Both are permanent.
+    #[doc(hidden)]
+    pub fn check_privacy(self, reason: &str, approver: &str) -> Result<(), FieldError> {
+        let Self::Person(person) = self else {
+            return Ok(());
+        };
 
-/// One erased content or cached output.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ErasedValue {
-    /// What it was, such as `prompt of entry 7`.
-    pub description: String,
-    /// The SHA3-256 of the stored bytes.
-    pub digest: [u8; 32],
-    /// The `value.erase` entry.
-    pub recorded: Recorded,
-}
-
-/// Something that an erasure did not remove.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Remaining {
-    /// The decision or cached result.
-    pub subject: Subject,
-    /// The reason.
-    pub reason: RemainingReason,
-    /// The details, for people.
-    pub description: String,
-}
-
-/// Why something was not erased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RemainingReason {
-    /// A legal hold forbids it. Erase again after the hold is lifted.
-    LegalHold,
-    /// The record is about another person on the same decision.
-    OtherPerson,
-    /// Ledger entries are permanent.
-    Permanent,
-}
-
-impl Erasure {
-    /// Whether a legal hold has kept anything from being erased.
-    pub fn is_blocked(&self) -> bool {
-        self.remaining
-            .iter()
-            .any(|item| item.reason == RemainingReason::LegalHold)
-    }
-}
-
-impl RemainingReason {
-    /// Returns the stable name that JSON output uses.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::LegalHold => "legal_hold",
-            Self::OtherPerson => "other_person",
-            Self::Permanent => "permanent",
+        for (field, text) in [("reason", reason), ("approver", approver)] {
+            if privacy::mentions(text, person) {
+                let problem = "contains the person's identifier, and would stay in the ledger \
+                           permanently: use other words";
+                return Err(FieldError::new(field, problem));
+            }
         }
-    }
-}
-
-impl fmt::Display for Remaining {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}: {}",
-            escaped(&self.subject.to_string()),
-            self.description
-        )
+        Ok(())
     }
 }
 
 impl Client {
-    /// Erases the contents of every decision about a person, and the cached outputs of their calls,
-    /// under all of [`Client::pseudonyms`]. A record about several persons is erased for any of them.
-    /// It first records a request, which [`crate::ErasureGuard`] applies to records that still wait.
-    /// Repeating it is safe. Nothing is erased or remains if the ledger does not know the person.
+    /// Erases a target, and returns what is erased, what remains and why, or that this is unknown.
+    /// Check [`Erasure::status`]. Repeating it is safe. It needs the right `write`, with `read` or
+    /// `audit`.
+    ///
+    /// It first records a request, which [`crate::ErasureGuard`] applies to records that still wait,
+    /// and which [`Client::lift_hold`] names if a legal hold has blocked it.
     ///
     /// # Errors
-    /// Refuses a reason or approver that contains the person's identifier, because both are
-    /// permanent. [`Error::Key`] names the registered keys that the client lacks, after everything
-    /// under the others has been erased. After other errors, some values may have been erased.
+    /// Fails only if it has neither erased anything nor recorded the request; a later failure is in
+    /// [`Erasure::error`]. [`Error::Field`] refuses a role that the subject never had, and a reason
+    /// or approver that contains the person's identifier.
+    pub async fn run_erasure(
+        &self,
+        target: ErasureTarget<'_>,
+        reason: &str,
+        approver: &str,
+    ) -> Result<Erasure, Error> {
+        for (field, text) in [("reason", reason), ("approver", approver)] {
+            names::check(text).map_err(|problem| FieldError::new(field, problem))?;
+        }
+        target.check_privacy(reason, approver)?;
+
+        let requests = self.prepare_erasure(target, reason, approver).await?;
+        let outcomes = ErasureRequest::record(&requests, self).await;
+        let is_refused = outcomes
+            .iter()
+            .all(|outcome| outcome.as_ref().is_err_and(is_refusal));
+
+        let mut erasure = Erasure::default();
+        match outcomes.into_iter().find_map(Result::err) {
+            Some(error) if is_refused => return Err(error),
+            // Journals act on a request, so one that may be recorded may erase something.
+            Some(error) => erasure.interruption = Some(error),
+            None => erasure = Box::pin(self.erase_values(target, reason, approver)).await,
+        }
+
+        let is_untouched = requests.is_empty() && erasure.erased.is_empty();
+        match erasure.interruption {
+            Some(error) if is_untouched && is_refusal(&error) => Err(error),
+            _ => Ok(erasure),
+        }
+    }
+
+    /// Like [`Client::run_erasure`] for [`ErasureTarget::Person`], but fails with [`Erasure::error`].
+    ///
+    /// # Errors
+    /// [`Error::Key`] names the registered keys that the client lacks, after everything under the
+    /// others has been erased. After other errors too, some values may have been erased.
     pub async fn erase_person(
         &self,
         person: &str,
@@ -145,24 +127,10 @@ impl Client {
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
-        check_request(person, reason, approver)?;
-        let targets = request_targets(self.coverage(person).await?).into_iter();
-        let requests: Vec<_> = targets
-            .map(|target| ErasureRequest::new(target, &[], reason, approver))
-            .collect();
-
-        // Requests also are a read barrier: searches see only sealed entries, and a node may lag.
-        if requests.is_empty() {
-            self.read_barrier().await?;
-        }
-        ErasureRequest::record(&requests, self).await?;
-
-        let mut eraser = Eraser::new(self, reason, approver, WaitFor::Committed);
-        eraser.erase_person(person).await?;
-        if !eraser.result.erased.is_empty() {
-            self.read_barrier().await?;
-        }
-        Ok(eraser.result)
+        let target = ErasureTarget::Person(person);
+        self.run_erasure(target, reason, approver)
+            .await?
+            .into_finished()
     }
 
     /// Lists what [`Client::erase_person`] would erase now. It changes and records nothing. A value
@@ -183,9 +151,7 @@ impl Client {
         })
     }
 
-    /// Erases a decision's contents and the cached outputs of its calls, or the latest output of a
-    /// fingerprint. If `roles` is not empty, it erases only the contents with these roles. Under a
-    /// legal hold it only records the request, which [`Client::lift_hold`] later names.
+    /// Like [`Client::run_erasure`] for [`ErasureTarget::Subject`], but fails with [`Erasure::error`].
     ///
     /// # Errors
     /// See [`Error`]. Some values may have been erased before the error.
@@ -196,38 +162,95 @@ impl Client {
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
-        let mut eraser = Eraser::new(self, reason, approver, WaitFor::Sealed);
-        let spelled = normalize_subject(subject);
-        if matches!(spelled, Subject::Decision(_)) {
-            let trail = self.trail_or_empty(&spelled).await?;
-            let unkeyed = decision_target(&spelled);
-            let targets = if trail.entries.is_empty() && self.key_ring().is_some() {
+        let target = ErasureTarget::Subject(subject, roles);
+        self.run_erasure(target, reason, approver)
+            .await?
+            .into_finished()
+    }
+
+    /// Makes the checks that need the ledger, and returns the requests to record.
+    async fn prepare_erasure(
+        &self,
+        target: ErasureTarget<'_>,
+        reason: &str,
+        approver: &str,
+    ) -> Result<Vec<ErasureRequest>, Error> {
+        let (names, roles) = match target {
+            ErasureTarget::Person(person) => {
+                let names = request_targets(self.coverage(person).await?);
+                ErasureRequest::ensure_searchable(self).await?;
+
+                // Searches see only sealed entries, and a node may lag. A request is a barrier too.
+                if names.is_empty() {
+                    self.read_barrier().await?;
+                }
+                (names, [].as_slice())
+            }
+            ErasureTarget::Subject(subject, roles) => {
+                Box::pin(roles::check(self, &spellings(subject), roles)).await?;
+                (
+                    self.subject_targets(&normalize_subject(subject)).await?,
+                    roles,
+                )
+            }
+        };
+
+        let request = |name| ErasureRequest::new(name, roles, reason, approver);
+        Ok(names.into_iter().map(request).collect())
+    }
+
+    /// Returns the names that the requests about a subject give it.
+    async fn subject_targets(&self, subject: &Subject) -> Result<Vec<String>, Error> {
+        let trail = self.trail_or_empty(subject).await?;
+        let unkeyed = decision_target(subject);
+
+        Ok(match subject {
+            Subject::Decision(_) if trail.entries.is_empty() && self.key_ring().is_some() => {
                 // One for each key, because a program may still hold only an older one.
-                let mut keyed = decision_targets(&spelled, self);
+                let mut keyed = decision_targets(subject, self);
                 keyed.retain(|target| *target != unkeyed);
                 keyed
-            } else {
-                vec![unkeyed]
-            };
+            }
+            Subject::Decision(_) => vec![unkeyed],
+            Subject::Model(_) if trail.hold().is_some() => vec![unkeyed],
+            _ => Vec::new(),
+        })
+    }
 
-            let request = |target| ErasureRequest::new(target, roles, reason, approver);
-            let requests: Vec<_> = targets.into_iter().map(request).collect();
-            ErasureRequest::record(&requests, self).await?;
-        } else if matches!(spelled, Subject::Model(_))
-            && self.trail_or_empty(&spelled).await?.hold().is_some()
-        {
-            let request = ErasureRequest::new(decision_target(&spelled), roles, reason, approver);
-            ErasureRequest::record(&[request], self).await?;
-        }
+    async fn erase_values(
+        &self,
+        target: ErasureTarget<'_>,
+        reason: &str,
+        approver: &str,
+    ) -> Erasure {
+        // A person can have many values, so only the last of them waits for its seal.
+        let wait_for = match target {
+            ErasureTarget::Person(_) => WaitFor::Committed,
+            ErasureTarget::Subject(..) => WaitFor::Sealed,
+        };
+        let mut eraser = Eraser::new(self, reason, approver, wait_for);
 
-        eraser.erase_subject(&spelled, roles).await?;
+        let work = async {
+            match target {
+                ErasureTarget::Person(person) => eraser.erase_person(person).await?,
+                ErasureTarget::Subject(subject, roles) => {
+                    for subject in spellings(subject) {
+                        eraser.erase_subject(&subject, roles).await?;
+                    }
+                }
+            }
 
-        // Earlier releases stored an id as it was typed.
-        let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
-        if is_valid && *subject != spelled {
-            eraser.erase_subject(subject, roles).await?;
-        }
-        Ok(eraser.result)
+            // The caller's next search must show the erasure.
+            if let Some(last) = eraser.result.erased.last() {
+                let deadline = self.inner.deadline(None);
+                self.inner
+                    .wait_for_seal(last.recorded.clone(), None, deadline)
+                    .await?;
+            }
+            Ok(())
+        };
+        eraser.result.interruption = work.await.err();
+        eraser.result
     }
 
     /// Applies an earlier request to one record that reached the ledger after it.
@@ -238,22 +261,23 @@ impl Client {
         request: &ErasureRequest,
     ) -> Result<(), Error> {
         let trail = self.trail_or_empty(subject).await?;
-        let event = trail.entries.iter().find(|event| event.entry.seq == seq);
-        let Some(Body::RecordAdd(record)) = event.map(|event| &event.entry.body) else {
+        let mut records = records_of(&trail);
+        let Some(late) = records.iter().find(|record| record.entry.seq == seq) else {
             return Ok(());
         };
         if trail.hold().is_some() {
             return Ok(());
         }
 
+        // A link arrives after the records that it is about, which named nobody until then.
+        let is_link = late.is(PERSON_LINK_KIND);
+        records.retain(|record| {
+            let is_linked = is_link && record.entry.seq < seq && record.persons().next().is_none();
+            record.entry.seq == seq || is_linked
+        });
+
         let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
-        eraser
-            .erase_contents(&trail, seq, record, &request.roles)
-            .await?;
-        if request.roles.is_empty() {
-            eraser.erase_cached_outputs(&trail, &[record]).await?;
-        }
-        Ok(())
+        eraser.erase_records(&trail, &records, &request.roles).await
     }
 
     /// Returns a subject's lifecycle. That of a decision is empty while all its records wait in a
@@ -289,308 +313,21 @@ fn request_targets(coverage: Coverage) -> Vec<String> {
     targets
 }
 
-fn check_request(person: &str, reason: &str, approver: &str) -> Result<(), FieldError> {
-    for (field, text) in [("reason", reason), ("approver", approver)] {
-        if privacy::mentions(text, person) {
-            let problem = "contains the person's identifier, and would stay in the ledger \
-                           permanently: use other words";
-            return Err(FieldError::new(field, problem));
-        }
-    }
-    Ok(())
-}
-
-struct Eraser<'e> {
-    client: &'e Client,
-    reason: &'e str,
-    approver: &'e str,
-    options: ChangeOptions,
-    /// The person's pseudonyms, if a person is being erased.
-    pseudonyms: Option<Vec<String>>,
-    /// Decisions under a hold, whose cached outputs must stay too.
-    held: BTreeSet<String>,
-    seen_outputs: BTreeSet<[u8; 32]>,
-    /// If set, values are listed here instead of being erased.
-    dry_run: Option<Vec<(Subject, String)>>,
-    result: Erasure,
-}
-
-impl<'e> Eraser<'e> {
-    fn new(client: &'e Client, reason: &'e str, approver: &'e str, wait_for: WaitFor) -> Self {
-        let options = ChangeOptions {
-            wait_for: Some(wait_for),
-            ..ChangeOptions::default()
-        };
-        Self {
-            client,
-            reason,
-            approver,
-            options,
-            pseudonyms: None,
-            held: BTreeSet::new(),
-            seen_outputs: BTreeSet::new(),
-            dry_run: None,
-            result: Erasure::default(),
-        }
-    }
-
-    async fn erase_person(&mut self, person: &str) -> Result<(), Error> {
-        let coverage = self.client.coverage(person).await?;
-        let names = coverage.names();
-        let found = self.client.find_pseudonyms(&names).await?;
-        self.pseudonyms = Some(names);
-        self.result.not_covered = coverage.gaps;
-
-        let subjects: BTreeSet<_> = found
-            .iter()
-            .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)))
-            .map(|item| &item.entry.subject)
-            .collect();
-        for subject in subjects {
-            self.erase_subject(subject, &[]).await?;
-        }
-
-        for item in &found {
-            self.erase_cached_output(&item.entry).await?;
-        }
-        Ok(())
-    }
-
-    async fn erase_subject(&mut self, subject: &Subject, roles: &[String]) -> Result<(), Error> {
-        let trail = self.client.trail_or_empty(subject).await?;
-        if let Some(hold) = trail.hold() {
-            let time = hold.entry.time;
-            let seq = hold.entry.seq;
-            self.add_remaining(
-                subject,
-                RemainingReason::LegalHold,
-                format!("under a legal hold since {time} (entry {seq})"),
-            );
-            if let Subject::Decision(id) = subject {
-                self.held.insert(id.clone());
-            }
-            return Ok(());
-        }
-
-        let mut own_records = Vec::new();
-        for event in &trail.entries {
-            match &event.entry.body {
-                Body::RecordAdd(record) if self.is_about_another(record) => {
-                    let description = self.describe_other(&event.entry, &trail);
-                    self.add_remaining(subject, RemainingReason::OtherPerson, description);
-                }
-                Body::RecordAdd(record) => {
-                    self.erase_contents(&trail, event.entry.seq, record, roles)
-                        .await?;
-                    own_records.push(&**record);
-                }
-                _ => {}
-            }
-        }
-
-        if roles.is_empty() {
-            self.erase_cached_outputs(&trail, &own_records).await?;
-        }
-        if !own_records.is_empty() {
-            self.add_remaining(
-                subject,
-                RemainingReason::Permanent,
-                permanent_fields(&own_records),
-            );
-        }
-        Ok(())
-    }
-
-    fn is_about_another(&self, record: &RecordAdd) -> bool {
-        let Some(pseudonyms) = &self.pseudonyms else {
-            return false;
-        };
-
-        let mut persons = tenant::persons_of(&record.record).peekable();
-        let names_anybody = persons.peek().is_some();
-        names_anybody
-            && !persons.any(|person| pseudonyms.iter().any(|pseudonym| pseudonym == person))
-    }
-
-    fn describe_other(&self, entry: &Entry, trail: &AuditTrail) -> String {
-        let case = trail.entries.iter().map(|event| &event.entry);
-        let mut retractions = case.filter_map(Retraction::of);
-        let ring = self.client.key_ring();
-        let seq = entry.seq;
-
-        match tenant::key_id(entry).filter(|id| ring.is_none_or(|ring| ring.check(id).is_none())) {
-            Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
-            // A wrong column for the person is a likely reason for the retraction.
-            None if retractions.any(|retraction| retraction.covers(entry))
-                && !trail.remaining_contents(seq).is_empty() =>
-            {
-                format!(
-                    "entry {seq} is retracted and names another person, but its contents may be \
-                     about this one: if so, erase the case by its ID"
-                )
-            }
-            None => format!("entry {seq} is about another person"),
-        }
-    }
-
-    async fn erase_contents(
-        &mut self,
-        trail: &AuditTrail,
-        seq: Seq,
-        record: &RecordAdd,
-        roles: &[String],
-    ) -> Result<(), Error> {
-        let remaining = trail.remaining_contents(seq);
-        let mut contents: Vec<_> = record.content.iter().collect();
-        // Without the key, contents that an interrupted erasure leaves are unreadable already.
-        contents.sort_by_key(|(role, _)| *role != KEY_ROLE);
-
-        for (role, content) in contents {
-            if remaining.contains(&content.digest) && (roles.is_empty() || roles.contains(role)) {
-                self.erase(
-                    &trail.subject,
-                    content.digest,
-                    format!("{} of entry {seq}", escaped(role)),
-                )
-                .await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Erases what was cached for a decision, what was served to it, or a fingerprint's own output.
-    async fn erase_cached_outputs(
-        &mut self,
-        trail: &AuditTrail,
-        records: &[&RecordAdd],
-    ) -> Result<(), Error> {
-        if let Some((event, _)) = trail.newest_write() {
-            return self.erase_cached_output(&event.entry).await;
-        }
-        let Subject::Decision(id) = &trail.subject else {
-            return Ok(());
-        };
-
-        let search = Search {
-            decision: Some(id.clone()),
-            ..Search::default()
-        };
-        for item in self.client.find_all(&search).await? {
-            self.erase_cached_output(&item.entry).await?;
-        }
-
-        for read_seq in records
-            .iter()
-            .filter_map(|record| record.record.get("read_seq")?.as_u64())
-        {
-            match self.client.entry(Seq(read_seq)).await {
-                Ok(read) => self.erase_cached_output(&read.entry).await?,
-                // Any caller can put any number into the field.
-                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    async fn erase_cached_output(&mut self, entry: &Entry) -> Result<(), Error> {
-        let (digest, decision) = match &entry.body {
-            Body::Write(write) => (write.output_hash, write.told.decision.as_ref()),
-            Body::ReadHit(hit) => (hit.output_hash, None),
-            _ => return Ok(()),
-        };
-        if decision.is_some_and(|id| self.held.contains(id)) || !self.seen_outputs.insert(digest) {
-            return Ok(());
-        }
-
-        let trail = self.client.auditlog(&entry.subject.to_string()).await?;
-        let mut bodies = trail.entries.iter().map(|event| &event.entry.body);
-        if bodies.any(|body| matches!(body, Body::Erase(erase) if erase.digest == digest)) {
-            return Ok(());
-        }
-
-        self.erase(
-            &entry.subject,
-            digest,
-            format!("the output of entry {}", entry.seq),
-        )
-        .await
-    }
-
-    async fn erase(
-        &mut self,
-        subject: &Subject,
-        digest: [u8; 32],
-        description: String,
-    ) -> Result<(), Error> {
-        if let Some(erasable) = &mut self.dry_run {
-            erasable.push((subject.clone(), description));
-            return Ok(());
-        }
-
-        match self
-            .client
-            .erase(subject, digest, self.reason, self.approver, self.options)
-            .await
-        {
-            Ok(recorded) => self.result.erased.push(ErasedValue {
-                description,
-                digest,
-                recorded,
-            }),
-            Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
-                self.add_remaining(
-                    subject,
-                    RemainingReason::LegalHold,
-                    format!("{description} is under a legal hold"),
-                );
-            }
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    fn add_remaining(&mut self, subject: &Subject, reason: RemainingReason, description: String) {
-        self.result.remaining.push(Remaining {
-            subject: subject.clone(),
-            reason,
-            description,
-        });
+/// Returns the subject as it is stored today and, if that differs, as earlier releases stored it.
+fn spellings(subject: &Subject) -> Vec<Subject> {
+    let spelled = normalize_subject(subject);
+    let is_valid = matches!(subject, Subject::Decision(id) if name_problem(id).is_none());
+    if is_valid && *subject != spelled {
+        vec![spelled, subject.clone()]
+    } else {
+        vec![spelled]
     }
 }
 
-/// Lists the fields in the ledger, and points out those that today's policy would not put there.
-fn permanent_fields(records: &[&RecordAdd]) -> String {
-    let mut names = BTreeSet::new();
-    let mut sensitive = BTreeSet::new();
-    for record in records {
-        for (name, value) in candor_records::json::from_canonical(&record.record) {
-            if name == KEY_FIELD || name == PERSONS_FIELD {
-                continue;
-            }
-
-            let is_sensitive =
-                PrivacyPolicy::default().storage(&record.kind, &name, &value) == Storage::Erasable;
-            let name = escaped(&name).to_string();
-            if is_sensitive {
-                sensitive.insert(name);
-            } else {
-                names.insert(name);
-            }
-        }
-    }
-
-    let list = |names: BTreeSet<String>| Vec::from_iter(names).join(", ");
-    let description = format!(
-        "ledger entries are permanent; their fields: {}",
-        list(names)
-    );
-    if sensitive.is_empty() {
-        return description;
-    }
-
-    format!(
-        "{description}; in plain text, and possibly personal: {}",
-        list(sensitive)
+/// Whether the call that failed in this way is known to have had no effect.
+fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Config(_) | Error::Field(_) | Error::Key(_) | Error::Rejected { .. }
     )
 }

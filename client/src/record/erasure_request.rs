@@ -1,16 +1,21 @@
 //! The record that an erasure leaves for programs whose records are not in the ledger yet.
 
+use std::ops::Range;
+
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request::{DECISION, KIND, is_request};
 use candor_ledger::time::Micros;
+use candor_records::names;
 
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::search::NextPage;
 use crate::request::options::{ChangeOptions, WaitFor};
-use crate::request::record::NewRecord;
+use crate::request::record::{NewRecord, Search};
+use crate::response::recorded::Recorded;
 
 /// The start of a target that is a decision. Any other target is a person's pseudonym.
 const DECISION_PREFIX: &str = "decision:";
@@ -57,8 +62,8 @@ impl ErasureRequest {
         Self {
             target,
             roles: roles.to_vec(),
-            reason: reason.to_owned(),
-            approver: approver.to_owned(),
+            reason: names::name(reason),
+            approver: names::name(approver),
             time: Micros(0),
         }
     }
@@ -87,12 +92,59 @@ impl ErasureRequest {
         !self.target.starts_with(DECISION_PREFIX)
     }
 
-    /// Adds requests to the ledger, and waits until they are sealed.
-    pub(super) async fn record(requests: &[Self], client: &Client) -> Result<(), Error> {
-        let records = requests
-            .iter()
-            .map(Self::to_record)
-            .collect::<Result<_, _>>()?;
+    /// Returns the first page of the search for all requests, newest first.
+    pub(super) fn search() -> NextPage {
+        NextPage::new([Search {
+            decision: Some(DECISION.to_owned()),
+            kind: Some(KIND.to_owned()),
+            ..Search::default()
+        }])
+    }
+
+    /// Fails if the token may not search, so that it records no request that it cannot carry out.
+    pub(super) async fn ensure_searchable(client: &Client) -> Result<(), Error> {
+        client
+            .find_more(&Self::search().with_page_size(1))
+            .await
+            .map(drop)
+    }
+
+    /// Returns the requests among these entries that apply, oldest first.
+    pub(super) async fn find(
+        client: &Client,
+        seqs: Range<Seq>,
+        applies: impl Fn(&Self) -> bool,
+    ) -> Result<Vec<(Seq, Self)>, Error> {
+        let mut next = Some(Self::search());
+        let mut requests = Vec::new();
+        while let Some(cursor) = next {
+            let page = client.find_more(&cursor).await?;
+            for item in &page.entries {
+                if seqs.contains(&item.seq())
+                    && let Some(request) = Self::from_entry(&item.entry)
+                    && applies(&request)
+                {
+                    requests.push((item.seq(), request));
+                }
+            }
+
+            if page
+                .entries
+                .last()
+                .is_some_and(|oldest| oldest.seq() < seqs.start)
+            {
+                break;
+            }
+            next = page.next;
+        }
+
+        requests.reverse();
+        Ok(requests)
+    }
+
+    /// Adds requests to the ledger, waits until they are sealed, and returns the outcome of each.
+    pub(super) async fn record(requests: &[Self], client: &Client) -> Vec<Result<(), Error>> {
+        let records = requests.iter().map(Self::to_record).collect();
         let options = ChangeOptions {
             wait_for: Some(WaitFor::Sealed),
             ..ChangeOptions::default()
@@ -101,19 +153,14 @@ impl ErasureRequest {
             .clone()
             .with_permanent_fields(&FIELDS.map(str::to_owned));
 
-        for outcome in client.add_records(records, options).await {
-            outcome?;
-        }
-        Ok(())
+        let outcomes = client.add_records(records, options).await;
+        outcomes
+            .into_iter()
+            .map(|outcome| ensure_sealed(&outcome?))
+            .collect()
     }
 
-    fn to_record(&self) -> Result<NewRecord, FieldError> {
-        for (field, name) in [("reason", &self.reason), ("approver", &self.approver)] {
-            if let Some(problem) = name_problem(name) {
-                return Err(FieldError { field, problem });
-            }
-        }
-
+    fn to_record(&self) -> NewRecord {
         let roles = self.roles.iter().map(|role| role.as_str().into());
         let values = [
             self.approver.as_str().into(),
@@ -126,12 +173,24 @@ impl ErasureRequest {
             record.insert(name.to_owned(), value);
         }
 
-        Ok(NewRecord {
+        NewRecord {
             subject: Subject::Decision(DECISION.to_owned()),
             kind: KIND.to_owned(),
             schema: candor_records::schema_of(KIND),
             record,
             contents: Vec::new(),
-        })
+        }
     }
+}
+
+/// Until a request is sealed, a search can miss the records that came just before it.
+fn ensure_sealed(request: &Recorded) -> Result<(), Error> {
+    if request.sealed.is_some() {
+        return Ok(());
+    }
+    let last = format!(
+        "the erasure's request, entry {}, is not sealed yet",
+        request.seq()
+    );
+    Err(Error::Unavailable { last })
 }

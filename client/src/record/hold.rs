@@ -4,24 +4,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::ops::Range;
 
-use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
-use candor_records::schema_of;
-use serde_json::json;
+use candor_records::names;
+use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
 
 use super::erasure_request::{ErasureRequest, decision_targets};
-use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::options::ChangeOptions;
-use crate::request::record::{NewRecord, Search};
+use crate::request::record::NewRecord;
 use crate::response::recorded::{Recorded, occurred};
-
-const HOLD: &str = "hold";
 
 /// A legal hold that was set or lifted.
 #[derive(Clone, Debug)]
@@ -82,7 +77,8 @@ impl Client {
         approver: &str,
         reason_code: Option<&str>,
     ) -> Result<HoldChange, Error> {
-        self.add_hold(subject, "set", approver, reason_code).await
+        self.add_hold(subject, HoldAction::Set, approver, reason_code)
+            .await
     }
 
     /// Lifts a legal hold, and names the erasures that waited for it. It erases nothing.
@@ -95,7 +91,8 @@ impl Client {
         approver: &str,
         reason_code: Option<&str>,
     ) -> Result<HoldChange, Error> {
-        self.add_hold(subject, "lift", approver, reason_code).await
+        self.add_hold(subject, HoldAction::Lift, approver, reason_code)
+            .await
     }
 
     /// Returns the warnings and waiting erasures for a `hold` record that was just sealed.
@@ -119,12 +116,15 @@ impl Client {
     async fn add_hold(
         &self,
         subject: &Subject,
-        action: &str,
+        action: HoldAction,
         approver: &str,
         reason_code: Option<&str>,
     ) -> Result<HoldChange, Error> {
-        let fields = json!({ "action": action, "approver": approver, "reason_code": reason_code });
-        let record = NewRecord::new(subject.clone(), HOLD, &schema_of(HOLD), &fields.to_string())?;
+        let fields = RecordFields::new(RecordKind::Hold)
+            .with(field::HOLD_ACTION, action)
+            .with(field::APPROVER, approver)
+            .with_optional(field::REASON_CODE, reason_code);
+        let record = NewRecord::typed(subject.clone(), fields)?;
         let recorded = self.add_record(record, ChangeOptions::default()).await?;
         Ok(self.describe_hold(recorded).await)
     }
@@ -136,8 +136,7 @@ impl Client {
         let name = escaped(&hold.subject.to_string()).to_string();
 
         if is_hold_set(hold) != Some(false) {
-            let is_other_record =
-                |entry: &&Entry| matches!(&entry.body, Body::RecordAdd(add) if add.kind != HOLD);
+            let is_other_record = |entry: &&Entry| matches!(&entry.body, Body::RecordAdd(add) if add.kind != RecordKind::Hold);
             if !entries.iter().any(is_other_record) {
                 change.warnings.push(format!(
                     "`{name}` has no records, so check the ID. The hold is recorded, and protects \
@@ -171,8 +170,13 @@ impl Client {
         };
 
         let targets = self.erasure_targets(&lift.subject, entries);
+        let applies = |request: &ErasureRequest| {
+            let target = targets.get(&request.target);
+            target.is_some_and(|target| target.since <= request.time)
+        };
+
         let mut waiting: Vec<WaitingErasure> = Vec::new();
-        for (seq, request) in self.requests_for(&targets, first.start..lift.seq).await? {
+        for (seq, request) in ErasureRequest::find(self, first.start..lift.seq, applies).await? {
             let person = targets
                 .get(&request.target)
                 .and_then(|target| target.person.clone());
@@ -186,11 +190,12 @@ impl Client {
                 continue;
             }
 
+            let reason = names::display(&request.reason).into_owned();
+            let approver = names::display(&request.approver).into_owned();
+
             // One erasure of a person leaves a request for each key and spelling.
             let is_repeated = |other: &WaitingErasure| {
-                is_same(other)
-                    && other.reason == request.reason
-                    && other.approver == request.approver
+                is_same(other) && other.reason == reason && other.approver == approver
             };
             if !waiting.iter().any(is_repeated) {
                 waiting.push(WaitingErasure {
@@ -198,8 +203,8 @@ impl Client {
                     time: request.time,
                     person,
                     roles: request.roles,
-                    reason: request.reason,
-                    approver: request.approver,
+                    reason,
+                    approver,
                 });
             }
         }
@@ -211,7 +216,7 @@ impl Client {
         for name in decision_targets(subject, self) {
             targets.insert(
                 name,
-                ErasureTarget {
+                RequestTarget {
                     person: None,
                     since: Micros(0),
                 },
@@ -228,7 +233,7 @@ impl Client {
             let since = occurred(entry).min(entry.time);
             for person in tenant::persons_of(&add.record) {
                 for name in self.pseudonyms_under(&state.register, person) {
-                    let target = targets.entry(name).or_insert_with(|| ErasureTarget {
+                    let target = targets.entry(name).or_insert_with(|| RequestTarget {
                         person: Some(person.to_owned()),
                         since,
                     });
@@ -238,55 +243,12 @@ impl Client {
         }
         targets
     }
-
-    /// Returns the erasure requests among these entries that apply to a target, oldest first.
-    async fn requests_for(
-        &self,
-        targets: &Targets,
-        seqs: Range<Seq>,
-    ) -> Result<Vec<(Seq, ErasureRequest)>, Error> {
-        let search = Search {
-            decision: Some(DECISION.to_owned()),
-            kind: Some(KIND.to_owned()),
-            ..Search::default()
-        };
-        let applies = |request: &ErasureRequest| {
-            let target = targets.get(&request.target);
-            target.is_some_and(|target| target.since <= request.time)
-        };
-
-        let mut next = Some(NextPage::new([search]));
-        let mut requests = Vec::new();
-        while let Some(cursor) = next {
-            let page = self.find_more(&cursor).await?;
-            for item in &page.entries {
-                if seqs.contains(&item.seq())
-                    && let Some(request) = ErasureRequest::from_entry(&item.entry)
-                    && applies(&request)
-                {
-                    requests.push((item.seq(), request));
-                }
-            }
-
-            if page
-                .entries
-                .last()
-                .is_some_and(|oldest| oldest.seq() < seqs.start)
-            {
-                break;
-            }
-            next = page.next;
-        }
-
-        requests.reverse();
-        Ok(requests)
-    }
 }
 
 /// The names by which a request can reach a subject.
-type Targets = BTreeMap<String, ErasureTarget>;
+type Targets = BTreeMap<String, RequestTarget>;
 
-struct ErasureTarget {
+struct RequestTarget {
     /// The person whom the name stands for, or `None` if it names the subject itself.
     person: Option<String>,
     /// The time from which the subject has had data about them.
@@ -296,8 +258,8 @@ struct ErasureTarget {
 /// Returns whether an entry sets a hold or lifts one, or `None` if it does neither.
 fn is_hold_set(entry: &Entry) -> Option<bool> {
     match &entry.body {
-        Body::RecordAdd(add) if add.kind == HOLD => {
-            Some(add.record.get("action").and_then(Value::as_str) != Some("lift"))
+        Body::RecordAdd(add) if add.kind == RecordKind::Hold => {
+            Some(field::HOLD_ACTION.read(&add.record) != Some(HoldAction::Lift))
         }
         _ => None,
     }

@@ -11,7 +11,6 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::tenant::PERSONS_FIELD;
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use tokio::time::Instant;
@@ -19,10 +18,9 @@ use tokio::time::Instant;
 use super::conceal::normalize_subject;
 use super::erasure_request::{ErasureRequest, decision_target, decision_targets};
 use super::person::stated_persons;
-use super::search::NextPage;
 use crate::client::Client;
 use crate::error::Error;
-use crate::request::record::{KEY_ROLE, NewRecord, Search};
+use crate::request::record::{KEY_ROLE, NewRecord};
 
 /// The shortest time between two searches for new requests.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
@@ -127,6 +125,12 @@ impl ErasureGuard {
         };
         self.next_refresh = Instant::now() + interval;
         Ok(())
+    }
+
+    /// Notes whom a record names. Call it for all records of a batch first, because a later one can
+    /// name the person of an earlier one.
+    pub fn note_persons(&mut self, record: &WaitingRecord) {
+        self.covering(record);
     }
 
     /// Returns the roles of a record's contents that were erased: an empty list for all of them,
@@ -268,12 +272,7 @@ impl ErasureGuard {
         };
         let horizon = since.min(self.horizon);
 
-        let search = Search {
-            decision: Some(DECISION.to_owned()),
-            kind: Some(KIND.to_owned()),
-            ..Search::default()
-        };
-        let first = NextPage::new([search]).with_page_size(FIRST_PAGE_SIZE);
+        let first = ErasureRequest::search().with_page_size(FIRST_PAGE_SIZE);
         let mut page = self.client.find_more(&first).await?;
         let covered = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
         let newest = page.entries.first().map(|item| item.entry.seq);

@@ -205,8 +205,14 @@ impl Sender {
             return Err(error);
         }
 
-        for (item, record) in &mut outgoing {
-            let waiting = WaitingRecord::new(record, item.since);
+        let mut waiting = Vec::with_capacity(outgoing.len());
+        for (item, record) in &outgoing {
+            let record = WaitingRecord::new(record, item.since);
+            self.erasures.note_persons(&record);
+            waiting.push(record);
+        }
+
+        for ((item, record), waiting) in outgoing.iter_mut().zip(waiting) {
             if let Some(roles) = self.erasures.erased_roles(&waiting).await? {
                 item.erased = Some(roles);
             }

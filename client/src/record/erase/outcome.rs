@@ -1,0 +1,226 @@
+//! The result of an erasure. Front ends show it, and judge nothing themselves.
+
+use std::fmt;
+
+use candor_ledger::entry::Subject;
+use candor_ledger::escape::escaped;
+
+use crate::error::Error;
+use crate::record::person::Gap;
+use crate::response::recorded::Recorded;
+
+/// The outcome of an erasure.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Erasure {
+    /// The contents and cached outputs that this call erased.
+    pub erased: Vec<ErasedValue>,
+    /// What still exists, and why.
+    pub remaining: Vec<Remaining>,
+    /// The parts of the ledger in which the erasure could not look for the person.
+    pub not_covered: Vec<Gap>,
+    /// Whether the ledger has any entry about the target.
+    pub(super) is_found: bool,
+    /// The error that stopped it halfway.
+    pub(super) interruption: Option<Error>,
+}
+
+/// How an erasure ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErasureStatus {
+    /// Everything that it covers is gone, by this call or an earlier one.
+    Complete,
+    /// A legal hold or a missing tenant key has kept something. The rest is erased.
+    Incomplete,
+    /// The ledger has nothing about the target.
+    NotFound,
+    /// It stopped halfway. What it lists as erased is gone, and the rest may or may not be.
+    Unknown,
+}
+
+/// The effect that an erasure would have.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct ErasurePreview {
+    /// The contents and cached outputs that it would erase, each as its subject and a description.
+    pub erasable: Vec<(Subject, String)>,
+    /// What would still exist, and why.
+    pub remaining: Vec<Remaining>,
+    /// The parts of the ledger in which it could not look for the person.
+    pub not_covered: Vec<Gap>,
+}
+
+/// One erased content or cached output.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ErasedValue {
+    /// What it was, such as `prompt of entry 7`.
+    pub description: String,
+    /// The SHA3-256 of the stored bytes.
+    pub digest: [u8; 32],
+    /// The `value.erase` entry.
+    pub recorded: Recorded,
+}
+
+/// Something that an erasure did not remove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Remaining {
+    /// The decision or cached result.
+    pub subject: Subject,
+    /// The reason.
+    pub reason: RemainingReason,
+    /// The details, for people.
+    pub description: String,
+}
+
+/// Why something was not erased.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RemainingReason {
+    /// A legal hold forbids it. Erase again after the hold is lifted.
+    LegalHold,
+    /// The record is about another person on the same decision, or on one inside it.
+    OtherPerson,
+    /// Ledger entries are permanent.
+    Permanent,
+    /// The erasure was limited to other roles.
+    OtherRole,
+    /// A decision names nobody, and may or may not have been made inside one about the person.
+    Unattributed,
+}
+
+impl Erasure {
+    /// Returns how it ended. Only [`ErasureStatus::Complete`] is a success.
+    pub fn status(&self) -> ErasureStatus {
+        if self.interruption.is_some() {
+            ErasureStatus::Unknown
+        } else if self.is_blocked() || self.lacks_key() {
+            ErasureStatus::Incomplete
+        } else if self.is_found {
+            ErasureStatus::Complete
+        } else {
+            ErasureStatus::NotFound
+        }
+    }
+
+    /// Returns the error that stopped it, or else the one that names the missing tenant keys.
+    pub fn error(&self) -> Option<Error> {
+        let missing_keys = Gap::ensure_no_missing_key(&self.not_covered).err();
+        self.interruption.clone().or(missing_keys.map(Error::from))
+    }
+
+    /// Whether a legal hold has kept anything from being erased.
+    pub fn is_blocked(&self) -> bool {
+        self.remaining_for(RemainingReason::LegalHold)
+            .next()
+            .is_some()
+    }
+
+    /// Returns what remains for one reason.
+    pub fn remaining_for(&self, reason: RemainingReason) -> impl Iterator<Item = &Remaining> {
+        self.remaining
+            .iter()
+            .filter(move |item| item.reason == reason)
+    }
+
+    /// Says in sentences how it ended, and what to do next. It leaves out [`Self::error`], which can
+    /// name a node.
+    pub fn summary(&self) -> String {
+        let erased = match self.erased.len() {
+            1 => "1 value".to_owned(),
+            count => format!("{count} values"),
+        };
+
+        let mut summary = match self.status() {
+            ErasureStatus::Complete if self.erased.is_empty() => {
+                "There was nothing left to erase.".to_owned()
+            }
+            ErasureStatus::Complete => format!("Erased {erased} on all nodes."),
+            ErasureStatus::Incomplete => {
+                let (cause, remedy) = self.obstacle();
+                format!(
+                    "The erasure is incomplete: {cause}. Erased {erased}. Repeat it after {remedy}."
+                )
+            }
+            ErasureStatus::NotFound => "The erasure found nothing: check that the identifier is \
+                the recorded one. Records that still wait in a journal will arrive without their \
+                contents."
+                .to_owned(),
+            ErasureStatus::Unknown => format!(
+                "The erasure did not finish. It erased {erased} for certain, and the state of the \
+                 rest is unknown. Repeat it, which is safe."
+            ),
+        };
+
+        if self
+            .remaining_for(RemainingReason::Unattributed)
+            .next()
+            .is_some()
+        {
+            summary.push_str(" Check the remaining decisions that name nobody.");
+        }
+        summary
+    }
+
+    /// Returns why the erasure is incomplete, and what has to happen.
+    fn obstacle(&self) -> (&'static str, &'static str) {
+        match (self.is_blocked(), self.lacks_key()) {
+            (true, true) => (
+                "a legal hold blocks part of it, and a tenant key is missing",
+                "the hold is lifted and the key is added",
+            ),
+            (true, false) => ("a legal hold blocks part of it", "the hold is lifted"),
+            (false, _) => ("a tenant key is missing", "the key is added"),
+        }
+    }
+
+    fn lacks_key(&self) -> bool {
+        Gap::ensure_no_missing_key(&self.not_covered).is_err()
+    }
+
+    /// Turns an interruption into an error, for callers that do not look at the status.
+    pub(super) fn into_finished(self) -> Result<Self, Error> {
+        match self.interruption {
+            Some(error) => Err(error),
+            None => Ok(self),
+        }
+    }
+}
+
+impl ErasureStatus {
+    /// Returns the stable name that JSON output uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Complete => "complete",
+            Self::Incomplete => "incomplete",
+            Self::NotFound => "not_found",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+impl RemainingReason {
+    /// Returns the stable name that JSON output uses.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::LegalHold => "legal_hold",
+            Self::OtherPerson => "other_person",
+            Self::Permanent => "permanent",
+            Self::OtherRole => "other_role",
+            Self::Unattributed => "unattributed",
+        }
+    }
+}
+
+impl fmt::Display for Remaining {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}: {}",
+            escaped(&self.subject.to_string()),
+            self.description
+        )
+    }
+}
