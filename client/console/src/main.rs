@@ -360,7 +360,8 @@ async fn apply_rules(
 
             if outcome.failed > 0 {
                 bail!(
-                    "failed to erase the contents of {} records: run the command again",
+                    "failed to erase the contents of {} records, which may be partly erased: run \
+                     the command again",
                     outcome.failed
                 );
             }

@@ -128,11 +128,14 @@ class JsonApi(unittest.TestCase):
 
         blocked = self.call(f"cases/{case}/erasures", ORDER, status=409)
         self.assertEqual(blocked["code"], "legal_hold")
+        self.assertEqual(blocked["erasure"]["remaining"][0]["reason"], "legal_hold")
         self.assertTrue(self.call(f"cases/{case}")["on_hold"])
         lifted = self.call(f"cases/{case}/holds", lift["fields"])
         self.assertEqual(len(lifted["waiting_erasures"]), 1)
         self.call(f"cases/{case}/erasures", {"roles": [], **ORDER}, status=422)
-        self.call(f"cases/{case}/erasures", ORDER)
+        self.call(f"cases/{case}/erasures", {"roles": ["texts", "txt"], **ORDER}, status=422)
+        self.call(f"{content}/texts")
+        self.assertEqual(self.call(f"cases/{case}/erasures", ORDER)["status"], "complete")
         self.call(f"{content}/texts", status=410)
         erased = [{"entry": added["record"]["entry"], "role": "texts"}]
         self.assertEqual(self.call(f"cases/{case}")["erased"], erased)

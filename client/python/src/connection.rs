@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use candor_client::{
-    AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, Error,
+    AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, ErasureTarget, Error,
     FieldsWithParameters, GetOptions, Lookup, NewRecord, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
@@ -23,7 +23,7 @@ use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
 use crate::process::{self, PerProcess};
 use crate::records::{self, RawRecord, parse_subject};
-use crate::results::{AuditTrail, Recorded, SearchPage, Value, raw_erasure, raw_hold};
+use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
 use crate::rows;
 
 /// A connection to a cluster, with a separate SDK client for each process.
@@ -356,8 +356,8 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let client = client.with_lost_keys(&lost_keys);
-            let erasure = client.erase_person(&person, &reason, &approver).await?;
-            Ok(raw_erasure(erasure))
+            let erasure = client.run_erasure(ErasureTarget::Person(&person), &reason, &approver);
+            Ok(RawErasure(erasure.await?))
         })
     }
 
@@ -373,8 +373,9 @@ impl Connection {
             let subject @ Subject::Decision(_) = parse_subject(&decision)? else {
                 return Err(field_error("decision", "is not a decision ID".to_owned()));
             };
-            let erasure = client.erase_subject(&subject, &roles, &reason, &approver);
-            Ok(raw_erasure(erasure.await?))
+            let target = ErasureTarget::Subject(&subject, &roles);
+            let erasure = client.run_erasure(target, &reason, &approver);
+            Ok(RawErasure(erasure.await?))
         })
     }
 

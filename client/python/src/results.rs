@@ -7,7 +7,9 @@ use candor_ledger::entry::{Body, RecordAdd, Subject};
 use candor_records::{json, names};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
-use pyo3::types::PyBytes;
+use pyo3::types::{PyBytes, PyTuple};
+
+use crate::errors::to_exception;
 
 /// A verified ledger entry.
 #[pyclass(frozen, module = "candor")]
@@ -228,27 +230,45 @@ fn from_json<'py>(py: Python<'py>, line: &[u8]) -> PyResult<Bound<'py, PyAny>> {
     py.import("json")?.call_method1("loads", (line,))
 }
 
-/// An erasure's entries, the subject, reason and description of what remains, and what is not covered.
-type RawErasure = (
-    Vec<Recorded>,
-    Vec<(String, &'static str, String)>,
-    Vec<String>,
-);
+/// Python gets the members of `candor.Erasure` in order, and then the erasure's error as a value.
+pub(crate) struct RawErasure(pub(crate) sdk::Erasure);
 
-pub(crate) fn raw_erasure(erasure: sdk::Erasure) -> RawErasure {
-    let erased = erasure
-        .erased
-        .into_iter()
-        .map(|value| value.recorded.into());
-    let remaining = erasure.remaining.into_iter().map(|value| {
-        (
-            value.subject.to_string(),
-            value.reason.as_str(),
-            value.description,
-        )
-    });
-    let gaps = erasure.not_covered.iter().map(ToString::to_string);
-    (erased.collect(), remaining.collect(), gaps.collect())
+impl<'py> IntoPyObject<'py> for RawErasure {
+    type Target = PyTuple;
+    type Output = Bound<'py, PyTuple>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let Self(erasure) = self;
+        let status = erasure.status().as_str();
+        let summary = erasure.summary();
+        let error = erasure
+            .error()
+            .map(|error| to_exception(py, &error).into_value(py));
+
+        let erased: Vec<Recorded> = erasure
+            .erased
+            .into_iter()
+            .map(|value| value.recorded.into())
+            .collect();
+        let remaining: Vec<_> = erasure
+            .remaining
+            .into_iter()
+            .map(|item| {
+                (
+                    item.subject.to_string(),
+                    item.reason.as_str(),
+                    item.description,
+                )
+            })
+            .collect();
+        let gaps: Vec<_> = erasure
+            .not_covered
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        (erased, remaining, gaps, status, summary, error).into_pyobject(py)
+    }
 }
 
 /// The members of `candor.WaitingErasure`, in order.

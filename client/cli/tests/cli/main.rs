@@ -10,6 +10,7 @@ mod common;
 mod dev;
 #[cfg(feature = "server")]
 mod doctor;
+mod erasure;
 mod holds;
 #[cfg(all(
     target_os = "linux",

@@ -305,7 +305,7 @@ fn parse_steps(form: &Fields) -> anyhow::Result<Vec<StepDraft>> {
     Ok(assigned.into_iter().chain(other).collect())
 }
 
-/// Fails only if nothing was recorded, because the user would then submit everything again.
+/// Fails only if no step is known to be recorded, because the user would then submit everything again.
 fn summarize_results(
     results: Vec<Result<candor_client::Recorded, candor_client::Error>>,
 ) -> anyhow::Result<Outcome> {
@@ -336,7 +336,10 @@ fn summarize_results(
         None => Outcome::new(Status::Ok, text),
         Some(error) => Outcome::new(
             Status::Failed,
-            format!("{text} {} other steps failed: {error}.", errors.len()),
+            format!(
+                "{text} {} other steps were not confirmed: {error}.",
+                errors.len()
+            ),
         ),
     })
 }

@@ -167,16 +167,17 @@ pub(super) fn explain(error: anyhow::Error) -> PageError {
         Some(rejection @ candor_client::Error::Rejected { message, .. })
             if rejection.error_code() == Some(ErrorCode::PermissionDenied) =>
         {
-            message.clone()
+            // A change can take several requests, and this need not have been the first.
+            format!("Your token may not do this: {message}. Any earlier step of it stays in effect")
         }
-        _ if error.is::<MissingRight>() => error.to_string(),
+        _ if error.is::<MissingRight>() => {
+            format!("Your token may not do this, and nothing was changed: {error}")
+        }
         _ => return error.into(),
     };
 
-    let text = format!(
-        "Your token may not do this, and nothing was changed: {message}. Ask an operator for a \
-         token with that right, and sign in with it."
-    );
+    let text =
+        format!("{message}. Ask an operator for a token with that right, and sign in with it.");
     PageError::Status(StatusCode::FORBIDDEN, text)
 }
 
@@ -196,7 +197,7 @@ impl fmt::Display for MissingRight {
 
 impl std::error::Error for MissingRight {}
 
-/// Fails unless the client may erase.
+/// Fails unless the client may erase. Call it before any change, because its error says so.
 pub(super) async fn require_erase_right(client: &Client) -> anyhow::Result<()> {
     match client.caller().await? {
         Some(caller) if caller.may("write") => Ok(()),

@@ -1,23 +1,21 @@
 //! Legal holds and erasures.
 
 use axum::http::Method;
-use candor_client::{Gap, RemainingReason};
+use candor_client::{ErasureStatus, ErasureTarget, RemainingReason};
 use candor_ledger::entry::CONTENTS_MAX;
-use candor_records::{names, privacy};
+use candor_records::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::call::ApiCall;
+use super::erasure_result::{Erasure, MAX_ITEMS};
 use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::Record;
 use super::text::{Name, RawName};
 use super::write;
-use crate::validation::{single_violation, validated};
-
-/// The most items in each list of a response.
-const MAX_ITEMS: usize = 1_000;
+use crate::validation::validated;
 
 const ERASURE_STATUSES: &[(u16, &str)] = &[(200, "Everything that can be erased is erased.")];
 
@@ -48,7 +46,7 @@ pub(super) fn case_operation() -> ApiOperation {
         path: "/cases/{subject}/erasures",
         summary: "Erase the contents of a case",
         description: "Erases contents and cached outputs on all nodes, for good. Entries and proofs \
-            stay. Repeating it is safe. Needs the rights `read` and `write`.",
+            stay. Repeating it is safe. Needs the right `write`, with `read` or `audit`.",
         example: r#"{"reason": "gdpr-17", "approver": "dpo"}"#,
         takes_key: false,
         statuses: ERASURE_STATUSES,
@@ -65,7 +63,7 @@ pub(super) fn person_operation() -> ApiOperation {
         summary: "Erase the contents about a person",
         description: "Erases every case of a person. Status 409 means that a hold or a missing key \
             has kept something, and that the rest is erased. Repeating it is safe. Needs the \
-            rights `read` and `write`.",
+            right `write`, with `read` or `audit`.",
         example: r#"{"person": "customer-58213", "reason": "gdpr-17", "approver": "dpo"}"#,
         takes_key: false,
         statuses: ERASURE_STATUSES,
@@ -80,9 +78,9 @@ pub(super) fn person_operation() -> ApiOperation {
 struct HoldRequest {
     action: HoldAction,
     /// The person who approved it. This is permanent.
-    approver: Name,
+    approver: RawName,
     /// A short code for the reason. This is permanent.
-    reason_code: Option<Name>,
+    reason_code: Option<RawName>,
 }
 
 /// Whether a hold is set or lifted.
@@ -106,8 +104,8 @@ struct HoldResponse {
 impl ResponseBody for HoldResponse {}
 
 async fn change_hold(call: ApiCall, request: HoldRequest) -> Result<HoldResponse, Problem> {
-    let Name(approver) = request.approver;
-    let reason_code = request.reason_code.map(|Name(code)| code);
+    let RawName(approver) = request.approver;
+    let reason_code = request.reason_code.map(|RawName(code)| code);
     let fields =
         json!({ "action": request.action, "approver": approver, "reason_code": reason_code });
     let subject = call.subject()?.to_string();
@@ -131,11 +129,12 @@ async fn change_hold(call: ApiCall, request: HoldRequest) -> Result<HoldResponse
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct CaseErasureRequest {
-    /// The reason as one word, such as `gdpr-17`. This is permanent.
-    reason: Name,
+    /// The reason, such as `gdpr-17`. This is permanent.
+    reason: RawName,
     /// The person who approved it. This is permanent.
-    approver: Name,
-    /// The roles of the contents to erase. Without this, all contents and cached outputs.
+    approver: RawName,
+    /// The roles of the contents to erase. Without this, all contents and cached outputs. A role
+    /// that the case never had is refused.
     #[schemars(length(min = 1, max = 16))]
     roles: Option<Vec<Name>>,
 }
@@ -146,45 +145,10 @@ struct CaseErasureRequest {
 struct PersonErasureRequest {
     /// The identifier that was recorded.
     person: RawName,
-    /// The reason as one word. This is permanent, so it must not contain the identifier.
-    reason: Name,
+    /// The reason. This is permanent, so it must not contain the identifier.
+    reason: RawName,
     /// The person who approved it. The same applies.
-    approver: Name,
-}
-
-/// The outcome of an erasure. Backups keep the contents until their next run.
-#[derive(JsonSchema, Serialize)]
-struct Erasure {
-    /// The number of contents, keys and cached outputs that this request erased.
-    erased_count: usize,
-    /// The first 1,000 of them.
-    erased: Vec<Erased>,
-    /// The first 1,000 things that still exist.
-    remaining: Vec<Remaining>,
-    /// The parts of the ledger in which the person could not be looked for.
-    not_covered: Vec<String>,
-}
-
-/// Something that was erased.
-#[derive(JsonSchema, Serialize)]
-struct Erased {
-    /// The entry that records its erasure.
-    entry: u64,
-    /// The case or cached result that it belonged to.
-    subject: String,
-    /// What it was, such as `prompt of entry 7`.
-    description: String,
-}
-
-/// Something that still exists.
-#[derive(JsonSchema, Serialize)]
-struct Remaining {
-    /// The case or cached result.
-    subject: String,
-    /// `permanent` or `other_person`.
-    reason: &'static str,
-    /// The details, for people.
-    description: String,
+    approver: RawName,
 }
 
 impl ResponseBody for Erasure {}
@@ -208,11 +172,8 @@ async fn erase_case(call: ApiCall, request: CaseErasureRequest) -> Result<Erasur
     let reason = &request.reason.0;
     let approver = &request.approver.0;
 
-    let erasure = call
-        .client
-        .erase_subject(&subject, &roles, reason, approver)
-        .await?;
-    erasure_response(&erasure)
+    let target = ErasureTarget::Subject(&subject, &roles);
+    erasure_response(&call.client.run_erasure(target, reason, approver).await?)
 }
 
 async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Erasure, Problem> {
@@ -226,64 +187,40 @@ async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Er
         ));
     }
 
-    for (field, text) in [("reason", reason), ("approver", approver)] {
-        if privacy::mentions(text, person) {
-            let detail = "contains the person's identifier, and would stay in the ledger";
-            let mut problem = Problem::invalid(single_violation(field, detail));
-            problem.code = Code::PersonalData;
-            return Err(problem);
-        }
+    let target = ErasureTarget::Person(person);
+    if let Err(error) = target.check_privacy(reason, approver) {
+        let mut problem = Problem::field(error.field, error.problem);
+        problem.code = Code::PersonalData;
+        return Err(problem);
     }
 
-    let erasure = call
-        .client
-        .erase_person_partly(person, reason, approver)
-        .await?;
-    erasure_response(&erasure)
+    erasure_response(&call.client.run_erasure(target, reason, approver).await?)
 }
 
-/// Only an erasure that found its target, and left nothing erasable, is a success.
+/// Gives each status its HTTP form. A problem carries the result too.
 fn erasure_response(erasure: &candor_client::Erasure) -> Result<Erasure, Problem> {
-    let erased_count = erasure.erased.len();
-    let partial = |code, cause: String| {
-        let detail = format!("{erased_count} values were erased, but not all: {cause}");
-        Err(Problem::new(code, detail))
+    let cause = erasure.error().map(Problem::from);
+    let code = match (erasure.status(), cause.as_ref().map(|cause| cause.code)) {
+        (ErasureStatus::Complete, _) => return Ok(erasure.into()),
+        (ErasureStatus::NotFound, _) => Code::NotFound,
+        (ErasureStatus::Incomplete, code) => code.unwrap_or(Code::LegalHold),
+        (_, Some(Code::Unproven)) => Code::Unproven,
+        // The cause's own code, such as `forbidden`, would say that the request had no effect.
+        _ => Code::OutcomeUnknown,
     };
 
-    if let Err(error) = Gap::ensure_no_missing_key(&erasure.not_covered) {
-        return partial(Code::TenantKey, error.to_string());
+    let mut detail = vec![erasure.summary()];
+    // That of an unconfirmed write asks for an `Idempotency-Key`, which an erasure does not take.
+    if let Some(cause) = cause
+        && cause.code != Code::OutcomeUnknown
+    {
+        detail.push(format!("The cause: {}.", cause.detail));
     }
-    if erasure.is_blocked() {
-        let held: Vec<_> = erasure
-            .remaining
-            .iter()
-            .filter(|item| item.reason == RemainingReason::LegalHold)
-            .map(ToString::to_string)
-            .collect();
-        return partial(Code::LegalHold, held.join("; "));
+    for held in erasure.remaining_for(RemainingReason::LegalHold) {
+        detail.push(format!("{held}."));
     }
 
-    if erased_count == 0 && erasure.remaining.is_empty() {
-        let detail = "the ledger has nothing under this identifier; records that still wait in a \
-                      journal will arrive without their contents";
-        return Err(Problem::new(Code::NotFound, detail));
-    }
-
-    let erased = erasure.erased.iter().map(|value| Erased {
-        entry: value.recorded.seq().0,
-        subject: value.recorded.entry.subject.to_string(),
-        description: value.description.clone(),
-    });
-    let remaining = erasure.remaining.iter().map(|item| Remaining {
-        subject: item.subject.to_string(),
-        reason: item.reason.as_str(),
-        description: item.description.clone(),
-    });
-    let gaps = erasure.not_covered.iter();
-    Ok(Erasure {
-        erased_count,
-        erased: erased.take(MAX_ITEMS).collect(),
-        remaining: remaining.take(MAX_ITEMS).collect(),
-        not_covered: gaps.map(ToString::to_string).collect(),
-    })
+    let mut problem = Problem::new(code, detail.join(" "));
+    problem.erasure = Some(Box::new(erasure.into()));
+    Err(problem)
 }

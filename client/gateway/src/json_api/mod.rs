@@ -24,6 +24,7 @@ mod add;
 mod call;
 mod case;
 mod erase;
+mod erasure_result;
 mod evidence;
 mod find;
 mod idempotency;

@@ -7,6 +7,7 @@ use candor_records::Violation;
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::erasure_result::Erasure;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::validation::single_violation;
 
@@ -88,6 +89,8 @@ pub(super) struct Problem {
     pub(super) violations: Vec<Violation>,
     /// The positions of the request's records that are in the ledger nevertheless.
     pub(super) added: Vec<usize>,
+    /// The result of an erasure that is not complete.
+    pub(super) erasure: Option<Box<Erasure>>,
 }
 
 /// The problem details of RFC 9457.
@@ -109,6 +112,9 @@ pub(super) struct Details {
     /// The positions, from 0, of the request's records that are in the ledger nevertheless.
     #[serde(skip_serializing_if = "Option::is_none")]
     added: Option<Vec<usize>>,
+    /// The result of an erasure that is not complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erasure: Option<Box<Erasure>>,
 }
 
 /// The problem with one field of a request.
@@ -127,6 +133,7 @@ impl Problem {
             detail: detail.into(),
             violations: Vec::new(),
             added: Vec::new(),
+            erasure: None,
         }
     }
 
@@ -242,6 +249,7 @@ impl IntoResponse for Problem {
             code: self.code,
             errors: errors.collect(),
             added: Some(self.added).filter(|added| !added.is_empty()),
+            erasure: self.erasure,
         };
 
         let body = serde_json::to_string(&details).unwrap_or_default();

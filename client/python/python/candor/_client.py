@@ -224,7 +224,7 @@ class Client(_Base):
     ) -> Erasure:
         """Erases the contents of every decision about a person, and their calls' cached outputs.
 
-        A legal hold raises no error: check `Erasure.is_blocked`. If the client lacks a key that the
+        A legal hold raises no error: check `Erasure.status`. If the client lacks a key that the
         tenant has registered, this erases the rest and raises `ConfigError`, unless `lost_keys`
         has the ID of that key.
         """
@@ -237,8 +237,8 @@ class Client(_Base):
     ) -> Erasure:
         """Erases all contents of a decision, and the cached outputs of its calls.
 
-        With `roles`, it erases only those contents. A legal hold raises no error: check
-        `Erasure.is_blocked`.
+        With `roles`, it erases only those contents, and raises `FieldError` first if the case never
+        had one of them. A legal hold raises no error: check `Erasure.status`.
         """
         name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
         return to_erasure(self._connection.erase_decision(name, selected, reason, approver))

@@ -15,7 +15,7 @@ class Remaining:
 
     subject: str
     reason: str
-    """`legal_hold`, `other_person` or `permanent`."""
+    """`legal_hold`, `other_person`, `other_role`, `unattributed` or `permanent`."""
     description: str
 
 
@@ -28,6 +28,10 @@ class Erasure:
     remaining: list[Remaining]
     not_covered: list[str] = field(default_factory=list)
     """The parts of the ledger in which the erasure could not look for the person."""
+    status: str = field(default="unknown", compare=False)
+    """`complete`, `incomplete`, `not_found` or `unknown`. Only the first is a success."""
+    summary: str = field(default="", compare=False)
+    """How it ended and what to do next, for people."""
 
     @property
     def is_blocked(self) -> bool:
@@ -78,7 +82,14 @@ def to_hold_change(recorded: Recorded, notes: tuple[list[str], list[Any]]) -> Ho
     return change
 
 
-def to_erasure(result: tuple[list[Recorded], list[tuple[str, str, str]], list[str]]) -> Erasure:
-    """Converts the result of the native module."""
-    erased, remaining, not_covered = result
-    return Erasure(erased, [Remaining(*item) for item in remaining], not_covered)
+def to_erasure(result: tuple[Any, ...]) -> Erasure:
+    """Converts the result of the native module. If it has an error, raises that with the result."""
+    erased, remaining, not_covered, status, summary, error = result
+    remaining = [Remaining(*item) for item in remaining]
+    erasure = Erasure(erased, remaining, not_covered, status, summary)
+    if error is None:
+        return erasure
+
+    error.args = (f"{summary} The cause: {error}",)
+    error.erasure = erasure
+    raise error

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 
 class CandorError(Exception):
     """The base class of all Candor exceptions.
@@ -11,7 +13,11 @@ class CandorError(Exception):
         fault: The party that has to act: `caller`, `endpoint` (the operator of one node), `log`
             (the operator of the cluster) or `world` (network failures and timeouts).
         request_id: The ID of the request, if its outcome is unknown.
+        erasure: If an erasure failed after it had begun, the `Erasure` with what it did. It is not
+            pickled, but the message has its summary.
     """
+
+    erasure: Any = None
 
     def __init__(
         self, message: str, code: str = "", fault: str = "caller", request_id: str | None = None
@@ -43,7 +49,7 @@ class Refused(CandorError):
 
 
 class Rejected(CandorError):
-    """A node rejected the request. Nothing was recorded."""
+    """A node rejected the request, and did not record it. Earlier steps of the call stay."""
 
     # Set by the native module, because an erased content has the same code as an absent one.
     _is_erased: bool = False

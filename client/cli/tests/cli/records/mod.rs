@@ -399,10 +399,10 @@ async fn erased_values_are_on_no_node_and_in_no_backup_and_old_proofs_stay_valid
             assert_contains(&run_failing(&root, &erase), &["under a legal hold"]);
             run(&root, &format!("{hold}lift"));
             let other = run_failing(&root, &format!("{erase} --role other"));
-            assert_contains(&other, &["other contents may remain"]);
+            assert_contains(&other, &["no content of this subject has"]);
         }
         run(&root, &erase);
-        assert_contains(&run_failing(&root, &erase), &["has nothing left to erase"]);
+        assert_contains(&run(&root, &erase), &["nothing left to erase"]);
     }
 
     cluster.start(3).await.unwrap();

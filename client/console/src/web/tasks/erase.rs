@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{Client, Erasure, ErasurePreview, ErrorCode, Gap, Remaining, RemainingReason};
+use candor_client::{
+    Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Gap, Remaining, RemainingReason,
+};
 use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
-use super::pluralize;
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::session::User;
 use crate::web::status::Status;
-use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::submission::{
+    HiddenFields, Outcome, OutcomeParams, Submission, require_erase_right,
+};
 
 /// The number of rows or lines in one list.
 const LISTED_MAX: usize = 200;
@@ -93,52 +96,36 @@ pub(super) async fn confirm(
     let approver = form.word_without("approver", &person)?;
 
     let change = async move {
-        match client.erase_person(&person, &reason, &approver).await {
-            Ok(erasure) => Ok(describe_erasure(&erasure, &client)),
-            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
-                Err(error.into())
-            }
-            Err(error) => Err(anyhow!(
-                "The erasure did not finish, and may have erased some of the data. It is safe to \
-                 repeat. The cause: {error}"
-            )),
-        }
+        require_erase_right(&client).await?;
+        let target = ErasureTarget::Person(&person);
+        let erasure = client.run_erasure(target, &reason, &approver).await?;
+        Ok(describe_erasure(&erasure, &client))
     };
     submission.once(&console, "/erase", change).await
 }
 
 fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
-    let erased = pluralize(erasure.erased.len(), "value");
-    let lacks_key = Gap::ensure_no_missing_key(&erasure.not_covered).is_err();
-    let (status, text) = match (erasure.erased.first(), erasure.remaining.is_empty()) {
-        _ if lacks_key => (
-            Status::Failed,
-            format!(
-                "The erasure is incomplete: the console lacks a tenant key. Erased {erased}. \
-                 Repeat the erasure once an operator has given it the key."
-            ),
-        ),
-        _ if erasure.is_blocked() => (
-            Status::Failed,
-            format!(
-                "The erasure is incomplete: a legal hold blocks part of it. Erased {erased}. \
-                 Repeat the erasure after the hold is lifted."
-            ),
-        ),
-        (Some(first), _) => {
-            let actor = &first.recorded.entry.actor;
-            let text = format!("Erased {erased} on all nodes, under the actor {actor}.");
-            (Status::Ok, text)
-        }
-        (None, true) => (Status::Attention, format!("Nothing was found. {NOT_FOUND}")),
-        (None, false) => (Status::Attention, "Nothing was left to erase.".to_owned()),
+    let unattributed = RemainingReason::Unattributed;
+    let needs_check = erasure.remaining_for(unattributed).next().is_some();
+    let status = match erasure.status() {
+        ErasureStatus::Complete if !needs_check => Status::Ok,
+        ErasureStatus::Complete | ErasureStatus::NotFound => Status::Attention,
+        _ => Status::Failed,
     };
 
+    let mut text = vec![erasure.summary()];
+    if let Some(first) = erasure.erased.first() {
+        text.push(format!(
+            "Recorded under the actor {}.",
+            first.recorded.entry.actor
+        ));
+    }
+    if let Some(error) = erasure.error() {
+        text.push(format!("The cause: {error}."));
+    }
+
     let remaining = |reason| {
-        let items = erasure
-            .remaining
-            .iter()
-            .filter(|item| item.reason == reason);
+        let items = erasure.remaining_for(reason);
         let line =
             |item: &Remaining| format!("{}: {}", display_name(&item.subject), item.description);
         truncate_list(items.map(line).collect())
@@ -157,6 +144,7 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
             "Kept under a legal hold",
             remaining(RemainingReason::LegalHold),
         ),
+        ("Kept because they name nobody", remaining(unattributed)),
         ("Erased", truncate_list(erased.collect())),
         (
             "Kept for other people",
@@ -174,10 +162,7 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
 
     Outcome {
         status,
-        text: format!(
-            "{text} The request is in the ledger, so records that still wait in a gateway's \
-             journal will arrive without their contents."
-        ),
+        text: text.join(" "),
         details,
     }
 }

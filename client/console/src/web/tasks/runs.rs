@@ -369,7 +369,7 @@ impl RunRow {
             (Some(error), _) => (
                 Status::Failed,
                 "Failed",
-                format!("{counts} Error: {error}."),
+                format!("{counts} Error: {error}. The run may have erased more than it counted."),
             ),
             _ if run.is_finished => (Status::Ok, "Finished", counts),
             (None, Some(progress)) => (Status::Unknown, "Running", progress),

@@ -1,0 +1,193 @@
+//! What an erasure reaches, refuses and reports, with an officer's rights.
+
+use candor_client::{
+    ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus, ErasureTarget, Error, NewRecord,
+    Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
+};
+use candor_ledger::entry::Subject;
+use candor_ledger::time::Micros;
+use candor_local::Cluster;
+use candor_node::principal::Right;
+use candor_records::schema_of;
+use serde_json::{Value, json};
+
+use crate::common::single_node;
+
+async fn start() -> (Cluster, Client) {
+    let setup = single_node()
+        .principal("acme", "officer", &[Right::Audit, Right::Write])
+        .principal("acme", "writer", &[Right::Write]);
+    let cluster = setup.bootstrap().await.unwrap();
+    let officer = cluster.client("officer").unwrap();
+    (cluster, officer)
+}
+
+fn case(id: &str) -> Subject {
+    Subject::Decision(id.to_owned())
+}
+
+fn record(id: &str, kind: &str, fields: &Value) -> NewRecord {
+    NewRecord::new(case(id), kind, &schema_of(kind), &fields.to_string()).unwrap()
+}
+
+/// Adds a decision with two contents, and does not wait for its seal.
+async fn add(client: &Client, id: &str, mut fields: Value) -> Recorded {
+    fields["model"] = "m".into();
+    let decision = record(id, "decision", &fields)
+        .with("input", "text/plain", "a letter")
+        .with("output", "text/plain", "a reply");
+    let options = ChangeOptions {
+        wait_for: Some(WaitFor::Committed),
+        ..ChangeOptions::default()
+    };
+    client.add_record(decision, options).await.unwrap()
+}
+
+async fn erase(client: &Client, target: ErasureTarget<'_>) -> Result<Erasure, Error> {
+    client.run_erasure(target, "Article 17", "Olga Novák").await
+}
+
+fn remaining(erasure: &Erasure, reason: RemainingReason) -> Vec<Subject> {
+    erasure
+        .remaining_for(reason)
+        .map(|item| item.subject.clone())
+        .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistyped_role_or_a_missing_right_changes_nothing_and_a_repeat_succeeds() {
+    let (cluster, officer) = start().await;
+    let loan = case("loan");
+    add(&officer, "loan", json!({ "person": "c-7" })).await;
+
+    let roles = ["input", "outputs"].map(str::to_owned);
+    let mistyped = erase(&officer, ErasureTarget::Subject(&loan, &roles)).await;
+    let message = mistyped.unwrap_err().to_string();
+    assert!(
+        message.contains("`outputs`") && message.contains("`input`, `output`"),
+        "{message}"
+    );
+
+    let writer = cluster.client("writer").unwrap();
+    let denied = erase(&writer, ErasureTarget::Person("c-7")).await;
+    assert_eq!(denied.unwrap_err().code(), "PERMISSION_DENIED");
+
+    officer.read_barrier().await.unwrap();
+    let requests = Search {
+        kind: Some("erasure".to_owned()),
+        ..Search::default()
+    };
+    assert!(
+        officer
+            .find_records(&requests)
+            .await
+            .unwrap()
+            .entries
+            .is_empty()
+    );
+
+    for count in [1, 0] {
+        let erasure = erase(&officer, ErasureTarget::Subject(&loan, &roles[..1]))
+            .await
+            .unwrap();
+        assert_eq!(
+            (erasure.status(), erasure.erased.len()),
+            (ErasureStatus::Complete, count)
+        );
+        assert_eq!(
+            remaining(&erasure, RemainingReason::OtherRole),
+            [case("loan")]
+        );
+    }
+
+    let stranger = erase(&officer, ErasureTarget::Person("c-8")).await.unwrap();
+    assert_eq!(stranger.status(), ErasureStatus::NotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unlinked_inner_decisions_are_erased_unless_held_doubtful_or_about_another() {
+    let (_cluster, officer) = start().await;
+    for (id, trace, person, seconds) in [
+        ("outer", "a", Some("c-7"), 0..30),
+        ("middle", "a", None, 1..9),
+        ("inner", "a", None, 2..3),
+        ("held", "a", None, 10..11),
+        ("guarantor", "a", Some("c-8"), 20..25),
+        ("inside-guarantor", "a", None, 21..22),
+        ("overlapping", "a", None, 29..31),
+        ("later", "a", None, 40..41),
+        ("batch", "b", None, 0..50),
+        ("item", "b", Some("c-7"), 1..9),
+        ("maybe-sibling", "b", None, 2..3),
+        ("other-trace", "c", None, 2..3),
+    ] {
+        let fields = json!({
+            "trace_id": trace,
+            "person": person,
+            "status": "ok",
+            "occurred": format!("2024-05-14T10:00:{:02}Z", seconds.start),
+            "latency_ms": seconds.len() * 1_000,
+        });
+        add(&officer, id, fields).await;
+    }
+    officer
+        .set_hold(&case("held"), "legal", None)
+        .await
+        .unwrap();
+
+    let preview = officer.preview_person_erasure("c-7").await.unwrap();
+    let erasure = erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    assert_eq!(erasure.status(), ErasureStatus::Incomplete);
+    assert_eq!(preview.erasable.len(), erasure.erased.len());
+
+    let mut erased: Vec<_> = erasure
+        .erased
+        .iter()
+        .map(|value| value.recorded.entry.subject.clone())
+        .collect();
+    erased.dedup();
+    assert_eq!(erased, ["item", "outer", "inner", "middle"].map(case));
+    assert_eq!(
+        remaining(&erasure, RemainingReason::LegalHold),
+        [case("held")]
+    );
+    assert_eq!(
+        remaining(&erasure, RemainingReason::OtherPerson),
+        [case("guarantor")]
+    );
+    assert_eq!(
+        remaining(&erasure, RemainingReason::Unattributed),
+        ["inside-guarantor", "maybe-sibling"].map(case)
+    );
+
+    let lifted = officer
+        .lift_hold(&case("held"), "legal", None)
+        .await
+        .unwrap();
+    assert_eq!(lifted.waiting[0].approver, "Olga Novák");
+    let repeated = erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    assert_eq!(
+        (repeated.status(), repeated.erased.len()),
+        (ErasureStatus::Complete, 3)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_link_that_waited_during_an_erasure_erases_its_decision() {
+    let (_cluster, officer) = start().await;
+    let inner = add(&officer, "inner", json!({})).await;
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+
+    let link = record("inner", "person_link", &json!({ "person": "c-7" }));
+    let waiting = WaitingRecord::new(&link, Micros(0));
+    let added = officer
+        .add_record(link, ChangeOptions::default())
+        .await
+        .unwrap();
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.watch(waiting, added.seq());
+    guard.settle().await.unwrap();
+
+    let read = officer.read_content(inner.seq(), "input").await;
+    assert!(read.unwrap_err().is_erased());
+}
