@@ -86,6 +86,18 @@ impl<'e> Record<'e> {
         self.get(field.raw()).is_some()
     }
 
+    /// Returns each metric of a model's event that states whether it passed.
+    pub fn evaluations(self) -> impl Iterator<Item = (&'e str, bool)> {
+        let items = self.get(field::EVALUATIONS).unwrap_or_default();
+        items.iter().filter_map(|item| {
+            let item = item.as_object()?;
+            Some((
+                item.get("metric")?.as_str()?,
+                item.get("passed")?.as_bool()?,
+            ))
+        })
+    }
+
     /// Returns the persons concerned: pseudonyms, or any value in an early ledger.
     pub fn persons(self) -> impl Iterator<Item = &'e Value> {
         [field::PERSON.raw(), field::CANDOR_PERSONS.raw()]

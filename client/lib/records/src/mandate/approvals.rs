@@ -15,8 +15,12 @@ use crate::json;
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::{Record, Revision};
 
-/// The events that end an approval.
-const WITHDRAWALS: [ModelEvent; 2] = [ModelEvent::Retired, ModelEvent::Rollback];
+impl ModelEvent {
+    /// Returns whether the event ends an approval.
+    pub fn is_withdrawal(self) -> bool {
+        matches!(self, Self::Retired | Self::Rollback)
+    }
+}
 
 /// The lifecycle events of one tenant's models.
 #[derive(Clone, Debug, Default)]
@@ -192,7 +196,7 @@ impl Approvals {
             is_after_approval |= event.seq == approval.seq;
             if is_after_approval
                 && let Some(kind) = event.kind
-                && WITHDRAWALS.contains(&kind)
+                && kind.is_withdrawal()
             {
                 let time = seconds(event.time);
                 let reason = format!("the approval was withdrawn by `{kind}`, {time}");
@@ -313,13 +317,9 @@ impl Approvals {
 impl Event {
     fn from_entry(entry: &Entry, revision: Revision) -> Option<Self> {
         let record = Record::of(entry).filter(|record| record.is_a(RecordKind::Model))?;
-        let evaluation = |item: &Value| {
-            let item = item.as_object()?;
-            let metric = item.get("metric")?.as_str()?;
-            Some((metric.to_owned(), item.get("passed")?.as_bool()?))
-        };
-
-        let evaluations = record.get(field::EVALUATIONS).unwrap_or_default().iter();
+        let evaluations = record
+            .evaluations()
+            .map(|(metric, passed)| (metric.to_owned(), passed));
         let mandate = record.get(field::MANDATE).and_then(Value::as_object);
 
         Some(Self {
@@ -331,7 +331,7 @@ impl Event {
             recorded: entry.time,
             time: record.occurred(),
             kind: ModelEvent::parse(record.get(field::MODEL_EVENT.text())?),
-            evaluations: evaluations.filter_map(evaluation).collect(),
+            evaluations: evaluations.collect(),
             document: Document::of(entry).map(|document| document.kind.to_owned()),
         })
     }
