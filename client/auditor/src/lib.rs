@@ -41,7 +41,7 @@ mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
 #[doc(hidden)]
-pub use candor_report::coverage_json;
+pub use candor_report::{coverage_json, later_change_warning};
 use read::ReadError;
 // For its fuzz target.
 #[cfg(feature = "watch")]

@@ -9,6 +9,7 @@ use candor_ledger::entry::{Body, Entry, Op, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{ReadEntry, RecordText};
+use candor_records::schema::{RecordKind, field};
 use candor_records::{Verdict, check_model_event, check_text};
 use serde_json::{Value, json};
 
@@ -78,7 +79,9 @@ impl RecordCheck {
 
     fn from_record(record: &RecordText<'_>, as_model_event: impl FnOnce() -> Option<Self>) -> Self {
         match check_text(record.kind, record.schema, &record.json) {
-            Verdict::Fits if record.kind == "model" => as_model_event().unwrap_or(Self::Fits),
+            Verdict::Fits if record.kind == RecordKind::Model => {
+                as_model_event().unwrap_or(Self::Fits)
+            }
             Verdict::Fits => Self::Fits,
             Verdict::NotChecked => Self::UnknownSchema,
             Verdict::Differs(problems) => {
@@ -93,7 +96,7 @@ fn model_event(entry: &Entry) -> Option<RecordCheck> {
     let Body::RecordAdd(body) = &entry.body else {
         return None;
     };
-    let event = body.record.get("event")?.as_str()?.to_owned();
+    let event = field::MODEL_EVENT.text().read(&body.record)?.to_owned();
     let model = (entry.tenant.clone(), entry.subject.clone());
     Some(RecordCheck::ModelEvent(Box::new((model, event))))
 }

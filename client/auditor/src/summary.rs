@@ -5,6 +5,7 @@ use candor_ledger::export::check::{Bound, ExportReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome, quoted};
 use candor_records::timeline::seconds;
+use candor_report::Ending;
 use candor_report::summary::{Age, Asked, Basis, Summary};
 use candor_runtime::now;
 use serde_json::{Value, json};
@@ -51,6 +52,8 @@ impl VerdictArgs {
             page.line("question", &summary.question);
             if summary.outcome == Outcome::Proved {
                 page.line("answer", &summary.answer);
+                let endings: Vec<_> = summary.endings().iter().map(Ending::describe).collect();
+                page.list("ending", &endings);
                 if let Some(covers) = &summary.covers {
                     page.line("covers", covers);
                 }
@@ -80,6 +83,10 @@ pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
 
     if let Some(report) = report.as_object_mut() {
         report.insert("question".to_owned(), question);
+        report.insert(
+            "endings".to_owned(),
+            summary.endings().iter().map(Ending::to_json).collect(),
+        );
         report.insert("age".to_owned(), age.into());
         report.insert("warnings".to_owned(), summary.all_warnings().into());
     }

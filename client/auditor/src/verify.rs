@@ -6,7 +6,7 @@ use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{ExpectedEvidence, Report, verify_evidence_file};
+use candor_ledger::verify::{ExpectedEvidence, Report};
 use candor_report::summary::{self, Age, Asked, Summary};
 
 use crate::CommandResult;
@@ -71,7 +71,7 @@ impl CheckedEvidence {
     ) -> Result<Self, ReadError> {
         let options = saved_heads::options(&args.since)?;
         let (mut report, outside) =
-            verify_evidence_file(file, policy, &expectations(args), &options);
+            candor_report::verify_evidence(file, policy, &expectations(args), &options);
         if args.require == Some(Requirement::Complete) {
             report = report.require_complete();
         }

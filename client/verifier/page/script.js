@@ -124,6 +124,7 @@ function showReport(report) {
     section("Signatures", report.checkpoints.map(judgement), paragraph("Your policy trusts these key sets:"), list(report.keysets)),
     section("Not checked on this page", list(unchecked(report))),
     section("Limits of this verdict", list(report.caveats)),
+    ...(report.endings.length > 1 ? [section("How the cases ended", list(report.endings))] : []),
     ...(report.warnings.length ? [section("Warnings", list(report.warnings))] : []),
   );
 }

@@ -13,7 +13,7 @@ use candor_verify::index::{
 };
 use candor_verify::policy::{POLICY_LEN_MAX, Policy};
 use candor_verify::text;
-use candor_verify::verify::{ExpectedEvidence, Judgement, Report, verify_evidence_file};
+use candor_verify::verify::{ExpectedEvidence, Judgement, Report};
 
 /// The two files, and what the reader asked for.
 pub(crate) struct Request {
@@ -82,7 +82,7 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
         subject: request.subject.as_deref().map(full_subject),
     };
     let (mut report, outside) =
-        verify_evidence_file(&file, &policy, &expected, &AuditOptions::default());
+        candor_report::verify_evidence(&file, &policy, &expected, &AuditOptions::default());
     if request.require_complete {
         report = report.require_complete();
     }

@@ -1,6 +1,7 @@
 //! The report as JSON for the page. All text from the files is escaped, so that invisible and
 //! right-to-left characters cannot disguise it.
 
+use candor_report::Ending;
 use candor_report::summary::reworded;
 use candor_verify::canonical::{Object, Value};
 use candor_verify::escape::escaped;
@@ -40,6 +41,7 @@ fn report(verified: &Verified, now: Micros) -> Value {
         .iter()
         .take(ENTRIES_MAX)
         .map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
+    let endings = verified.summary.endings().iter().take(ENTRIES_MAX);
     let summary = verified
         .summary
         .lines(now, "below")
@@ -49,6 +51,7 @@ fn report(verified: &Verified, now: Micros) -> Value {
     object([
         ("summary", list(summary)),
         ("warnings", list(verified.summary.all_warnings())),
+        ("endings", list(endings.map(Ending::describe))),
         ("outcome", report.outcome.as_str().into()),
         ("origin", text(&report.origin)),
         ("tenant", text(&report.tenant)),

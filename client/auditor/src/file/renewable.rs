@@ -5,14 +5,12 @@ use std::io::Read as _;
 use std::path::Path;
 
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
-use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
 use candor_ledger::export::{EXPORT_FILE, EXPORT_LEN_MAX, Export, OUTSIDE_FILE};
 use candor_ledger::index::{ExpectedIndex, IndexEvidence, verify_index_evidence};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
-use candor_ledger::verify::{
-    ExpectedEvidence, Fault, Finding, Outcome, Report, verify_evidence_file,
-};
+use candor_ledger::verify::{ExpectedEvidence, Fault, Finding, Outcome, Report};
 use candor_ledger::witnessed_proof::WitnessedProof;
 use candor_report::{Bundle, Expected};
 
@@ -63,6 +61,33 @@ impl Renewable {
             }
         };
         open().map_err(|error| error.to_string())
+    }
+
+    /// Returns the entries that the file shows. Those of an export are in its directory.
+    pub fn lines(&self) -> Vec<String> {
+        let lines = |evidence: &Evidence| {
+            evidence
+                .entries
+                .iter()
+                .map(|entry| entry.line.clone())
+                .collect()
+        };
+        match self {
+            Self::CompleteAnswer(file) => file
+                .entries
+                .iter()
+                .map(|entry| entry.line.clone())
+                .collect(),
+            Self::Evidence(file) => lines(&file.evidence),
+            Self::Export(..) => Vec::new(),
+            Self::Receipt(receipt) => vec![String::from_utf8_lossy(&receipt.entry).into_owned()],
+            Self::Report(page) => Bundle::parse(page)
+                .iter()
+                .flat_map(Bundle::lines)
+                .cloned()
+                .collect(),
+            Self::TlogProof(proof) => lines(&proof.evidence.evidence),
+        }
     }
 
     fn read(path: &Path) -> Result<(Kind, Self), Error> {
@@ -155,7 +180,8 @@ fn evidence_findings(
     policy: &Policy,
     options: &AuditOptions,
 ) -> Result<Vec<Finding>, Error> {
-    let (report, _) = verify_evidence_file(file, policy, &ExpectedEvidence::default(), options);
+    let (report, _) =
+        candor_report::verify_evidence(file, policy, &ExpectedEvidence::default(), options);
     findings_unless_refuted(report)
 }
 

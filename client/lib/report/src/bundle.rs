@@ -8,6 +8,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
+use candor_records::names;
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use crate::scope::Scope;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 2;
+pub(crate) const LATEST_LAYOUT: u32 = 3;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -278,8 +279,23 @@ impl Bundle {
     pub(crate) fn revision(&self) -> Revision {
         match self.layout {
             1 => Revision::V1,
-            _ => Revision::V2,
+            2 => Revision::V2,
+            _ => Revision::V3,
         }
+    }
+
+    /// Returns a stored name as the page shows it.
+    pub(crate) fn display_name(&self, stored: &str) -> String {
+        if self.revision() < Revision::V3 {
+            return stored.to_owned();
+        }
+        names::display(stored).into_owned()
+    }
+
+    /// Returns the lines of all spans: entries, and the hashes of hidden ones. Nothing is verified.
+    #[doc(hidden)]
+    pub fn lines(&self) -> impl Iterator<Item = &String> {
+        self.spans.iter().flat_map(|span| &span.lines)
     }
 
     /// Adds the proof of the tenant's register. The spans must show the entries that it lists.

@@ -9,15 +9,17 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
-use candor_records::mandate::{self, Approvals, Judgement, Rating};
-use candor_records::view::{Record, Revision};
-use candor_records::{findings, retraction};
+use candor_records::case::Case as FoldedCase;
+use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
+use candor_records::review::Review;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::{Record, Revision, value_text};
 
-use crate::bundle::Bundle;
+use crate::bundle::{Bundle, Content, Topic};
 use crate::entries::Entries;
 use crate::{Failure, unreadable};
 
-/// The number of cases whose timelines a report shows. It lists and proves all.
+/// The number of cases whose timelines a report on a period shows. It lists and proves all.
 pub const DETAILED_MAX: usize = 50;
 
 /// A model as a record names it.
@@ -30,11 +32,19 @@ pub struct ModelName {
     pub version: Option<String>,
 }
 
-/// The entries with one decision ID.
+/// The entries with one decision ID, and their place in the report.
 #[derive(Default)]
 pub(crate) struct Case<'b> {
     pub(crate) id: &'b str,
     pub(crate) entries: Vec<&'b Entry>,
+    /// The meaning of the entries, which every reader shares.
+    pub(crate) folded: FoldedCase<'b>,
+    /// The revision of the report's layout.
+    pub(crate) revision: Revision,
+    /// `None` if records or approvals that bear on it are withheld.
+    pub(crate) review_state: Option<ReviewState>,
+    /// The violations that the producer states, because the file cannot show them.
+    pub(crate) stated_violations: Vec<&'b str>,
     /// The results that were cached for the decision.
     pub(crate) results: Vec<&'b Entry>,
     /// `None` if the case has nothing to judge, or an approval is withheld.
@@ -61,13 +71,15 @@ pub(crate) struct Selection<'b> {
     pub(crate) other_cases: Vec<Case<'b>>,
     /// The entries about the model versions that the cases use.
     pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
+    /// The contents that the producer decrypted, by record.
+    pub(crate) contents: BTreeMap<Seq, Vec<&'b Content>>,
 }
 
 impl ModelName {
     pub(crate) fn from_record(record: Record<'_>) -> Option<Self> {
         Some(Self {
-            name: record.text("model")?.to_owned(),
-            version: record.text("model_version").map(str::to_owned),
+            name: record.get(field::MODEL)?.to_owned(),
+            version: record.get(field::MODEL_VERSION).map(str::to_owned),
         })
     }
 
@@ -93,6 +105,7 @@ impl<'b> Selection<'b> {
             cases: Vec::new(),
             other_cases: Vec::new(),
             lifecycles: BTreeMap::new(),
+            contents: contents_by_record(bundle, entries),
         };
 
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
@@ -108,7 +121,20 @@ impl<'b> Selection<'b> {
             }
         }
 
-        let cases = cases.into_iter().map(|(id, case)| Case { id, ..case });
+        for remark in &bundle.unverified.remarks {
+            if remark.topic == Topic::Violation
+                && let Some(case) = cases.get_mut(remark.title.as_str())
+            {
+                case.stated_violations.push(&remark.text);
+            }
+        }
+
+        let cases = cases.into_iter().map(|(id, case)| Case {
+            id,
+            folded: FoldedCase::new(case.entries.iter().copied()),
+            revision: bundle.revision(),
+            ..case
+        });
         (selection.cases, selection.other_cases) =
             cases.partition(|case| selection.is_in_scope(case));
         if !is_layout_1 {
@@ -126,7 +152,7 @@ impl<'b> Selection<'b> {
     fn mark_retracted(&mut self) {
         let mut cases = std::mem::take(&mut self.cases);
         for case in &mut cases {
-            case.retracted = retraction::retracted(&case.entries).into_keys().collect();
+            case.retracted = case.folded.retracted().keys().copied().collect();
             let is_still_in_scope = case
                 .unretracted_records()
                 .any(|record| self.selects(record.entry));
@@ -138,6 +164,14 @@ impl<'b> Selection<'b> {
     /// Returns the cases that count in the figures.
     pub(crate) fn unretracted_cases(&self) -> impl Iterator<Item = &Case<'b>> + Clone {
         self.cases.iter().filter(|case| !case.is_retracted)
+    }
+
+    /// Returns the number of cases that are shown in detail. A person has a right to all of theirs.
+    pub(crate) fn detailed_max(&self) -> usize {
+        if self.bundle.scope.person.is_some() && self.bundle.revision() >= Revision::V3 {
+            return self.cases.len();
+        }
+        DETAILED_MAX
     }
 
     /// Describes what was retracted, if anything was.
@@ -288,15 +322,20 @@ impl<'b> Selection<'b> {
 
         let is_housekeeping = |record: &Record<'_>| {
             // Layout 1 does not treat these two kinds as housekeeping.
-            let is_later_kind = record.is(findings::KIND) || record.is(retraction::KIND);
-            record.is("erasure") || record.is("removal") || (is_later_kind && !is_layout_1)
+            let is_later_kind =
+                record.is_a(RecordKind::FindingStep) || record.is_a(RecordKind::ImportRetraction);
+            record.is_a(RecordKind::Erasure)
+                || record.is_a(RecordKind::Removal)
+                || (is_later_kind && !is_layout_1)
         };
-        let has_decision = case.records().any(|record| record.is("decision"));
+        let has_decision = case
+            .records()
+            .any(|record| record.is_a(RecordKind::Decision));
 
         // A case without a decision record is dated by its other records.
         let dates_case = |record: &Record<'_>| {
             if has_decision {
-                return record.is("decision");
+                return record.is_a(RecordKind::Decision);
             }
             scope.case.is_some() || !is_housekeeping(record)
         };
@@ -326,13 +365,39 @@ impl<'b> Case<'b> {
 
     pub(crate) fn decisions(&self) -> impl Iterator<Item = Record<'b>> {
         self.unretracted_records()
-            .filter(|record| record.is("decision"))
+            .filter(|record| record.is_a(RecordKind::Decision))
     }
 
     /// Returns the newest decision, or else the first record.
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
-        let newest = self.decisions().max_by_key(|record| record.occurred());
+        let newest = if self.revision < Revision::V3 {
+            self.decisions().max_by_key(|record| record.occurred())
+        } else {
+            self.folded.decision()
+        };
         newest.or_else(|| self.unretracted_records().chain(self.records()).next())
+    }
+
+    /// Returns the reviews that the page shows. Before layout 3, each needed a record of its own.
+    pub(crate) fn shown_reviews(&self) -> Vec<Review<'b>> {
+        let mut reviews = self.folded.reviews();
+        if self.revision < Revision::V3 {
+            reviews.retain(|review| !review.is_stated());
+            reviews.sort_by_key(|review| review.record.entry.seq);
+            for review in &mut reviews {
+                review.after = review.record.get(field::PREDICTION);
+            }
+        }
+        reviews
+    }
+
+    /// Returns the result that a list shows. Before layout 3, that was the model's alone.
+    pub(crate) fn shown_result(&self) -> Option<String> {
+        if self.revision >= Revision::V3 {
+            return self.folded.ending();
+        }
+        let prediction = self.main_record()?.get(field::PREDICTION.raw())?;
+        Some(value_text(prediction).into_owned())
     }
 
     /// Returns `None` if the case has nothing to judge.
@@ -360,4 +425,20 @@ fn cached_for_decision(entry: &Entry) -> Option<&str> {
         Body::Write(write) => write.told.decision.as_deref(),
         _ => None,
     }
+}
+
+/// Sorts the contents by record, without those that no record of the report has.
+fn contents_by_record<'b>(
+    bundle: &'b Bundle,
+    entries: &Entries,
+) -> BTreeMap<Seq, Vec<&'b Content>> {
+    let mut contents = BTreeMap::<_, Vec<_>>::new();
+    for content in &bundle.unverified.contents {
+        let seq = Seq(content.seq);
+        let record = entries.by_seq.get(&seq).and_then(Record::of);
+        if record.is_some_and(|record| record.body.content.contains_key(&content.role)) {
+            contents.entry(seq).or_default().push(content);
+        }
+    }
+    contents
 }

@@ -42,3 +42,17 @@ pub(crate) const OWN_REPLAY: &str = "your own replay of the ledger";
 
 /// Starts the warning for a page that the current rules judge differently.
 pub(crate) const OLDER_RULES: &str = "the page was judged by older rules";
+
+/// Starts the warning for an older page that denies an override which a decision states.
+pub(crate) const OVERRIDE_OMITTED: &str = "the page's older layout omits a recorded human override";
+
+/// For evidence that starts with its subject's first entry. Cutting off its end leaves no trace.
+pub(crate) const LATER_ENTRIES: &str = "later entries about it, which could change the result and \
+     be older than this file";
+
+/// For a receipt, or other evidence of a part of a case.
+pub(crate) const OTHER_ENTRIES: &str = "other entries about it, which could change the result";
+
+/// For a complete answer under the name of a person, a model or a trace.
+pub(crate) const UNNAMED_ENTRIES: &str =
+    "entries of these cases without this name, such as reviews";

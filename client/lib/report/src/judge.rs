@@ -40,6 +40,8 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         if withheld.cases.contains(case.id) {
             let findings = &mut judgement.findings;
             findings.retain(|finding| finding.question == Question::Approved);
+        } else if !has_withheld_approval {
+            case.review_state = Some(case.folded.review_state(&approvals));
         }
 
         let is_judged = !has_withheld_approval && !judgement.findings.is_empty();

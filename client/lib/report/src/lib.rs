@@ -16,7 +16,9 @@ mod cases;
 pub mod caveats;
 mod completeness;
 mod coverage;
+mod ending;
 mod entries;
+mod evidence;
 mod judge;
 mod outline;
 mod page;
@@ -34,6 +36,10 @@ pub use bundle::{
 };
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;
+#[doc(hidden)]
+pub use ending::{Ending, later_change_warning};
+#[doc(hidden)]
+pub use evidence::verify_evidence;
 pub use outline::Outline;
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};

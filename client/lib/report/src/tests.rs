@@ -35,14 +35,17 @@ const RELEASED_LAYOUT: u32 = 2;
 /// The code that decides the bytes of the released layouts, below `client/lib/`, with the digests of
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
-const RELEASED_SOURCES: [(&str, &str); 12] = [
+const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("../../ledger/verify/src/format/escape.rs", "80bac3b2d1bb"),
     ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
+    ("records/src/case.rs", "000000000000"),
     ("records/src/lifecycle.rs", "4c45d834bff2"),
     ("records/src/mandate", "928cc6620830"),
+    ("records/src/retraction.rs", "000000000000"),
     ("records/src/review.rs", "d8e8bcbbe00c"),
+    ("records/src/schema/types.rs", "000000000000"),
     ("records/src/timeline", "565b18276c9e"),
     ("records/src/view.rs", "570cb34158c2"),
     ("report/src/cases.rs", "85b153177fd2"),

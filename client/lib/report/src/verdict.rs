@@ -1,5 +1,7 @@
 //! The verdict on a report.
 
+use std::collections::BTreeMap;
+
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::is_register;
@@ -16,12 +18,14 @@ use candor_ledger::verify::{
     quoted, verify_checkpoint,
 };
 use candor_records::mandate::{Answer, Question, Rating};
+use candor_records::review::Review;
 use candor_records::timeline::seconds;
 use candor_records::view::Revision;
 
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::cases::{Case, Selection};
 use crate::caveats::{self, OLDER_RULES};
+use crate::ending::Ending;
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 use crate::scope::Expected;
@@ -60,6 +64,10 @@ pub struct Verification {
     /// For a report with an older layout, how the current rules contradict its page. Show it beside
     /// the outcome. It is also the first caveat.
     pub outdated: Option<String>,
+    /// How the cases ended, by the current rules.
+    pub(crate) endings: Vec<Ending>,
+    /// For a report with an older layout, the warning that its page denies an override.
+    pub(crate) omitted_override: Option<String>,
     /// The time up to which the report accounts for entries.
     pub as_of: Option<Micros>,
     /// The number of RFC 3161 tokens in the file.
@@ -142,9 +150,7 @@ pub fn verify(
     }
 
     let recomputed_by = check_recomputed(bundle, &signed, expected);
-    if let Err(finding) = &recomputed_by {
-        findings.push((**finding).clone());
-    }
+    findings.extend(recomputed_by.clone().err().map(|finding| *finding));
     let tests = Tests {
         complete: judge_completeness(&findings, recomputed_by.ok()),
         tamper_evident,
@@ -160,6 +166,8 @@ pub fn verify(
         cases: Vec::new(),
         governed: None,
         outdated: None,
+        endings: Vec::new(),
+        omitted_override: None,
         as_of: None,
         timestamps: proofs.timestamps.len(),
         report: Report {
@@ -190,7 +198,17 @@ impl Verification {
         if selection.bundle.revision() != Revision::default()
             && let Ok(unjudged) = Selection::new(selection.bundle, selection.entries)
         {
-            rejudged = Some(judge_cases(unjudged, Revision::default()));
+            let mut current = judge_cases(unjudged, Revision::default());
+
+            // Violations come first, so other answers give another order. Restore the page's.
+            let positions: BTreeMap<_, usize> = selection
+                .cases
+                .iter()
+                .map(|case| case.id)
+                .zip(0..)
+                .collect();
+            current.cases.sort_by_key(|case| positions.get(case.id));
+            rejudged = Some(current);
         }
         let current = rejudged.as_ref().unwrap_or(selection);
 
@@ -199,6 +217,12 @@ impl Verification {
         self.cases = summaries(selection, current);
         self.governed = Some(tally(current));
         self.as_of = Some(selection.as_of);
+        self.endings = endings(current);
+
+        self.omitted_override = omitted_override_warning(selection);
+        if let Some(warning) = &self.omitted_override {
+            self.report.caveats.insert(0, warning.clone());
+        }
 
         self.outdated = outdated_warning(selection, current);
         if let Some(warning) = &self.outdated {
@@ -465,12 +489,51 @@ fn outdated_warning(original: &Selection<'_>, current: &Selection<'_>) -> Option
         return None;
     }
 
+    let difference = match original.bundle.revision() {
+        Revision::V1 => ", which believed stated times",
+        _ => "",
+    };
     Some(format!(
-        "{OLDER_RULES}, which believed stated times; the current rules answer \
+        "{OLDER_RULES}{difference}; the current rules answer \
          differently for {}{OUTDATED_COUNTS_SEPARATOR} Governed? {}",
         page::count(changed, "case"),
         tally(current)
     ))
+}
+
+/// Returns a warning if the page leaves out overrides that only a decision states.
+fn omitted_override_warning(selection: &Selection<'_>) -> Option<String> {
+    let overrides =
+        |reviews: Vec<Review<'_>>| reviews.into_iter().filter(Review::is_override).count();
+    let omitted = selection
+        .cases
+        .iter()
+        .filter(|case| overrides(case.shown_reviews()) < overrides(case.folded.reviews()))
+        .count();
+    (omitted > 0).then(|| {
+        format!(
+            "{} in {}",
+            caveats::OVERRIDE_OMITTED,
+            page::count(omitted, "case")
+        )
+    })
+}
+
+fn endings(current: &Selection<'_>) -> Vec<Ending> {
+    let approvals = current.approvals(Revision::default());
+    let ending = |case: &Case<'_>| {
+        let approvals = case.review_state.is_some().then_some(&approvals);
+        Ending::new(&case.entries, approvals)
+    };
+
+    // The reviews of a shared case may be withheld.
+    let shared = &current.bundle.withheld.cases;
+    current
+        .cases
+        .iter()
+        .filter(|case| !shared.contains(case.id))
+        .filter_map(ending)
+        .collect()
 }
 
 fn answers(case: &Case<'_>) -> Option<[Rating; Question::ALL.len()]> {

@@ -11,6 +11,7 @@ use candor_ledger::ids::Seq;
 use serde_json::Value;
 use tempfile::TempDir;
 
+mod endings;
 mod operator;
 mod report;
 

@@ -2,8 +2,8 @@
 
 use candor_records::findings::{Action, FindingState, Kind, Step, basis_of, violations};
 use candor_records::mandate::Finding;
-use candor_records::retraction;
-use candor_records::view::Record;
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::{Record, Revision};
 
 use super::html::{Html, NOT_VERIFIED, cell};
 use super::words::{breach, counted, day, number, reason};
@@ -163,7 +163,7 @@ fn write_table(
 
 fn retraction_row(case: &Case<'_>) -> Vec<String> {
     let describe = |record: Record<'_>| {
-        let code = record.text("reason_code").unwrap_or("none given");
+        let code = record.get(field::REASON_CODE).unwrap_or("none given");
         let day = day(record.entry.time);
         let actor = &record.entry.actor;
         format!("On {day}, by {actor}; reason: {code}.")
@@ -171,7 +171,7 @@ fn retraction_row(case: &Case<'_>) -> Vec<String> {
     let mut summary = vec![format!("{}.", counted(case.retracted.len(), "record"))];
     summary.extend(
         case.records()
-            .filter(|record| record.is(retraction::KIND))
+            .filter(|record| record.is_a(RecordKind::ImportRetraction))
             .map(describe),
     );
 
@@ -187,7 +187,12 @@ fn case_cell(case: &Case<'_>) -> String {
     let mut parts = vec![case.id.to_owned()];
     if let Some(record) = case.main_record() {
         parts.push(day(record.occurred()));
-        if let Some(result) = record.text("prediction") {
+        let result = if case.revision < Revision::V3 {
+            record.get(field::PREDICTION.text()).map(str::to_owned)
+        } else {
+            case.folded.ending()
+        };
+        if let Some(result) = result {
             parts.push(format!("result: {result}"));
         }
     }

@@ -7,22 +7,19 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Entry;
 use candor_records::findings::Action;
 use candor_records::mandate::{Document, Mandate, Question, Rating, document_title};
-use candor_records::review::ReviewAction;
-use candor_records::view::{Record, Revision, value_text};
+use candor_records::schema::{ModelEvent, RecordKind, field};
+use candor_records::view::Record;
 
+use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
 use super::html::{Html, NOT_VERIFIED, Text, cell};
 use super::words::{
-    breach, count_by_frequency, counted, day, days, join_first, number, readable, truncate,
+    ITEMS_MAX, NAME_CHARS_MAX, breach, count_by_frequency, counted, day, join_first, number,
+    readable, truncate,
 };
 use crate::bundle::{Completeness, Remark, Topic};
 use crate::cases::{Case, ModelName, Selection};
-
-/// The number of model versions, results, violations or terms that are listed one by one.
-const ITEMS_MAX: usize = 3;
-
-const NAME_CHARS_MAX: usize = 60;
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
     let gaps = [gaps::in_report(selection), gaps::in_cases(selection)].concat();
@@ -39,7 +36,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     write_headline(page, selection, violations, !gaps.is_empty());
     section(page, "The system", |page| write_models(page, selection));
     section(page, "What was decided", |page| {
-        write_decisions(page, selection);
+        decisions::write(page, selection);
     });
 
     let title = "What went wrong, and what was done about it";
@@ -166,11 +163,9 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
             .flat_map(|(_, entries)| entries)
             .copied()
             .collect();
-        let name = truncate(&model.name, NAME_CHARS_MAX);
-        let version = truncate(
-            model.version.as_deref().unwrap_or("not recorded"),
-            NAME_CHARS_MAX,
-        );
+        let name = truncate(&selection.bundle.display_name(&model.name), NAME_CHARS_MAX);
+        let version = model.version.as_deref().unwrap_or("not recorded");
+        let version = truncate(&selection.bundle.display_name(version), NAME_CHARS_MAX);
         vec![
             cell(&format!("{name}, version {version}")),
             number(*cases),
@@ -188,7 +183,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"quiet\"", &format!("The annex has {more}."));
     }
 
-    let approvals = selection.approvals(Revision::V2);
+    let approvals = selection.approvals(selection.bundle.revision());
     let records = selection.unretracted_cases().filter_map(Case::main_record);
     let newest = records.max_by_key(|record| record.occurred());
     let mandate = newest.and_then(|record| approvals.mandate_of(record));
@@ -217,8 +212,8 @@ fn describe_approval(events: &[&Entry]) -> String {
     let approvals = events
         .iter()
         .filter_map(|entry| Record::of(entry))
-        .filter(|record| record.is("model"))
-        .filter(|record| record.text("event") == Some("deployment_approved"));
+        .filter(|record| record.is_a(RecordKind::Model))
+        .filter(|record| record.get(field::MODEL_EVENT) == Some(ModelEvent::DeploymentApproved));
     let Some(latest) = approvals.max_by_key(|record| record.occurred()) else {
         return "No approval is recorded".to_owned();
     };
@@ -240,56 +235,6 @@ fn describe_documents(events: &[&Entry]) -> String {
         [] => "None".to_owned(),
         titles => join_first(titles, ITEMS_MAX),
     }
-}
-
-fn write_decisions(page: &mut Html, selection: &Selection<'_>) {
-    let records: Vec<_> = selection
-        .unretracted_cases()
-        .filter_map(Case::main_record)
-        .collect();
-    if records.is_empty() {
-        return page.text("p", "No case counts in this report.");
-    }
-
-    let values = |field: &str| {
-        let values = records.iter().filter_map(|record| record.field(field));
-        let counts =
-            count_by_frequency(values.map(|value| truncate(&value_text(value), NAME_CHARS_MAX)));
-        let counts = counts
-            .iter()
-            .map(|(value, count)| format!("{value} ({})", number(*count)));
-        join_first(&counts.collect::<Vec<_>>(), ITEMS_MAX)
-    };
-
-    let count_reviewed_cases = |is_counted: fn(Record<'_>) -> bool| {
-        let has_review = |case: &&Case<'_>| {
-            case.unretracted_records()
-                .any(|record| record.is("review") && is_counted(record))
-        };
-        selection.unretracted_cases().filter(has_review).count()
-    };
-    let is_override = |review: Record<'_>| {
-        ReviewAction::from_record(review).is_some_and(ReviewAction::is_override)
-    };
-    let reviews = match count_reviewed_cases(|_| true) {
-        0 => "None is recorded.".to_owned(),
-        reviewed => format!(
-            "Recorded for {}. In {}, the reviewer changed or stopped the result.",
-            counted(reviewed, "case"),
-            number(count_reviewed_cases(is_override))
-        ),
-    };
-
-    let dates = days(records.iter().map(|record| record.occurred()));
-    let facts = [
-        ("Cases", format!("{}, dated {dates}", number(records.len()))),
-        ("Category", values("category")),
-        ("Purpose", values("purpose")),
-        ("The model's results", values("prediction")),
-        ("Human review", reviews),
-    ];
-    let facts = facts.iter().filter(|(_, value)| !value.is_empty());
-    page.facts(facts.map(|(label, value)| (*label, &**value)));
 }
 
 fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {

@@ -15,6 +15,8 @@ pub(super) struct Html {
     pub(super) markup: String,
     /// Whether to leave out the digests and token counts of records, which tell a person nothing.
     pub(super) is_plain: bool,
+    /// Whether contents are exempt from that, and can be saved if they are not text.
+    pub(super) has_full_contents: bool,
 }
 
 /// Displays untrusted text so that it is neither markup nor invisible. Backslashes stay, so text

@@ -5,7 +5,7 @@ use candor_records::view::Revision;
 use super::exceptions::{self, Violation};
 use super::html::Html;
 use super::{front, person, sections, timelines};
-use crate::bundle::{DATA_END, DATA_START};
+use crate::bundle::{Bundle, DATA_END, DATA_START};
 use crate::cases::Selection;
 
 const HEAD: &str = "<!doctype html>
@@ -26,7 +26,7 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let mut page = Html::default();
     let bundle = selection.bundle;
     let is_layout_1 = bundle.revision() == Revision::V1;
-    let title = format!("Report: {}", bundle.scope);
+    let title = title(bundle);
     page.line(HEAD);
     page.text("title", &title);
 
@@ -52,6 +52,13 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     page.markup
 }
 
+fn title(bundle: &Bundle) -> String {
+    let mut scope = bundle.scope.clone();
+    scope.model = scope.model.map(|name| bundle.display_name(&name));
+    scope.version = scope.version.map(|name| bundle.display_name(&name));
+    format!("Report: {scope}")
+}
+
 fn write_layout_1(page: &mut Html, selection: &Selection<'_>) {
     sections::write_source(page, selection);
     if selection.bundle.scope.is_period() {
@@ -67,9 +74,11 @@ fn write_layout_1(page: &mut Html, selection: &Selection<'_>) {
     sections::write_annexes(page, selection.bundle);
 }
 
+/// Layout 3 has the same parts.
 fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     page.is_plain = scope.person.is_some();
+    page.has_full_contents = selection.bundle.revision() >= Revision::V3;
     if page.is_plain {
         person::write(page, selection);
     } else {

@@ -12,6 +12,7 @@ use crate::cases::Selection;
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 
+mod decisions;
 mod exceptions;
 mod front;
 mod gaps;

@@ -1,24 +1,25 @@
 //! The opening of a report on a person: each decision with its reasons, in plain words.
 
 use candor_ledger::entry::Body;
-use candor_records::mandate::{Question, Rating};
-use candor_records::review::ReviewAction;
+use candor_records::mandate::{Question, Rating, ReviewState};
+use candor_records::review::{Review, ReviewAction};
+use candor_records::schema::{RecordKind, field};
 use candor_records::timeline::describe_content;
-use candor_records::view::{Record, value_text};
+use candor_records::view::{Record, Revision, value_text};
 
 use super::exceptions::{Violation, describe_findings};
 use super::html::{Html, NOT_VERIFIED};
 use super::words::{claim, counted, day, readable, without_digests};
 use super::{front, gaps, timelines};
-use crate::bundle::Topic;
-use crate::cases::{Case, DETAILED_MAX, Selection};
+use crate::bundle::Bundle;
+use crate::cases::{Case, Selection};
 
 /// The labels of the contents and erasable fields that give reasons.
 const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
-    for case in selection.cases.iter().take(DETAILED_MAX) {
+    for case in selection.cases.iter().take(selection.detailed_max()) {
         page.line("<article>");
         write_decision(page, selection, case);
         page.line("</article>");
@@ -46,10 +47,17 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         return;
     };
 
+    // The reviews of a shared case may be withheld, so its ending is not known.
+    let is_shared = selection.bundle.withheld.cases.contains(case.id);
+    let shows_ending = case.revision >= Revision::V3 && !is_shared;
+
     let when = day(record.occurred());
-    let heading = match result(record) {
+    let heading = match case.shown_result() {
         _ if case.is_retracted => format!("A record of {when}, since retracted"),
-        Some(result) if record.is("decision") => {
+        Some(ending) if shows_ending && record.is_a(RecordKind::Decision) => {
+            format!("The decision of {when}: {ending}")
+        }
+        Some(result) if record.is_a(RecordKind::Decision) => {
             format!("The model's decision of {when}: {result}")
         }
         _ => format!("Records of {when}"),
@@ -69,21 +77,18 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
     let facts = [
         ("Reasons", explanation),
-        ("How it was made", without_digests(&describe_origin(record))),
         (
-            "Human review",
-            describe_records(case, "review", describe_review),
+            "How it was made",
+            without_digests(&describe_origin(selection.bundle, record)),
         ),
-        (
-            "What followed",
-            describe_records(case, "outcome", describe_outcome),
-        ),
-        ("Was it in order?", describe_verdict(selection, case)),
+        ("Human review", describe_reviews(case)),
+        ("What followed", describe_outcomes(case)),
+        ("Was it in order?", describe_verdict(case)),
         ("Reference", case.id.to_owned()),
     ];
     page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
 
-    if selection.bundle.withheld.cases.contains(case.id) {
+    if is_shared {
         let notice =
             "This case also concerns other people. Only the records that name you are shown.";
         page.text("p class=\"notice\"", notice);
@@ -93,7 +98,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         page.line(format_args!(
             "<h3>The information that was stored with it {NOT_VERIFIED}</h3>"
         ));
-        timelines::write_details(page, &inputs);
+        timelines::write_contents(page, &inputs);
     }
     if !reasons.is_empty() {
         let remark =
@@ -101,10 +106,6 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         page.text("p class=\"quiet\"", remark);
     }
     timelines::write_download_link(page, selection, case);
-}
-
-fn result(record: Record<'_>) -> Option<String> {
-    Some(value_text(record.field("prediction")?).into_owned())
 }
 
 /// Says why the report has no reasons for a decision.
@@ -118,8 +119,8 @@ fn explain_missing_reasons(case: &Case<'_>, record: Record<'_>, shows_contents: 
     });
 
     let reference = record
-        .field("explanation")
-        .or_else(|| record.field("explanation_ref"));
+        .get(field::EXPLANATION)
+        .or_else(|| record.get(field::EXPLANATION_REF));
     match reference.map(value_text) {
         Some(reference) => format!("The record gives: {}", without_digests(&reference)),
         None if is_erased => {
@@ -132,37 +133,58 @@ fn explain_missing_reasons(case: &Case<'_>, record: Record<'_>, shows_contents: 
     }
 }
 
-fn describe_origin(record: Record<'_>) -> String {
+fn describe_origin(bundle: &Bundle, record: Record<'_>) -> String {
+    let model = record
+        .get(field::MODEL)
+        .map(|name| bundle.display_name(name));
+    let version = record
+        .get(field::MODEL_VERSION)
+        .map(|name| bundle.display_name(name));
     let parts = [
-        ("Model", "model"),
-        ("Version", "model_version"),
-        ("Purpose", "purpose"),
-        ("Policy applied", "policy.id"),
-        ("Policy applied", "policy"),
-        ("The model's confidence, from 0 to 1", "confidence"),
+        ("Model", model.as_deref()),
+        ("Version", version.as_deref()),
+        ("Purpose", record.get(field::PURPOSE)),
+        ("Policy applied", record.get(field::POLICY_ID)),
+        ("Policy applied", record.get(field::POLICY.text())),
+        (
+            "The model's confidence, from 0 to 1",
+            record.get(field::CONFIDENCE.text()),
+        ),
     ];
+
     let parts = parts
         .into_iter()
-        .filter_map(|(label, path)| Some(format!("{label}: {}.", record.text(path)?)));
+        .filter_map(|(label, value)| Some(format!("{label}: {}.", value?)));
     match parts.collect::<Vec<_>>().join(" ") {
         text if text.is_empty() => "The record does not say.".to_owned(),
         text => text,
     }
 }
 
-/// Describes each record of a kind in one line.
-fn describe_records(case: &Case<'_>, kind: &str, describe: fn(Record<'_>) -> String) -> String {
-    let records = case.unretracted_records().filter(|record| record.is(kind));
-    let lines =
-        records.map(|record| format!("On {}: {}.", day(record.occurred()), describe(record)));
+/// Gives each record's description a line with its date.
+fn dated_lines<'e>(records: impl Iterator<Item = (Record<'e>, String)>) -> String {
+    let lines = records.map(|(record, text)| format!("On {}: {text}.", day(record.occurred())));
     match lines.collect::<Vec<_>>().join("\n") {
         text if text.is_empty() => "Nothing is recorded in this report.".to_owned(),
         text => text,
     }
 }
 
-fn describe_review(record: Record<'_>) -> String {
-    let action = match ReviewAction::from_record(record) {
+fn describe_reviews(case: &Case<'_>) -> String {
+    let reviews = case.shown_reviews();
+    let mut text = dated_lines(
+        reviews
+            .iter()
+            .map(|review| (review.record, describe_review(review))),
+    );
+    if case.revision >= Revision::V3 && case.review_state == Some(ReviewState::Awaiting) {
+        text.push_str("\nA required review is missing.");
+    }
+    text
+}
+
+fn describe_review(review: &Review<'_>) -> String {
+    let action = match review.action {
         Some(ReviewAction::Confirm | ReviewAction::Use) => "upheld the decision",
         Some(ReviewAction::NotUse) => "did not use the decision",
         Some(ReviewAction::Override | ReviewAction::Reverse) => "changed the decision",
@@ -170,20 +192,25 @@ fn describe_review(record: Record<'_>) -> String {
         _ => "looked at the decision",
     };
 
-    match result(record) {
-        Some(result) => format!("a reviewer {action}; their result: {result}"),
-        None => format!("a reviewer {action}"),
+    let source = if review.is_stated() {
+        "the decision's record states that "
+    } else {
+        ""
+    };
+    match &review.after {
+        Some(result) => format!("{source}a reviewer {action}; their result: {result}"),
+        None => format!("{source}a reviewer {action}"),
     }
 }
 
-fn describe_outcome(record: Record<'_>) -> String {
-    record
-        .text("action")
-        .unwrap_or("an outcome")
-        .replace('_', " ")
+fn describe_outcomes(case: &Case<'_>) -> String {
+    dated_lines(case.folded.records_of(RecordKind::Outcome).map(|outcome| {
+        let action = outcome.get(field::OUTCOME_ACTION).unwrap_or("an outcome");
+        (outcome, action.replace('_', " "))
+    }))
 }
 
-fn describe_verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
+fn describe_verdict(case: &Case<'_>) -> String {
     if let Some(violation) = Violation::from_case(case) {
         let breaches = readable(&describe_findings(violation.findings).join(" "));
         return format!("No. {breaches} {}", violation.response.text);
@@ -209,10 +236,7 @@ fn describe_verdict(selection: &Selection<'_>, case: &Case<'_>) -> String {
         _ => format!("The records do not show that {}.", open.join(", or that ")),
     };
 
-    let stated = selection.bundle.unverified.remarks.iter();
-    let stated =
-        stated.filter(|remark| remark.topic == Topic::Violation && remark.title == case.id);
-    let stated = stated.map(|remark| readable(&remark.text));
+    let stated = case.stated_violations.iter().map(|text| readable(text));
     answer.extend(
         stated.map(|sentence| format!("\nThe operator's own check found a violation: {sentence}.")),
     );

@@ -4,13 +4,14 @@
 use std::fmt;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_records::mandate::{Answer, Question, Rating};
+use candor_records::mandate::{Answer, Question, Rating, ReviewState};
+use candor_records::schema::{Json, field};
 use candor_records::timeline::{Capture, capture, seconds};
 use candor_records::view::{Revision, value_text};
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
 use crate::bundle::{Bundle, Completeness, Gap, Table};
-use crate::cases::{Case, DETAILED_MAX, Selection};
+use crate::cases::{Case, Selection};
 use crate::scope::Scope;
 
 const VIOLATIONS_MAX: usize = 200;
@@ -225,10 +226,15 @@ fn write_violations(page: &mut Html, cases: &[Case<'_>]) {
 }
 
 pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
+    let has_review_column = selection.bundle.revision() >= Revision::V3;
     let rows = selection.cases.iter().zip(1..).map(|(case, number)| {
         let record = case.main_record();
-        let field = |name| record.and_then(|record| record.field(name)).map(value_text);
-        let field_cell = |name| cell(&field(name).unwrap_or_default());
+        let name_cell = |field| {
+            let name = record
+                .and_then(|record| record.get::<Json>(field))
+                .map(value_text);
+            cell(&selection.bundle.display_name(&name.unwrap_or_default()))
+        };
         let id = Text(case.id);
         let is_late = record.is_some_and(|record| capture(record.entry) == Capture::ImportedLater);
         let answer = match case.governed() {
@@ -237,10 +243,11 @@ pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
             None => String::new(),
         };
 
-        vec![
-            match number {
-                ..=DETAILED_MAX => format!("<a href=\"#case-{number}\">{id}</a>"),
-                _ => id.to_string(),
+        let mut row = vec![
+            if number <= selection.detailed_max() {
+                format!("<a href=\"#case-{number}\">{id}</a>")
+            } else {
+                id.to_string()
             },
             record
                 .map(|record| seconds(record.occurred()))
@@ -249,21 +256,30 @@ pub(super) fn write_case_list(page: &mut Html, selection: &Selection<'_>) {
                 .map(|record| seconds(record.entry.time))
                 .unwrap_or_default()
                 + if is_late { ", late" } else { "" },
-            format!("{} {}", field_cell("model"), field_cell("model_version")),
-            field_cell("prediction"),
-            answer,
-        ]
+            format!(
+                "{} {}",
+                name_cell(field::MODEL.raw()),
+                name_cell(field::MODEL_VERSION.raw())
+            ),
+            cell(&case.shown_result().unwrap_or_default()),
+        ];
+        if has_review_column {
+            row.push(
+                case.review_state
+                    .map_or("not shown", ReviewState::name)
+                    .to_owned(),
+            );
+        }
+        row.push(answer);
+        row
     });
 
     page.line("<section class=\"list\">\n<h2>List of cases</h2>");
-    let columns = [
-        "Case",
-        "Occurred",
-        "Recorded",
-        "Model",
-        "Result",
-        "Governed?",
-    ];
+    let mut columns = vec!["Case", "Occurred", "Recorded", "Model", "Result"];
+    if has_review_column {
+        columns.push("Review");
+    }
+    columns.push("Governed?");
 
     let label = format!("Show {}", count(selection.cases.len(), "case"));
     let label = (!is_layout_1(selection)).then_some(&*label);

@@ -1,11 +1,13 @@
 //! The parts of a report that tell what happened: cases and approvals.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content, missing_chapters, seconds};
-use candor_records::view::{Record, Revision};
+use candor_records::view::Revision;
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
 use super::words::without_digests;
@@ -50,7 +52,7 @@ pub(super) fn write_cases(page: &mut Html, selection: &Selection<'_>) {
 /// Like [`write_cases`], with each timeline folded away.
 pub(super) fn write_folded_cases(page: &mut Html, selection: &Selection<'_>) {
     page.line("<section class=\"timelines\">\n<h2>Cases in detail</h2>");
-    let more = if selection.cases.len() > DETAILED_MAX {
+    let more = if selection.cases.len() > selection.detailed_max() {
         format!(
             " It has those of {DETAILED_MAX} cases, beginning with any violations. The list at the \
              end has the others too, and the file has their entries."
@@ -61,7 +63,7 @@ pub(super) fn write_folded_cases(page: &mut Html, selection: &Selection<'_>) {
     let remark = format!("The timelines are in the file, and are not printed.{more}");
     page.text("p class=\"quiet\"", &remark);
 
-    for (case, number) in selection.cases.iter().zip(1..=DETAILED_MAX) {
+    for (case, number) in selection.cases.iter().zip(1..=selection.detailed_max()) {
         page.folded(Some(case.id), |page| {
             write_case_section(page, selection, case, number);
         });
@@ -116,14 +118,7 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
 /// Returns the contents of a record that the producer decrypted.
 pub(super) fn contents<'b>(selection: &Selection<'b>, seq: Seq) -> Vec<&'b Content> {
-    let entry = selection.entries.by_seq.get(&seq);
-    selection
-        .bundle
-        .unverified
-        .contents
-        .iter()
-        .filter(|content| entry.is_some_and(|entry| has_content(entry, content)))
-        .collect()
+    selection.contents.get(&seq).cloned().unwrap_or_default()
 }
 
 pub(super) fn write_download_link(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
@@ -153,10 +148,18 @@ fn write_chapters<'c>(
     contents: impl Fn(Seq) -> Vec<&'c Content>,
 ) -> Vec<&'static str> {
     let chapters = timeline.chapters_with_provenance();
+    let mut seen = BTreeSet::new();
     for chapter in &chapters {
         page.text(heading_tag, chapter.heading);
         for step in &chapter.steps {
-            write_step(page, step, &contents(step.seq));
+            // A review that a decision states is a second step of the same entry.
+            let is_repeated = !seen.insert(step.seq) && timeline.revision >= Revision::V3;
+            let contents = if is_repeated {
+                Vec::new()
+            } else {
+                contents(step.seq)
+            };
+            write_step(page, step, &contents);
         }
     }
     missing_chapters(&chapters)
@@ -167,11 +170,6 @@ fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag: &str) {
         page.text(heading_tag, "Not evidenced");
         page.text("p", &missing.join(" "));
     }
-}
-
-fn has_content(entry: &Entry, content: &Content) -> bool {
-    let has_role = |record: Record<'_>| record.body.content.contains_key(&content.role);
-    entry.seq.0 == content.seq && Record::of(entry).is_some_and(has_role)
 }
 
 fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
@@ -196,14 +194,40 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
             describe_content(&content.role, &content.media_type, &content.value.0)
         };
         let described: Vec<_> = contents.iter().flat_map(describe).collect();
-        write_details(page, &described);
+        write_contents(page, &described);
+        if page.has_full_contents {
+            write_binary_links(page, contents);
+        }
         page.line("</div>");
     }
     page.line("</div>");
 }
 
+/// Adds the labels and values of decrypted contents.
+pub(super) fn write_contents(page: &mut Html, contents: &[(String, String)]) {
+    if !page.has_full_contents {
+        return write_details(page, contents);
+    }
+    page.facts(contents.iter().map(|(label, value)| (&**label, &**value)));
+}
+
+/// Adds a link to each content that is not text. The fixed media type keeps browsers from running it.
+fn write_binary_links(page: &mut Html, contents: &[&Content]) {
+    for content in contents {
+        if std::str::from_utf8(&content.value.0).is_err() {
+            page.line(format_args!(
+                "<p class=\"download\"><a download=\"entry-{}.bin\" \
+                 href=\"data:application/octet-stream;base64,{}\">Download: {}</a></p>",
+                content.seq,
+                base64(&content.value.0),
+                Text(&content.role)
+            ));
+        }
+    }
+}
+
 /// Adds the labels and values of a record.
-pub(super) fn write_details(page: &mut Html, details: &[(String, String)]) {
+fn write_details(page: &mut Html, details: &[(String, String)]) {
     let is_count = |label: &str| label.contains("tokens") || label == "provider usage";
     let is_technical = |(label, value): &&(String, String)| {
         is_count(label) || (!value.contains(' ') && without_digests(value) != *value)

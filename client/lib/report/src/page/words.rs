@@ -21,6 +21,12 @@ const MONTHS: [&str; 12] = [
     "December",
 ];
 
+/// The number of model versions, results, violations or terms that the first pages list one by one.
+pub(super) const ITEMS_MAX: usize = 3;
+
+/// The characters of a name that the first pages show.
+pub(super) const NAME_CHARS_MAX: usize = 60;
+
 /// The hex digits of the shortest digest that a record may state.
 const DIGEST_DIGITS_MIN: usize = 32;
 

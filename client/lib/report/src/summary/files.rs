@@ -1,21 +1,25 @@
 //! The summaries of the files that both `candor-audit` and the browser verifier read.
 
+use std::collections::BTreeMap;
+
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::{Body, Entry};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{Coverage, IndexReport, Name};
-use candor_ledger::verify::{Report, Verdict, quoted};
+use candor_ledger::index::{By, Coverage, IndexReport, Name};
+use candor_ledger::verify::{Outcome, Report, Verdict, quoted};
 use candor_records::timeline::seconds;
 
 use super::age::Age;
 use super::layout::{cut, join_first};
 use super::question::StatedQuestion;
 use super::verdict::{Basis, Summary};
-use crate::caveats::OWN_REPLAY;
+use crate::caveats::{self, OWN_REPLAY};
+use crate::ending::{Ending, count_missing};
+use crate::evidence::own_entries;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 
 /// The characters that an answer spends on a record's fields.
@@ -31,29 +35,47 @@ pub fn of_evidence(
     let about = stated.describe(&quoted(&report.subject), &report.tenant);
     let question = format!("Is what {kind} shows about {about} in the ledger, unchanged?");
 
-    let entries = evidence
-        .entries
-        .iter()
-        .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok());
-    let is_own = |entry: &Entry| {
-        entry.tenant == report.tenant && entry.subject.to_string() == report.subject
-    };
-    let entries: Vec<_> = entries.filter(is_own).collect();
+    let entries = own_entries(evidence);
+    let entries: Vec<_> = entries.iter().collect();
+    let ending = Ending::new(&entries, None);
 
     let age = Age::of_checkpoint(&report.notes, outside);
     let answer = format!("Yes: {}", describe_entries(&entries, report));
     let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
     summary.unstated = stated.warning(&report.tenant);
 
+    // The fields of a single entry are in the answer, but an override among them is easily missed.
+    if let Some(ending) = &ending
+        && (entries.len() > 1 || !ending.reversals.is_empty())
+    {
+        summary.ending = Some(format!("it {}", ending.predicate()));
+    }
+    summary.endings.extend(ending);
+
+    let has_result = matches!(
+        Subject::parse(&evidence.subject),
+        Ok(Subject::Decision(_) | Subject::Model(_))
+    );
+    let missing = count_missing(&entries);
+    if has_result && missing > 0 && report.outcome == Outcome::Proved {
+        summary.warnings.insert(
+            0,
+            format!("entries about it are missing before the last one shown: {missing}"),
+        );
+    }
+
     let is_from_first = |claim: &Claim| {
         let last = entries.last().map(|entry| entry.n);
         matches!(claim, Claim::SubjectLifecycle { from_n: 1, to_n } if Some(*to_n) == last)
     };
-    summary.limit(if evidence.claims.iter().any(is_from_first) {
-        "later entries about it"
-    } else {
-        "other entries about it"
-    });
+    summary.limit(
+        match (evidence.claims.iter().any(is_from_first), has_result) {
+            (true, true) => caveats::LATER_ENTRIES,
+            (false, true) => caveats::OTHER_ENTRIES,
+            (true, false) => "later entries about it",
+            (false, false) => "other entries about it",
+        },
+    );
     if summary.causes.is_empty() {
         summary.causes = unproved_claims(report);
     }
@@ -101,6 +123,16 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     if is_partial {
         summary.limit("the rest of the ledger");
     }
+
+    let is_by_case = index.names.iter().any(|name| name.by() == By::Decision);
+    let has_cases = matches
+        .iter()
+        .any(|entry| matches!(entry.subject, Subject::Decision(_)));
+    if has_cases && !is_by_case {
+        summary.limit(caveats::UNNAMED_ENTRIES);
+    }
+    add_endings(&mut summary, index_endings(matches, is_by_case));
+
     add_own_replay(&mut summary, report);
     summary
 }
@@ -135,12 +167,56 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     {
         summary.warnings.insert(0, without_counts.to_owned());
     }
+    if let Some(warning) = &verified.omitted_override {
+        summary.warnings.insert(0, warning.clone());
+    }
+
+    add_endings(&mut summary, verified.endings.clone());
     for limit in &verified.not_proved {
         summary.limit(limit);
     }
     summary.covers = verified.coverage.as_ref().map(Coverage::summary);
     add_own_replay(&mut summary, report);
     summary
+}
+
+/// Returns how the cases and models among the matches ended.
+fn index_endings(matches: &[Entry], is_by_case: bool) -> Vec<Ending> {
+    let mut subjects = BTreeMap::<_, Vec<_>>::new();
+    for entry in matches {
+        subjects.entry(&entry.subject).or_default().push(entry);
+    }
+
+    // Another name need not list a case's reviews, so it cannot show that a decision stood.
+    subjects
+        .values()
+        .filter_map(|entries| Ending::new(entries, None))
+        .filter(|ending| {
+            is_by_case
+                || matches!(ending.subject, Subject::Model(_))
+                || !ending.reversals.is_empty()
+        })
+        .collect()
+}
+
+/// Ends the answer with the only ending, or else with the first that was overturned.
+fn add_endings(summary: &mut Summary, endings: Vec<Ending>) {
+    let notable: Vec<_> = endings
+        .iter()
+        .filter(|ending| endings.len() == 1 || !ending.reversals.is_empty())
+        .collect();
+    let sentence = match notable.as_slice() {
+        [] => None,
+        [only] => Some(only.describe()),
+        [first, ..] => Some(format!(
+            "{} were overturned; {}",
+            notable.len(),
+            first.describe()
+        )),
+    };
+
+    summary.ending = sentence;
+    summary.endings = endings;
 }
 
 /// A list that no checker has recomputed rests on the reader's own replay.
@@ -166,7 +242,7 @@ fn describe_names(names: &[Name]) -> String {
     names.join(" or ")
 }
 
-fn describe_entries(entries: &[Entry], report: &Report) -> String {
+fn describe_entries(entries: &[&Entry], report: &Report) -> String {
     let kind = |entry: &Entry| match &entry.body {
         Body::RecordAdd(body) => escaped(&body.kind).to_string(),
         _ => entry.op().to_string(),
@@ -185,7 +261,7 @@ fn describe_entries(entries: &[Entry], report: &Report) -> String {
             entries.len(),
             seconds(first.time),
             seconds(last.time),
-            join_first(entries.iter().map(kind))
+            join_first(entries.iter().copied().map(kind))
         ),
     }
 }

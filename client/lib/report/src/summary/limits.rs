@@ -70,6 +70,7 @@ const STATED_OTHERWISE: &[&str] = &[
     "a root in this range was compared",
     "the head outside.heads[",
     caveats::OLDER_RULES,
+    caveats::OVERRIDE_OMITTED,
     "the file chose the ",
     caveats::SCOPE_UNSTATED,
     caveats::TENANT_UNSTATED,

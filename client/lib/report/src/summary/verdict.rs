@@ -12,6 +12,7 @@ use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
 use super::limits::{Weight, shorten};
 use super::vouching;
+use crate::ending::Ending;
 
 /// The greatest number of lines in a summary, with the outcome.
 pub const LINES_MAX: usize = 8;
@@ -55,6 +56,10 @@ pub struct Summary {
     pub unstated: Option<String>,
     /// The answer. It is shown only if the outcome is "proved".
     pub answer: String,
+    /// How the file's cases or models ended.
+    pub(super) endings: Vec<Ending>,
+    /// The clause on those endings that follows the answer.
+    pub(super) ending: Option<String>,
     /// The text that replaces the answer otherwise.
     pub no_answer: &'static str,
     /// The spellings and keys that an answer about a person covers.
@@ -118,6 +123,8 @@ impl Summary {
                 Outcome::Tampered => "None: this contradicts what was signed. Do not rely on it",
                 _ => "None that you can rely on",
             },
+            endings: Vec::new(),
+            ending: None,
             covers: None,
             vouched: vouching::describe(basis.outside),
             age,
@@ -167,7 +174,13 @@ impl Summary {
         let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
         let room = OWN_LINES_MAX.min(shared - remarks.0.len());
 
-        let mut lines = vec![question, ("answer", brief(&self.answer))];
+        // Each part is cut by itself, so that a long name cannot push the ending out.
+        let mut answer = brief(&self.answer);
+        if let Some(ending) = &self.ending {
+            answer = format!("{answer}; {}", brief(ending));
+        }
+
+        let mut lines = vec![question, ("answer", answer)];
         if let Some(covers) = &self.covers {
             lines.push(("covers", brief(covers)));
         }
@@ -176,6 +189,16 @@ impl Summary {
         lines.extend(labelled("not covered", pack(&self.limits(), room), details));
         lines.extend(labelled(label, remarks, details));
         lines
+    }
+
+    /// Returns how the file's cases or models ended. A file that is not proved shows none.
+    #[doc(hidden)]
+    pub fn endings(&self) -> &[Ending] {
+        if self.outcome == Outcome::Proved {
+            &self.endings
+        } else {
+            &[]
+        }
     }
 
     /// Returns the warnings, including that about the question.
