@@ -288,7 +288,8 @@ impl Client {
         })
     }
 
-    pub(crate) async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
+    #[doc(hidden)]
+    pub async fn find_all(&self, search: &Search) -> Result<Vec<Recorded>, Error> {
         self.find_rest(NextPage::new(self.searches(search).await?))
             .await
     }

@@ -33,6 +33,7 @@ use serde_json::json;
 
 use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
+use crate::common::later_changes::ShownEntries;
 use crate::common::output::{self, Output};
 use crate::common::session::{self, Connection};
 
@@ -88,7 +89,13 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if let Some(period) = client.caller().await?.and_then(|caller| caller.period) {
             bounds = restrict_to_period(bounds, &period, checkpoint.sealed())?;
         }
-        fill_draft(&client, checkpoint, bounds, &args.anchors, &mut draft).await
+        let filled = fill_draft(&client, checkpoint, bounds, &args.anchors, &mut draft).await?;
+        if bounds.to.is_some() {
+            ShownEntries::from_export(&draft.folder)?
+                .warn_of_later_changes(&client)
+                .await;
+        }
+        Ok(filled)
     })?;
     draft.finish()?;
 

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use crate::common::duration;
 use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::later_changes::ShownEntries;
 use crate::common::output::{Output, write_file};
 use crate::common::session::{self, Connection};
 
@@ -67,11 +68,16 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             EntrySelector::Request(id) => client.receipt_of(id).await?,
             EntrySelector::Seq(seq) => client.receipt(seq).await?,
         };
-        if !args.tlog_proof {
-            return Ok((recorded, None));
+        let mut witnessed = None;
+        if args.tlog_proof {
+            witnessed =
+                Some(fetch_tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?);
         }
-        let proof = fetch_tlog_proof(&client, recorded.seq(), args.wait_for_witness).await?;
-        Ok((recorded, Some(proof)))
+
+        ShownEntries::from_lines([&recorded.line])
+            .warn_of_later_changes(&client)
+            .await;
+        Ok((recorded, witnessed))
     })?;
 
     let (text, summary) = match witnessed {

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::export;
 use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
+use crate::common::later_changes::ShownEntries;
 use crate::common::output::{Output, write_data, write_file};
 use crate::common::session::{self, Connection};
 
@@ -101,6 +102,9 @@ async fn renew(
                 return Err(Usage("an export needs `--out DIR`".to_owned()).into());
             };
             copy.finish(client, export, outside, options).await?;
+            ShownEntries::from_export(out)?
+                .warn_of_later_changes(client)
+                .await;
             return verify_and_summarize(client, old.kind, out).map(Some);
         }
         Renewable::Receipt(receipt) => {
@@ -114,6 +118,11 @@ async fn renew(
         Renewable::Report(page) => client.renew_report(page, options).await?.into_bytes(),
         Renewable::TlogProof(proof) => renew_tlog_proof(client, proof, options).await?,
     };
+
+    // A new checkpoint makes the old entries look current.
+    ShownEntries::from_lines(old.file.lines())
+        .warn_of_later_changes(client)
+        .await;
 
     let Some(out) = out else {
         write_data(&bytes)?;

@@ -15,6 +15,7 @@ pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 
 use super::duration;
+use super::later_changes::ShownEntries;
 use super::session::read_text;
 
 #[derive(Args, Clone, Debug, Default)]
@@ -60,6 +61,12 @@ impl AnchorArgs {
         client: &Client,
         evidence: Evidence,
     ) -> anyhow::Result<EvidenceFile> {
+        // Evidence has only the entries that are sealed.
+        let lines = evidence.entries.iter().map(|entry| &entry.line);
+        ShownEntries::from_lines(lines)
+            .warn_of_later_changes(client)
+            .await;
+
         if self.no_anchors {
             return Ok(evidence.into());
         }

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod anchors;
 pub(crate) mod entry_status;
 pub(crate) mod error;
+pub(crate) mod later_changes;
 #[cfg(feature = "server")]
 pub(crate) mod log;
 pub(crate) mod output;

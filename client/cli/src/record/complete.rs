@@ -18,6 +18,7 @@ use serde_json::json;
 
 use crate::common::anchors::AnchorArgs;
 use crate::common::error::Usage;
+use crate::common::later_changes::ShownEntries;
 use crate::common::output::{Lines, Output, write_file};
 use crate::common::session::{self, Connection};
 
@@ -77,6 +78,11 @@ impl EvidenceArgs {
             }
 
             let file = self.fetch(&client, &query, find.connection).await?;
+            let lines = file.entries.iter().map(|entry| &entry.line);
+            ShownEntries::from_lines(lines)
+                .warn_of_later_changes(&client)
+                .await;
+
             let expected = query.expected(client.key_ring());
             let report =
                 verify_index_evidence(&file, client.policy(), &expected, &AuditOptions::default());
