@@ -5,9 +5,10 @@ use candor_ledger::canonical;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
-use candor_records::view::{Record, value_at};
+use candor_records::schema::field;
+use candor_records::view::Record;
 
-const EXPLANATION: &str = "explanation";
+const EXPLANATION_ROLE: &str = "explanation";
 
 /// Returns the records that refer to an explanation, or have one as a content that is not erased.
 pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c {
@@ -26,9 +27,9 @@ pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c 
                 .get(role)
                 .is_some_and(|content| !is_erased(content.digest))
         };
-        record.field(EXPLANATION).is_some()
-            || record.field("explanation_ref").is_some()
-            || (exists(EXPLANATION) && exists("key"))
+        record.has(field::EXPLANATION)
+            || record.has(field::EXPLANATION_REF)
+            || (exists(EXPLANATION_ROLE) && exists("key"))
     });
     explained.map(|record| record.entry.seq)
 }
@@ -40,6 +41,6 @@ pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
             return None;
         }
         let fields = canonical::parse(&content.value).ok()?;
-        value_at(fields.as_object()?, EXPLANATION).map(|_| *seq)
+        field::EXPLANATION.read(fields.as_object()?).map(|_| *seq)
     })
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Judgement, Question};
+use candor_records::names::display;
+use candor_records::schema::{RecordKind, field};
 use candor_records::view::{Record, SHIPPING_ALLOWANCE};
 
 use crate::sql::Tables;
@@ -33,7 +35,11 @@ impl ProgramNames {
     pub(super) async fn load(tables: &Tables) -> anyhow::Result<Self> {
         let mut names = BTreeSet::new();
         let add = |row: [Option<&str>; 3]| {
-            names.extend(row.into_iter().flatten().map(str::to_lowercase));
+            names.extend(
+                row.into_iter()
+                    .flatten()
+                    .map(|name| display(name).to_lowercase()),
+            );
             Ok(())
         };
         tables.each_row(PROGRAMS_SQL, Vec::new(), add).await?;
@@ -44,7 +50,7 @@ impl ProgramNames {
     /// place, after the decision or call, and not against the mandate.
     pub(super) fn interventions(&self, case: &[&Entry], judgement: &Judgement) -> Vec<Seq> {
         let records = || case.iter().filter_map(|entry| Record::of(entry));
-        let uses = records().filter(|record| record.is("decision") || record.is("inference"));
+        let uses = records().filter(|record| record.is_model_use());
         let first = uses.min_by_key(|record| record.entry.seq);
         let unauthorised: BTreeSet<_> = judgement
             .findings
@@ -56,7 +62,7 @@ impl ProgramNames {
             .collect();
 
         let is_intervention = |review: &Record<'_>| {
-            review.is("review")
+            review.is_a(RecordKind::Review)
                 && first.is_some_and(|model_use| follows(*review, model_use))
                 && review.delay() <= SHIPPING_ALLOWANCE
                 && !unauthorised.contains(&review.entry.seq)
@@ -70,13 +76,13 @@ impl ProgramNames {
 
     /// Returns whether a review's reviewer, role or actor names a program.
     fn is_automated(&self, review: Record<'_>) -> bool {
-        let stated = ["reviewer", "role"].map(|name| review.text(name));
+        let stated = [review.get(field::REVIEWER), review.get(field::ROLE)];
         stated
             .into_iter()
             .flatten()
             .chain([&*review.entry.actor])
             .any(|name| {
-                let name = name.to_lowercase();
+                let name = display(name).to_lowercase();
                 let mut words = name.split(|char: char| !char.is_alphanumeric());
                 self.0.contains(&name) || words.any(|word| PROGRAM_WORDS.contains(&word))
             })

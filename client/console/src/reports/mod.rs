@@ -53,6 +53,11 @@ const CASES: SavedQuery = SavedQuery {
 /// The number of cases in a report whose scope has too many entries for one file.
 const NEWEST_CASES: usize = 1_000;
 
+/// A content is in the file twice, on the page and in the data, so more than this cannot fit.
+const CONTENTS_LEN_MAX: usize = REPORT_LEN_MAX / 2;
+
+const SPLIT_ADVICE: &str = "request several reports, each on a shorter period";
+
 /// Three rounds of heads at the anchor's default interval.
 const DEFAULT_WAIT: Duration = Duration::from_mins(3);
 
@@ -146,7 +151,7 @@ pub(crate) struct Sources<'a> {
 /// A finished report.
 pub(crate) struct Report {
     pub(crate) html: String,
-    /// The things that its sender should know. The page states them too.
+    /// The things that its sender should know.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -295,13 +300,14 @@ impl ReportArgs {
         };
         let (mut bundle, outline) = self.assemble_what_fits(sources, assembler).await?;
 
+        let mut warnings = warnings(&bundle, &outline);
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,
             filter: &self.filter,
             laws,
             explained: self
-                .add_details(client, &mut bundle, &outline, &ids)
+                .add_details(client, &mut bundle, &outline, &ids, &mut warnings)
                 .await?,
         };
         let backdated = self.filter.backdated(&tables, &judge).await?;
@@ -311,7 +317,11 @@ impl ReportArgs {
         remarks.extend(remarks::tests(sources, &scope, &outline.models)?);
         remarks.extend(remarks::backdated(&backdated));
 
-        let mut warnings = warnings(&bundle, &outline);
+        if self.contents && scope.person.is_none() && outline.cases.len() > DETAILED_MAX {
+            warnings.push(format!(
+                "only the {DETAILED_MAX} cases that are shown in detail have their contents"
+            ));
+        }
         if scope.person.is_some() && !self.contents {
             warnings
                 .push("the report has no stored reasons; `--contents` includes them".to_owned());
@@ -354,36 +364,64 @@ impl ReportArgs {
                 bundle.withheld.older_cases = ids.len() - assembler.ids.len();
                 return Ok((bundle, outline));
             }
+
+            // An answer to an access request must not leave out any case.
+            if self.filter.person.is_some() {
+                break;
+            }
         }
-        bail!("the cases have more than {ENTRIES_MAX} entries: request a shorter period")
+        bail!("the cases have more than {ENTRIES_MAX} entries: {SPLIT_ADVICE}")
     }
 
-    /// Adds contents and evidence files to the cases that are shown in detail, and writes the files
-    /// of all if requested. Returns the records in whose contents an explanation was found.
+    /// Adds evidence files and contents to the first cases, and contents to all cases of a person.
+    /// Writes the files of all if requested. Returns the records whose contents have an explanation.
     async fn add_details(
         &self,
         client: &Client,
         bundle: &mut Bundle,
         outline: &Outline,
         all_ids: &[String],
+        warnings: &mut Vec<String>,
     ) -> anyhow::Result<BTreeSet<Seq>> {
-        let detailed: BTreeSet<_> = outline.cases.iter().take(DETAILED_MAX).collect();
+        let listed: BTreeSet<_> = outline.cases.iter().collect();
+        let first: BTreeSet<_> = outline.cases.iter().take(DETAILED_MAX).collect();
+        let detailed = if self.filter.person.is_some() {
+            &listed
+        } else {
+            &first
+        };
         let mut ids = detailed.clone();
         if self.evidence.is_some() {
             ids.extend(all_ids);
         }
 
-        let fetches = ids
-            .into_iter()
-            .map(|id| case::fetch(client, self, id, detailed.contains(id)))
-            .collect();
+        let mut fetches = Vec::new();
+        for id in ids {
+            let wanted = case::Wanted {
+                attachment: first.contains(id),
+                contents: self.contents && detailed.contains(id),
+            };
+            fetches.push(async move {
+                case::fetch(client, self, id, wanted)
+                    .await
+                    .with_context(|| format!("case `{id}`"))
+            });
+        }
 
         let mut explained = BTreeSet::new();
-        let unverified = &mut bundle.unverified;
-        for details in concurrently(fetches).await?.into_iter().flatten() {
+        let mut contents_len = 0;
+        let mut cases = futures::stream::iter(fetches).buffered(CONCURRENT_FETCHES);
+        while let Some(details) = cases.try_next().await? {
+            contents_len += details.contents_len;
+            ensure!(
+                contents_len <= CONTENTS_LEN_MAX,
+                "the contents have more than {CONTENTS_LEN_MAX} bytes: {SPLIT_ADVICE}"
+            );
+
             explained.extend(details.explained);
-            unverified.contents.extend(details.contents);
-            unverified.attachments.insert(details.id, details.evidence);
+            warnings.extend(details.warning);
+            bundle.unverified.contents.extend(details.contents);
+            bundle.unverified.attachments.extend(details.attachment);
         }
         Ok(explained)
     }

@@ -11,6 +11,7 @@ use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
 use candor_records::names::person_spellings;
+use candor_records::schema::{Field, Json, field};
 use candor_records::view::Record;
 use candor_report::Scope;
 
@@ -27,6 +28,8 @@ pub(super) const DISCLOSED_SQL: &str = "seq NOT IN (
       AND NOT concerns(line, $person)
       AND strpos(concat(',', $person, ','), concat(',', person, ',')) = 0
 )";
+
+const FIRST_AUTHORITY: Field<Json> = Field::new("mandate.authorities.0");
 
 /// The names under which the ledger may know a person.
 pub(super) struct Person {
@@ -85,8 +88,7 @@ impl Person {
 
         // A `person` that is no name, such as a number, is somebody else too.
         let names_other = |entry: &&Entry| {
-            let has_person =
-                Record::of(entry).is_some_and(|record| record.field("person").is_some());
+            let has_person = Record::of(entry).is_some_and(|record| record.has(field::PERSON));
             let has_other = persons(entry).iter().any(|name| !self.names.contains(name));
             has_other || (has_person && !is_own(entry))
         };
@@ -114,7 +116,7 @@ impl Person {
 
 /// Returns whether an entry is an approval whose mandate lists who may decide or review.
 pub(super) fn names_staff(entry: &Entry) -> bool {
-    Record::of(entry).is_some_and(|record| record.field("mandate.authorities.0").is_some())
+    Record::of(entry).is_some_and(|record| record.has(FIRST_AUTHORITY))
 }
 
 /// Reads the contents of the remaining records only.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::Model;
 use candor_records::findings::Kind;
 use candor_records::mandate::Rating;
+use candor_records::names;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
@@ -50,7 +51,11 @@ pub(super) fn tests(
             .month
             .map(|month| format!(", {month}"))
             .unwrap_or_default();
-        let title = format!("{}, version {}{month}", model.name, model.version);
+        let title = format!(
+            "{}, version {}{month}",
+            names::display(&model.name),
+            names::display(&model.version)
+        );
         let mut remark = Remark::new(topic, title, result.text, result.passed);
         remark.finding = result.finding;
         Some(remark)
