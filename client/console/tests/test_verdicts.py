@@ -24,7 +24,8 @@ import uuid
 from pathlib import Path
 
 import duckdb
-from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, run, serve, stdout_of
+import generated_cases
+from support import AS_GIVEN, CANDOR, CONSOLE, TIMEOUT_S, free_port, run, serve, stdout_of, wait_for
 
 MANDATE = {
     "category": "loan",
@@ -60,13 +61,30 @@ PLANTED = {
 }
 """Each case, with the question that it fails and how it differs from a good one."""
 
+RATINGS = {
+    "yes": "Yes",
+    "as_stated": "As stated afterwards",
+    "not_evidenced": "Not evidenced",
+    "no": "No",
+}
+
+
+def rating(judgement: dict) -> str | None:
+    """Returns a judgement's key in `RATINGS`."""
+    return "as_stated" if judgement["as_stated"] else judgement["governed"]
+
+
+def linked_cases(page: str) -> set[str]:
+    """Returns the generated cases that a page links to."""
+    return set(re.findall(r"id=(case-\d+)", page))
+
 
 def text(page: str) -> str:
     """Returns the visible text of a page."""
     return " ".join(html.unescape(re.sub(r"(?s)<style>.*?</style>|<[^>]*>", " ", page)).split())
 
 
-class Verdicts(unittest.TestCase):
+class TenantTest(unittest.TestCase):
     """Tests that share a tenant of their own, and one console."""
 
     @classmethod
@@ -75,35 +93,10 @@ class Verdicts(unittest.TestCase):
         cls.addClassCleanup(shutil.rmtree, cls.folder)
         cls.cluster = Path(os.environ["CANDOR_CONFIG"]).parent
         cls.tenant = f"t-{uuid.uuid4().hex}"
-        cls.service, cls.risk, anna = map(cls.issue, ["service", "risk", "anna@example.com"])
-        cls.await_token(Path(anna[1]).read_text())
 
-        rows = (f"{'approved' if at < 70 else 'declined'},0.{at:02}\r\n" for at in range(100))
-        evaluation = cls.write("evaluation.csv", "\ufeffprediction,score\r\n" + "".join(rows))
-        derive = ["reference", evaluation, "--bins", "prediction", "--low", "confidence=score"]
-        reference = stdout_of(CANDOR, "mandate", *derive)
-        terms = [cls.write("mandate.json", json.dumps(MANDATE))]
-        terms += ["--reference", cls.write("reference.json", reference)]
-        run(CANDOR, "mandate", "approve", "credit/1", *terms, *cls.risk)
-        approval = {"model": "credit", "event": "deployment_approved", "mandate": MANDATE}
-        failed = [{"metric": "auc", "value": 0.5, "passed": False}]
-        cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
-        cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
-        cls.add([{**approval, "model_version": "own"}], cls.service)
-        shared, significant = ({**GOOD, "decision": "shared"}, {"consequence": "significant"})
-        cls.add(
-            [
-                {**GOOD, "decision": "good"},
-                *({**GOOD, "decision": case, **change} for case, (_, change) in PLANTED.items()),
-                {**shared, **significant, "person": "ada", "explanation": "Her income suffices."},
-                {**shared, "person": "bo", "prediction": "refused", "explanation": "His debts."},
-                {"decision": "shared", "kind": "outcome", "action": "bankruptcy-noted"},
-                {"decision": "shared", "kind": "outcome", "action": "paid", "person": "ada"},
-                {**GOOD, "decision": "approved-late", "timestamp": "2013-03-01T12:00:00Z", "n": 2},
-                {"decision": "approved-late", "kind": "outcome", "action": "repaid"},
-            ],
-            cls.service,
-        )
+    @classmethod
+    def start_console(cls) -> None:
+        """Serves a replica with the service's token, and signs in."""
         cls.replica = cls.folder / "replica"
         cls.replica.mkdir()
         (cls.replica / "approvers").write_text("\ufeff# Model risk\r\nrisk\r\nservice\r\n")
@@ -147,10 +140,12 @@ class Verdicts(unittest.TestCase):
                 time.sleep(0.2)
 
     @classmethod
-    def add(cls, records: list[dict], config: list[str]) -> None:
-        """Imports records."""
+    def add(cls, records: list[dict], config: list[str]) -> str:
+        """Imports records, and returns the command's output."""
         lines = "".join(json.dumps(record) + "\n" for record in records)
-        run(CANDOR, "record", "import", cls.write("records.jsonl", lines), *AS_GIVEN, *config)
+        return run(
+            CANDOR, "record", "import", cls.write("records.jsonl", lines), *AS_GIVEN, *config
+        )
 
     @classmethod
     def get(cls, path: str, form: dict | None = None) -> str:
@@ -186,6 +181,44 @@ class Verdicts(unittest.TestCase):
         """Returns a report's text."""
         run(*self.console, "report", *arguments, "--out", str(self.folder / "report.html"))
         return text((self.folder / "report.html").read_text())
+
+
+class Verdicts(TenantTest):
+    """Violations and figures that were planted."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.service, cls.risk, anna = map(cls.issue, ["service", "risk", "anna@example.com"])
+        cls.await_token(Path(anna[1]).read_text())
+
+        rows = (f"{'approved' if at < 70 else 'declined'},0.{at:02}\r\n" for at in range(100))
+        evaluation = cls.write("evaluation.csv", "\ufeffprediction,score\r\n" + "".join(rows))
+        derive = ["reference", evaluation, "--bins", "prediction", "--low", "confidence=score"]
+        reference = stdout_of(CANDOR, "mandate", *derive)
+        terms = [cls.write("mandate.json", json.dumps(MANDATE))]
+        terms += ["--reference", cls.write("reference.json", reference)]
+        run(CANDOR, "mandate", "approve", "credit/1", *terms, *cls.risk)
+        approval = {"model": "credit", "event": "deployment_approved", "mandate": MANDATE}
+        failed = [{"metric": "auc", "value": 0.5, "passed": False}]
+        cls.add([{**approval, "model_version": "failed", "evaluations": failed}], cls.risk)
+        cls.add([{**approval, "model_version": "unlisted", "approver": "board"}], anna)
+        cls.add([{**approval, "model_version": "own"}], cls.service)
+        shared, significant = ({**GOOD, "decision": "shared"}, {"consequence": "significant"})
+        cls.add(
+            [
+                {**GOOD, "decision": "good"},
+                *({**GOOD, "decision": case, **change} for case, (_, change) in PLANTED.items()),
+                {**shared, **significant, "person": "ada", "explanation": "Her income suffices."},
+                {**shared, "person": "bo", "prediction": "refused", "explanation": "His debts."},
+                {"decision": "shared", "kind": "outcome", "action": "bankruptcy-noted"},
+                {"decision": "shared", "kind": "outcome", "action": "paid", "person": "ada"},
+                {**GOOD, "decision": "approved-late", "timestamp": "2013-03-01T12:00:00Z", "n": 2},
+                {"decision": "approved-late", "kind": "outcome", "action": "repaid"},
+            ],
+            cls.service,
+        )
+        cls.start_console()
 
     def test_timeline_console_and_auditor_name_the_same_violations(self) -> None:
         approvers = ["--approver", "risk", "--approver", "service"]
@@ -264,6 +297,16 @@ class Verdicts(unittest.TestCase):
             "with the model's result, and an explanation or a reference to one: 1.", report
         )
 
+    def test_a_report_on_a_person_has_every_content_as_it_was_stored(self) -> None:
+        notes = [f"Where is parcel {at:032x} now?" for at in range(52)]
+        chat = {"person": "cy", "model": "chat", "prediction": "answered"}
+        self.add(
+            [{**chat, "decision": f"chat-{at}", "note": note} for at, note in enumerate(notes)],
+            self.service,
+        )
+        report = self.report("--person", "cy", "--contents", "--no-proof")
+        self.assertEqual([note for note in notes if note not in report], [])
+
     def test_rates_and_drift_match_the_counts(self) -> None:
         # Group, prediction, truth and the number of such decisions.
         cells = [("a", 1, 1, 100), ("a", 1, 0, 50), ("a", 0, 1, 25), ("a", 0, 0, 75)]
@@ -331,6 +374,156 @@ class Verdicts(unittest.TestCase):
         query = [*self.console, "sql", f"SELECT n FROM ({sql}) WHERE n > 1", "--timeout", "1"]
         done = subprocess.run(query, capture_output=True, text=True, timeout=60, check=False)
         self.assertIn("timed out after 1s", done.stderr)
+
+
+class GeneratedCases(TenantTest):
+    """Every reader gives the result, review state and verdict that the generator expects."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.service, risk, anna = map(cls.issue, ["service", "risk", "anna"])
+        cls.await_token(Path(anna[1]).read_text())
+        mandate = cls.write("mandate.json", json.dumps(generated_cases.MANDATE))
+        run(CANDOR, "mandate", "approve", "scorer/1", mandate, *risk)
+        cls.start_gateway()
+
+        cls.cases = generated_cases.generate(int(os.environ.get("SEED", "1")))
+        cls.standing = [case for case in cls.cases if case.verdict]
+        records = [
+            {"subject": case.id, "kind": "decision", "fields": case.decision}
+            for case in cls.standing
+        ]
+        cls.api("records", {"wait": True, "records": records})
+
+        # Only an import can be retracted.
+        wrong = [{"decision": case.id, **case.decision} for case in cls.cases if not case.verdict]
+        entries = re.search(r"entries (\d+) to (\d+)", cls.add(wrong, cls.service)).groups()
+        run(CANDOR, "record", "retract", *entries, "--approver=anna", "--reason=wrong", *anna)
+
+        cls.add(
+            [{"decision": case.id, **review} for case in cls.cases for review in case.reviews], anna
+        )
+        cls.start_console()
+
+    @classmethod
+    def start_gateway(cls) -> None:
+        """Serves the JSON API with the service's token."""
+        cls.port = free_port()
+        config = cls.write("gateway.toml", f'listen = "127.0.0.1:{cls.port}"\n')
+        environment = {**os.environ, "CANDOR_CONFIG": cls.service[1]}
+        gateway = subprocess.Popen([CANDOR, "gateway", "--config", config], env=environment)
+        cls.addClassCleanup(gateway.wait)
+        cls.addClassCleanup(gateway.send_signal, signal.SIGINT)
+        wait_for(cls.port)
+
+    @classmethod
+    def api(cls, path: str, body: dict | None = None) -> dict:
+        """Calls the JSON API."""
+        token = (cls.folder / "service.token").read_text().strip()
+        request = urllib.request.Request(
+            f"http://127.0.0.1:{cls.port}/candor/v1/{path}",
+            json.dumps(body).encode() if body else None,
+            {"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
+        )
+        with urllib.request.urlopen(request) as response:
+            return json.load(response)
+
+    def setUp(self) -> None:
+        reviews = sum(len(case.reviews) for case in self.cases)
+        self.await_text("/sql?sql=SELECT+COUNT(*)*1001+FROM+reviews", str(reviews * 1001))
+
+    def verify(self, file: str, policy: str = "policy") -> dict:
+        """Returns the verdict on a file, which must be proved."""
+        trust = ["--trust", str(self.cluster / policy)]
+        return json.loads(stdout_of(CANDOR, "verify", file, *trust, "--output=json"))
+
+    def assert_summary(self, summary: dict, case: generated_cases.Case) -> None:
+        """Checks a case in the JSON form that all programs share."""
+        found = (summary["result"], summary["ending"], summary["review_state"])
+        self.assertEqual(found, (case.result, case.ending, case.review_state))
+
+    def test_the_timeline_the_json_api_and_evidence_agree(self) -> None:
+        evidence = str(self.folder / "evidence.json")
+        for case in self.cases:
+            with self.subTest(case):
+                served = self.api(f"cases/{case.id}?approvers=risk")
+                show = ["show", case.id, "--approver=risk", "--evidence", evidence, "--output=json"]
+                shown = json.loads(stdout_of(CANDOR, "record", *show, *self.service))
+                for reader in (served, shown):
+                    self.assert_summary(reader["summary"], case)
+                    if case.verdict:
+                        self.assertEqual(rating(reader["judgement"]), case.verdict)
+
+                # Evidence has no mandate, so it must not claim to know the review state.
+                [ending] = self.verify(evidence)["endings"]
+                self.assertEqual(
+                    ending["case"], {**shown["summary"], "due": None, "review_state": None}
+                )
+
+    def test_the_pages_agree(self) -> None:
+        for case in self.cases:
+            with self.subTest(case):
+                page = text(self.get(f"/case?id={case.id}"))
+                self.assertEqual("awaits a human review" in page, case.review_state == "awaiting")
+                self.assertIn(f": {case.ending} ", page)
+                if case.verdict:
+                    self.assertIn(f"Governed? {RATINGS[case.verdict]}.", page)
+                if case.overrides:
+                    self.assertNotIn("No human review is recorded", page)
+
+        for verdict in RATINGS:
+            expected = {case.id for case in self.cases if case.verdict == verdict}
+            self.assertEqual(linked_cases(self.get(f"/cases?verdict={verdict}")), expected)
+
+    def test_the_saved_queries_the_queue_and_the_findings_agree(self) -> None:
+        overridden = [case.id for case in self.cases for _ in range(case.overrides)]
+        self.assertCountEqual(
+            [row["decision"] for row in self.rows("query", "overrides")], overridden
+        )
+
+        violations = {row["decision"] for row in self.rows("findings") if row["answer"] == "no"}
+        self.assertEqual(violations, {case.id for case in self.cases if case.verdict == "no"})
+
+        awaiting = {case.id for case in self.cases if case.review_state == "awaiting"}
+        self.assertCountEqual(
+            [row["decision"] for row in self.rows("query", "waiting-for-review")], awaiting
+        )
+        self.assertEqual(linked_cases(self.get("/queries/waiting-for-review")), awaiting)
+
+    def test_the_report_and_its_verdict_agree(self) -> None:
+        page = self.report("--model", "scorer")
+        changed = re.search(r"In (\d+), the reviewer changed", page)[1]
+        self.assertEqual(int(changed), sum(case.overrides > 0 for case in self.cases))
+
+        verdict = self.verify(str(self.folder / "report.html"), "witnessed.policy")
+        summaries = {ending["subject"]: ending["case"] for ending in verdict["endings"]}
+        ratings = {case["decision"]: rating(case) for case in verdict["cases"]}
+        for case in self.cases:
+            with self.subTest(case):
+                row = re.search(rf"{case.id} \S+Z \S+Z scorer \d (.*?) (case-|Verify)", page)[1]
+                answer = RATINGS.get(case.verdict, "Retracted")
+                self.assertEqual(row, f"{case.ending} {case.review_state} {answer}")
+                self.assert_summary(summaries[f"decision:{case.id}"], case)
+                self.assertEqual(ratings[case.id], case.verdict)
+
+    def test_exporting_a_proof_warns_of_a_later_override_or_retraction(self) -> None:
+        receipt = str(self.folder / "receipt")
+        for change in ("confirmed", r"overridden to \w+", "retracted"):
+            case = next(
+                case for case in self.cases if re.fullmatch(rf"\w+, then {change}", case.ending)
+            )
+            entry = str(self.api(f"cases/{case.id}")["records"][0]["entry"])
+            for command in (
+                ["receipt", entry, "--out", receipt],
+                ["evidence", "renew", receipt],
+                ["export", "--from", entry, "--to", entry, "--out", str(self.folder / case.id)],
+            ):
+                with self.subTest(command):
+                    warned = re.findall(
+                        r"which changed `.*`: (.*)", run(CANDOR, *command, *self.service)
+                    )
+                    self.assertEqual(warned, [] if change == "confirmed" else [case.ending])
 
 
 if __name__ == "__main__":
