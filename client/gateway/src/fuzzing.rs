@@ -41,5 +41,7 @@ pub fn relay<'a>(
 
 /// Converts the body of a request to `/v1/ingest/records`.
 pub fn ingested_records(body: &[u8]) -> Result<Vec<PendingRecord>, String> {
-    crate::ingest::records::parse(body).map(|ingested| ingested.records)
+    let policy = candor_client::PrivacyPolicy::default();
+    let mut warnings = std::collections::BTreeSet::new();
+    crate::ingest::records::parse(body, &policy, &mut warnings).map(|ingested| ingested.records)
 }

@@ -111,7 +111,7 @@ impl Connection {
     /// Returns the warnings of the intake about a record.
     fn warnings(&self, record: RawRecord) -> Vec<String> {
         match records::to_new_record(record) {
-            Ok(record) => self.privacy.warnings(&record.kind, &record.record),
+            Ok(record) => record.warnings(&self.privacy),
             // Adding the record reports the error.
             Err(_) => Vec::new(),
         }

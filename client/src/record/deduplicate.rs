@@ -163,9 +163,14 @@ impl Deduplicator {
                 let is_known = |stored| known.contains(&identity(stored));
                 self.client.any_stored_form(record, fields, &is_known)
             };
+            let is_known_as_released = || {
+                let released = record.released_fields(&self.client.privacy);
+                released != fields && has_any(&released, &identity)
+            };
             let is_duplicate = !known.is_empty()
                 && (is_proxied
                     || has_any(&fields, &identity)
+                    || (!by_source(record) && is_known_as_released())
                     || earlier_forms(index)
                         .iter()
                         .any(|fields| has_any(fields, &|fields| digest(schema, fields))));

@@ -1,15 +1,20 @@
-//! Warns of fields that are permanent now, and that an earlier release kept erasable.
+//! Logs the warnings about fields that are not stored as their writer may expect.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::sync::Mutex;
 
+use candor_ledger::canonical::Value;
+use candor_ledger::digest::TaggedDigest;
 use candor_records::privacy::PrivacyPolicy;
 use candor_runtime::locked;
 
 use crate::request::record::NewRecord;
 
-/// The warnings that this process has logged. Each names a field of a schema, so they are few.
+/// A gateway's callers can spell a field's name in any number of ways.
+const LOGGED_MAX: usize = 1_000;
+
+/// The warnings that this process has logged.
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Logs each warning about a record, unless this process has logged it before.
@@ -18,16 +23,38 @@ pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
         return;
     }
 
-    for warning in policy.warnings(&record.kind, &record.record) {
-        if !locked(&LOGGED).insert(warning.clone()) {
+    // An import has notes of its own, which know the columns that the user left out.
+    let fields = &record.record;
+    let is_imported = fields.get("capture").is_none()
+        && fields
+            .get("source_id")
+            .and_then(Value::as_str)
+            .and_then(TaggedDigest::parse_tagged)
+            .is_some();
+    let warnings = if is_imported {
+        policy.warnings(&record.kind, fields)
+    } else {
+        record.warnings(policy)
+    };
+
+    for warning in warnings {
+        if !is_new(&warning) {
             continue;
         }
 
-        // The ledger never forgets the field, so a program without logging must be told too.
+        // The ledger cannot be corrected, so a program without logging must be told too.
         if tracing::enabled!(tracing::Level::WARN) {
             tracing::warn!("{warning}");
         } else {
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
     }
+}
+
+fn is_new(warning: &str) -> bool {
+    let mut logged = locked(&LOGGED);
+    if logged.len() >= LOGGED_MAX {
+        logged.clear();
+    }
+    logged.insert(warning.to_owned())
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_records::retraction::{self, ENTRIES_FIELD, KIND};
 use candor_records::schema_of;
@@ -52,7 +52,7 @@ impl Client {
         options: ChangeOptions,
     ) -> Result<(), Error> {
         for (field, name) in [("reason", reason), ("approver", approver)] {
-            if let Some(problem) = name_problem(name) {
+            if let Err(problem) = candor_records::names::check(name) {
                 return Err(FieldError { field, problem }.into());
             }
         }

@@ -1,16 +1,24 @@
 //! New records about a decision or a model, and record searches.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
-use candor_records::privacy::{ERASABLE_FIELDS_ROLE, Fields, PrivacyPolicy, Storage};
+use candor_records::intake::Intake;
+use candor_records::json::{Exact, ExactMembers};
+use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::schema::RecordFields;
-use candor_records::{MappedRecord, apply_aliases, json, schema_of, typed};
-use serde_json::Map;
+use candor_records::{MappedRecord, schema_of};
+use serde::de::IgnoredAny;
 
 const JSON: &str = "application/json";
+
+/// The role under which a record carries [`Intake::originals`] to the client, whose policy
+/// [`NewRecord::new`] cannot know. It is never sent, and no valid role has spaces.
+const ORIGINALS_ROLE: &str = "fields as given";
 
 /// The content role of the key that encrypts a record's other contents.
 pub(crate) const KEY_ROLE: &str = "key";
@@ -28,6 +36,8 @@ pub struct NewRecord {
     /// the name, keyed if the client has a tenant key.
     pub record: Object,
     /// Erasable contents. They are encrypted with a per-record key before they leave this process.
+    /// [`NewRecord::new`] may add a last one with the role `fields as given`, which the client uses
+    /// and never sends.
     pub contents: Vec<NewContent>,
 }
 
@@ -64,8 +74,9 @@ pub struct Search {
 }
 
 impl NewRecord {
-    /// Creates a record from a JSON object. Fractions become decimal strings, because the ledger
-    /// has only integers. Null fields are omitted.
+    /// Creates a record from a JSON object. In the entry, fractions become decimal strings,
+    /// because the ledger has only integers; erasable fields stay as given. Null fields are omitted.
+    /// Times, numbers, flags and lists are read in their usual spellings; see [`NewRecord::warnings`].
     ///
     /// The schema decides which numbers are text, and names get one spelling. `person` may be a
     /// list. Aliases such as `modelId` become the schema's names. Free text, `features` and
@@ -80,11 +91,8 @@ impl NewRecord {
         schema: &str,
         record: &str,
     ) -> Result<Self, FieldError> {
-        let mut fields = typed::parse(kind, schema, record).map_err(invalid)?;
-        fields.retain(|_, value| !value.is_null());
-        apply_aliases(kind, &mut fields);
-        typed::normalise(kind, schema, &mut fields);
-        Self::from_fields(subject, kind, schema, Fields::new(fields, Map::new()))
+        let intake = Intake::from_json(kind, schema, record).map_err(invalid)?;
+        Self::from_intake(subject, kind, schema, &intake)
     }
 
     /// Creates a record from an imported row. Its `source_id` lets [`Deduplicator::find_imported`]
@@ -95,106 +103,44 @@ impl NewRecord {
     /// # Errors
     /// [`FieldError`] if the ledger cannot store it.
     pub fn imported(row: &MappedRecord) -> Result<Self, FieldError> {
-        let mut normalised = row.clone();
-        normalised.normalise();
-        let mut fields = normalised.fields;
-        fields
-            .permanent
+        let schema = schema_of(&row.kind);
+        let intake = Intake::from_row(row, &schema).map_err(invalid)?;
+        let mut record = Self::from_intake(row.subject.clone(), &row.kind, &schema, &intake)?;
+        record
+            .record
             .insert("source_id".to_owned(), row.source_id().into());
 
-        let mut record = Self::from_fields(
-            row.subject.clone(),
-            &row.kind,
-            &schema_of(&row.kind),
-            fields,
-        )?;
-        for (role, content) in &row.contents {
-            record = match content.as_str() {
-                Some(text) => record.with(role, "text/plain; charset=utf-8", text.to_owned()),
-                None => record.with(role, JSON, content.to_string()),
+        for (role, content) in row.exact_contents() {
+            record = match content {
+                Exact::Text(text) => record.with(role, "text/plain; charset=utf-8", text),
+                structure => record.with(role, JSON, structure.to_string()),
             };
         }
         Ok(record)
     }
 
-    fn from_fields(
+    fn from_intake(
         subject: Subject,
         kind: &str,
         schema: &str,
-        mut fields: Fields,
+        intake: &Intake<'_>,
     ) -> Result<Self, FieldError> {
-        typed::check(&fields.permanent).map_err(invalid)?;
-        PrivacyPolicy::default().apply(kind, &mut fields);
-
-        let record = Self {
+        let mut record = Self {
             subject,
             kind: kind.to_owned(),
             schema: schema.to_owned(),
-            record: Object::new(),
+            record: intake.permanent(),
             contents: Vec::new(),
-        }
-        .with_fields(&fields);
+        };
 
         // The record may still be nested too deeply.
         let text = Value::Object(record.record.clone()).to_bytes();
         canonical::parse(&text).map_err(|error| invalid(error.to_string()))?;
-        Ok(record)
-    }
 
-    /// Moves fields between the entry and the erasable content, as a client's policy demands.
-    pub(crate) fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
-        let mut fields = Fields::new(json::from_canonical(&self.record), Map::new());
-        // A program may have set fields after `new`.
-        let original = fields.permanent.clone();
-        typed::normalise(&self.kind, &self.schema, &mut fields.permanent);
-        let is_permanent = |(name, value): (&String, _)| {
-            policy.storage(&self.kind, name, value) != Storage::Erasable
-        };
-        if !policy.lists_fields()
-            && fields.permanent == original
-            && original.iter().all(is_permanent)
-        {
-            return self.clone();
+        if let Some(originals) = intake.originals() {
+            record = record.with(ORIGINALS_ROLE, JSON, originals);
         }
-
-        let mut record = self.clone();
-        if let Some(position) = record
-            .contents
-            .iter()
-            .position(|content| content.role == ERASABLE_FIELDS_ROLE)
-        {
-            let content = record.contents.remove(position);
-            match serde_json::from_slice(&content.value) {
-                Ok(erasable) if content.media_type == JSON => fields.erasable = erasable,
-                // The caller has used the role for something else.
-                _ => record.contents.push(content),
-            }
-        }
-
-        policy.apply(&self.kind, &mut fields);
-        record.with_fields(&fields)
-    }
-
-    fn with_fields(mut self, fields: &Fields) -> Self {
-        self.record = json::to_canonical(&fields.permanent);
-        if fields.erasable.is_empty() {
-            return self;
-        }
-
-        let is_taken = self
-            .contents
-            .iter()
-            .any(|content| content.role == ERASABLE_FIELDS_ROLE);
-        let role = if is_taken {
-            "fields"
-        } else {
-            ERASABLE_FIELDS_ROLE
-        };
-        self.with(
-            role,
-            JSON,
-            Value::Object(json::to_canonical(&fields.erasable)).to_text(),
-        )
+        Ok(record.with_erasable_fields(intake.erasable()))
     }
 
     /// Creates a record of a known kind, under its default schema, from typed fields. They are
@@ -212,12 +158,134 @@ impl NewRecord {
     /// Adds a content.
     #[must_use]
     pub fn with(mut self, role: &str, media_type: &str, value: impl Into<Bytes>) -> Self {
-        self.contents.push(NewContent {
+        let content = NewContent {
             role: role.to_owned(),
             media_type: media_type.to_owned(),
             value: value.into(),
-        });
+        };
+
+        // The originals stay last, so that the positions of the others do not depend on them.
+        let originals = self.contents.pop_if(|last| last.role == ORIGINALS_ROLE);
+        self.contents.push(content);
+        self.contents.extend(originals);
         self
+    }
+
+    /// Returns what a client with this policy would warn of: a field of the schema that becomes
+    /// erasable, a time without a zone, or a permanent field that an earlier release kept erasable.
+    pub fn warnings(&self, policy: &PrivacyPolicy) -> Vec<String> {
+        let mut intake = self.resume_intake();
+
+        // The erasable fields can be large, and their names mostly show that none matters.
+        let text = self.json_content(ERASABLE_FIELDS_ROLE).unwrap_or("{}");
+        #[expect(clippy::zero_sized_map_values, reason = "a set would parse a list")]
+        let names: BTreeMap<String, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
+        if names.keys().any(|name| intake.is_typed(name)) {
+            intake.resume_erasable(Exact::parse_members(text).unwrap_or_default());
+        }
+        intake.warnings(policy)
+    }
+
+    /// Returns the record as release 0.2.0 built it from the same call, to recognise a repeat.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_released(&self) -> Self {
+        let mut intake = self.resume_intake();
+        let mut record = self.without_originals();
+        intake.resume_erasable(record.take_erasable_fields());
+
+        let (permanent, erasable) = intake.into_released(&PrivacyPolicy::default());
+        record.record = permanent;
+        if erasable != Object::new() {
+            // That release had the erasable fields before the caller's own contents.
+            record = record.with_erasable_fields(Some(erasable.to_text()));
+            record.contents.rotate_right(1);
+        }
+        record
+    }
+
+    /// Returns the permanent fields that a client of 0.2.0 with this policy stored for the same call.
+    pub(crate) fn released_fields(&self, policy: &PrivacyPolicy) -> Object {
+        let mut intake = self.resume_intake();
+        if policy.lists_fields() {
+            intake.resume_erasable(self.clone().take_erasable_fields());
+        }
+
+        let (permanent, _) = intake.into_released(policy);
+        permanent
+    }
+
+    /// Moves fields between the entry and the erasable content, as a client's policy demands.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
+        let mut intake = self.resume_intake();
+        let mut record = self.without_originals();
+        if !intake.is_affected_by(policy) && intake.permanent() == self.record {
+            return record;
+        }
+
+        intake.resume_erasable(record.take_erasable_fields());
+        intake.apply(policy);
+        record.record = intake.permanent();
+        record.with_erasable_fields(intake.erasable())
+    }
+
+    fn resume_intake(&self) -> Intake<'_> {
+        let originals = self
+            .json_content(ORIGINALS_ROLE)
+            .and_then(Exact::parse_members);
+        Intake::resume(
+            &self.kind,
+            &self.schema,
+            &self.record,
+            originals.unwrap_or_default(),
+        )
+    }
+
+    fn without_originals(&self) -> Self {
+        let mut record = self.clone();
+        record
+            .contents
+            .retain(|content| content.role != ORIGINALS_ROLE);
+        record
+    }
+
+    fn json_content(&self, role: &str) -> Option<&str> {
+        let content = self.contents.iter().find(|content| content.role == role)?;
+        if content.media_type != JSON {
+            return None;
+        }
+        str::from_utf8(&content.value).ok()
+    }
+
+    /// Removes the content with the erasable fields, unless the caller has used its role for
+    /// something else.
+    fn take_erasable_fields(&mut self) -> ExactMembers {
+        let fields = self
+            .json_content(ERASABLE_FIELDS_ROLE)
+            .and_then(Exact::parse_members);
+        if fields.is_some()
+            && let Some(position) = self.erasable_fields_position()
+        {
+            self.contents.remove(position);
+        }
+        fields.unwrap_or_default()
+    }
+
+    fn with_erasable_fields(self, text: Option<String>) -> Self {
+        let Some(text) = text else { return self };
+        let role = match self.erasable_fields_position() {
+            Some(_) => "fields",
+            None => ERASABLE_FIELDS_ROLE,
+        };
+        self.with(role, JSON, text)
+    }
+
+    fn erasable_fields_position(&self) -> Option<usize> {
+        self.contents
+            .iter()
+            .position(|content| content.role == ERASABLE_FIELDS_ROLE)
     }
 }
 
@@ -255,6 +323,101 @@ fn invalid(problem: String) -> FieldError {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
+
+    fn decision(fields: &str) -> NewRecord {
+        let subject = Subject::Decision("1".to_owned());
+        NewRecord::new(subject, "decision", "candor.decision/1", fields).unwrap()
+    }
+
+    #[test]
+    fn erasable_fields_stay_as_given_whichever_policy_moves_them() {
+        let value = r#"{"a":[3.5,4.0,"4.5",1e-7,20260301000000000000001,null],"b":null}"#;
+        let record = decision(&format!(
+            r#"{{"inputFeatures":{value},"own":{value},"rate":0.10}}"#
+        ));
+
+        for (policy, expected) in [
+            (
+                PrivacyPolicy::default(),
+                format!(r#"{{"features":{value}}}"#),
+            ),
+            (
+                PrivacyPolicy::strict(&[]),
+                format!(r#"{{"features":{value},"own":{value},"rate":0.10}}"#),
+            ),
+            (
+                PrivacyPolicy::strict(&["own".to_owned()]),
+                format!(r#"{{"features":{value},"rate":0.10}}"#),
+            ),
+        ] {
+            let sent = record.with_policy(&policy);
+            assert_eq!(sent.contents.len(), 1);
+            assert_eq!(sent.json_content("texts"), Some(&*expected));
+            assert_eq!(sent.with_policy(&policy), sent);
+        }
+    }
+
+    #[test]
+    fn a_typed_field_is_read_or_named_in_a_warning() {
+        let time = r#"{"occurred":"2024-05-14T10:00:00.000000Z"}"#;
+        for (given, permanent, warned) in [
+            (r#"{"occurred":"2024-05-14 12:00:00+02:00"}"#, time, None),
+            (r#"{"occurred":1715680800}"#, time, None),
+            (
+                r#"{"timestamp":"2024-05-14 10:00"}"#,
+                time,
+                Some("timestamp"),
+            ),
+            (r#"{"occurred":"01/02/2024 10:00"}"#, "{}", Some("occurred")),
+            (r#"{"confidence":"91 %"}"#, r#"{"confidence":"0.91"}"#, None),
+            (r#"{"confidence":"0.50"}"#, r#"{"confidence":"0.50"}"#, None),
+            (r#"{"latency_ms":"1,234 s"}"#, "{}", Some("latency_ms")),
+            (r#"{"riskTier":"very high"}"#, "{}", Some("riskTier")),
+            (
+                r#"{"prediction":"ann@example.com"}"#,
+                "{}",
+                Some("prediction"),
+            ),
+            (
+                r#"{"agent":"Help Desk"}"#,
+                r#"{"agent":"Help Desk"}"#,
+                Some("agent"),
+            ),
+            (r#"{"explanation":"a b","context":"c d"}"#, "{}", None),
+        ] {
+            let record = decision(given);
+            assert_eq!(record.record.to_text(), permanent);
+
+            let warnings = record.warnings(&PrivacyPolicy::strict(&[]));
+            let named: Vec<_> = warnings
+                .iter()
+                .filter_map(|text| text.split('`').nth(1))
+                .collect();
+            assert_eq!(named, warned.as_slice(), "{given}");
+        }
+    }
+
+    #[test]
+    fn the_form_that_the_last_release_stored_is_still_known() {
+        let record = decision(
+            r#"{"agent":"A B","features":{"a":0.50,"b":null},"rate":1.5,"status":"timed out"}"#,
+        );
+        let released = record.with("prompt", "text/plain", "?").as_released();
+
+        assert_eq!(released.record.to_text(), r#"{"rate":"1.5"}"#);
+        let values: Vec<_> = released
+            .contents
+            .into_iter()
+            .map(|content| content.value)
+            .collect();
+        assert_eq!(
+            values,
+            [
+                r#"{"agent":"A B","features":{"a":"0.5"},"status":"timed out"}"#,
+                "?"
+            ]
+        );
+    }
 
     #[test]
     fn a_record_is_normalized_and_free_text_becomes_content() {

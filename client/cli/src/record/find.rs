@@ -4,14 +4,13 @@ use std::cmp::Reverse;
 use std::process::ExitCode;
 
 use candor_client::{Client, Error, Recorded, SEARCHED_KINDS, Search};
-use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::time::Micros;
-use candor_records::{parse_period_end, parse_timestamp};
+use candor_records::{names, parse_period_end, parse_timestamp};
 use clap::Args;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::complete::{EvidenceArgs, FindOptions};
 use crate::common::error::Usage;
@@ -111,7 +110,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         Ok((has_more, client.retracted_among(&entries).await?))
     })?;
 
-    let entries: Result<Vec<serde_json::Value>, _> = matches
+    let entries: Result<Vec<Value>, _> = matches
         .iter()
         .map(|recorded| serde_json::from_slice(&recorded.line))
         .collect();
@@ -120,6 +119,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     });
     let fields = json!({
         "entries": entries?,
+        "fields": matches.iter().map(fields_as_typed).collect::<Vec<_>>(),
         "more": has_more,
         "retracted": retracted.iter().map(|seq| seq.0).collect::<Vec<_>>(),
         "size": size.map(|size| size.0),
@@ -245,13 +245,17 @@ impl Arguments {
 
 /// Returns a record's field as text, or `None` if it is absent or the entry is no record.
 pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
-    let Body::RecordAdd(record) = &recorded.entry.body else {
-        return None;
-    };
-    Some(match record.record.get(name)? {
-        Value::Str(text) => text.clone(),
-        other => other.to_text(),
+    Some(match fields_as_typed(recorded)?.remove(name)? {
+        Value::String(text) => text,
+        other => other.to_string(),
     })
+}
+
+fn fields_as_typed(recorded: &Recorded) -> Option<Map<String, Value>> {
+    match &recorded.entry.body {
+        Body::RecordAdd(record) => Some(names::display_fields(&record.kind, &record.record)),
+        _ => None,
+    }
 }
 
 fn format_match(recorded: &Recorded) -> String {
@@ -268,7 +272,7 @@ fn format_match(recorded: &Recorded) -> String {
 
     let line = format!(
         "{time}Z {kind:<10} {}{}",
-        entry.subject,
+        names::display_subject(&entry.subject),
         details.into_iter().flatten().collect::<String>()
     );
     format!(

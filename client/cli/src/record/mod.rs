@@ -8,7 +8,8 @@ use candor_client::{ChangeOptions, Client, HoldChange, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::{typed, warnings};
+use candor_records::json::Exact;
+use candor_records::{intake, typed, warnings};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -111,9 +112,15 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Some(schema) => schema.clone(),
         None => format!("candor.{}/1", args.kind),
     };
-    let mut fields = typed::parse(&args.kind, &schema, text.trim_start_matches('\u{feff}'))
+    let mut fields = intake::parse_fields(text.trim_start_matches('\u{feff}'))
         .map_err(|error| Usage(format!("--json: the record {error}")))?;
-    typed::set(&args.kind, &schema, &mut fields, &args.fields);
+    let mut options = serde_json::Map::new();
+    typed::set(&args.kind, &schema, &mut options, &args.fields);
+    fields.extend(
+        options
+            .into_iter()
+            .map(|(name, value)| (name, value.into())),
+    );
 
     let subject = parse_subject(&args.subject)?;
     // These come first, because a misspelt name also explains a missing field.
@@ -123,7 +130,12 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         eprintln!("warning: {warning}");
     }
 
-    let mut record = NewRecord::new(subject, &args.kind, &schema, &json!(fields).to_string())?;
+    let mut record = NewRecord::new(
+        subject,
+        &args.kind,
+        &schema,
+        &Exact::Object(fields).to_string(),
+    )?;
     for (role, path) in &args.content {
         let value = std::fs::read(path).with_context(|| format!("cannot read `{path}`"))?;
         let media_type = match std::str::from_utf8(&value) {
@@ -159,7 +171,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     output.print(recorded_json(&recorded), || {
         format!(
             "recorded   {}\n{}",
-            recorded.entry.subject,
+            candor_records::names::display_subject(&recorded.entry.subject),
             recorded_text(&recorded)
         )
     })

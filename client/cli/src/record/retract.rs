@@ -7,8 +7,8 @@ use anyhow::{Context as _, bail};
 use candor_client::{ChangeOptions, Client, Search};
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
-use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_records::names;
 use candor_records::retraction::{is_imported, is_retractable};
 use candor_records::view::Record;
 use clap::Args;
@@ -35,10 +35,10 @@ pub(crate) struct Arguments {
     first: u64,
     /// Its last entry.
     last: u64,
-    /// Reason as a single word, such as `wrong-time-zone`. It stays in the ledger permanently.
+    /// Reason, such as `wrong time zone`. It stays in the ledger permanently.
     #[arg(long, required_unless_present = "dry_run")]
     reason: Option<String>,
-    /// Approver as a single word. It stays in the ledger permanently.
+    /// Name of the approver. It stays in the ledger permanently.
     #[arg(long, required_unless_present = "dry_run")]
     approver: Option<String>,
     /// Count what would be retracted, and change nothing.
@@ -64,7 +64,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     }
 
     for (flag, name) in [("reason", &args.reason), ("approver", &args.approver)] {
-        if let Some(problem) = name.as_deref().and_then(name_problem) {
+        if let Some(Err(problem)) = name.as_deref().map(names::check) {
             return Err(Usage(format!("--{flag} {problem}")).into());
         }
     }

@@ -108,17 +108,7 @@ pub(crate) async fn litellm(State(gateway): State<Arc<Gateway>>, request: Reques
 pub(crate) async fn records(State(gateway): State<Arc<Gateway>>, request: Request) -> Response {
     let policy = gateway.client.privacy_policy();
     let mut warnings = BTreeSet::new();
-    let parse = |body: &[u8]| {
-        let ingested = records::parse(body)?;
-        for record in &ingested.records {
-            if let Ok(fields) = serde_json::from_str(&record.record) {
-                let fields = candor_records::json::to_canonical(&fields);
-                warnings.extend(policy.warnings(&record.kind, &fields));
-            }
-        }
-        Ok(ingested)
-    };
-
+    let parse = |body: &[u8]| records::parse(body, policy, &mut warnings);
     let result = ingest(&gateway, "records", request, Transport::Http, parse).await;
     json_response(result, &warnings)
 }

@@ -1,14 +1,17 @@
 //! Converts the JSON objects that log shippers such as Fluent Bit send.
 
-use std::borrow::Cow;
+use std::collections::BTreeSet;
 
+use candor_client::NewRecord;
 use candor_ledger::rules::privileged;
-use candor_records::json::quote_respelled_numbers;
-use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
+use candor_records::json::{self, Exact, ExactMembers};
+use candor_records::privacy::PrivacyPolicy;
+use candor_records::warnings::NO_ZONE;
 use candor_records::{
     Columns, Mapper, Mapping, apply_aliases, is_subject_column, is_time_column, persons, schema_of,
     typed,
 };
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::{ParsedBatch, content, dead_letters, derived_subject, digest, parse_objects};
@@ -20,35 +23,58 @@ const READ_TIME_FIELD: &str = "date";
 /// The field in which Fluent Bit puts a line that it did not parse.
 const RAW_LINE_FIELD: &str = "log";
 
-pub(crate) fn parse(body: &[u8]) -> Result<ParsedBatch, String> {
+/// Converts the lines of a request, and adds what their sender should know to `warnings`.
+pub(crate) fn parse(
+    body: &[u8],
+    policy: &PrivacyPolicy,
+    warnings: &mut BTreeSet<String>,
+) -> Result<ParsedBatch, String> {
     let text = candor_ledger::text::read(body).map_err(|error| error.to_string())?;
-    let lines = parse_objects(&text)?.into_iter();
-    // A float would turn the version `3.10` into `3.1`.
-    let mut as_typed = match quote_respelled_numbers(&text) {
-        Cow::Borrowed(_) => Vec::new().into_iter(),
-        Cow::Owned(quoted) => parse_objects(&quoted)?.into_iter(),
-    };
+    let lines = parse_objects(&text)?.into_iter().zip(exact_lines(&text)?);
     Ok(ParsedBatch {
         records: lines
-            .map(|line| convert_line(line, as_typed.next()))
+            .map(|(line, given)| convert_line(line, given, policy, warnings))
             .collect(),
         rejected: Vec::new(),
     })
 }
 
-/// Converts a line. `as_typed` is the same line, with quotes around the numbers that a float
-/// would change.
-fn convert_line(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) -> PendingRecord {
-    let mut as_typed = as_typed.unwrap_or_default();
-    if let Some(raw) = line.get(RAW_LINE_FIELD).and_then(Value::as_str) {
-        as_typed.insert(
-            RAW_LINE_FIELD.to_owned(),
-            quote_respelled_numbers(raw).into(),
-        );
+/// Returns the objects that [`parse_objects`] does, with their numbers as they were written.
+fn exact_lines(text: &str) -> Result<Vec<ExactMembers>, String> {
+    let mut lines = Vec::new();
+    for raw in serde_json::Deserializer::from_str(text).into_iter::<&RawValue>() {
+        let value = raw.ok().and_then(|raw| Exact::parse(raw.get()));
+        let items = match value.ok_or("invalid JSON")? {
+            Exact::Array(items) => items,
+            single => vec![single],
+        };
+        for item in items {
+            if let Exact::Object(members) = item {
+                lines.push(members);
+            }
+        }
     }
+    Ok(lines)
+}
 
-    let as_typed: Columns = unwrap_raw_line(as_typed).into_iter().collect();
-    let mut line = unwrap_raw_line(line);
+/// Converts a line. Every release has computed its `source_id` from `line`, whose fractions are
+/// rounded. The record is made from `given`.
+fn convert_line(
+    mut line: Map<String, Value>,
+    mut given: ExactMembers,
+    policy: &PrivacyPolicy,
+    warnings: &mut BTreeSet<String>,
+) -> PendingRecord {
+    // Fluent Bit leaves the JSON in this field if no parser is configured.
+    if let Some(Value::String(raw)) = line.get(RAW_LINE_FIELD)
+        && let Ok(inner) = serde_json::from_str::<Map<String, Value>>(raw)
+        && let Some(inner_given) = Exact::parse_members(raw)
+    {
+        line.remove(RAW_LINE_FIELD);
+        line.extend(inner);
+        given.remove(RAW_LINE_FIELD);
+        given.extend(inner_given);
+    }
 
     // Drop the read time if the line has its own, so that a line that is read twice is still a
     // duplicate.
@@ -57,6 +83,7 @@ fn convert_line(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) 
         .any(|name| name != READ_TIME_FIELD && is_time_column(name));
     if has_own_time {
         line.remove(READ_TIME_FIELD);
+        given.remove(READ_TIME_FIELD);
     }
 
     let text = Value::Object(line.clone()).to_string();
@@ -67,18 +94,26 @@ fn convert_line(line: Map<String, Value>, as_typed: Option<Map<String, Value>>) 
             Some(trace_id) => trace_id.to_owned(),
             None => derived_subject(&id),
         };
-        line.insert("decision".to_owned(), subject.into());
+        given.insert("decision".to_owned(), Exact::Text(subject));
     }
 
     let kind = if is_record { "decision" } else { "log" };
-    map_line(line, Some(&as_typed), kind, &id)
-        .unwrap_or_else(|error| dead_letter(&text, &id, &error))
+    match map_line(given, kind, &id) {
+        Ok((record, notes)) => {
+            warnings.extend(record.warnings(policy));
+            if notes.iter().any(|note| note.contains(NO_ZONE)) {
+                warnings.insert(format!("`occurred` {NO_ZONE}"));
+            }
+            PendingRecord::from(record.with_policy(policy))
+        }
+        Err(error) => dead_letter(&text, &id, &error),
+    }
 }
 
 /// Stores a line unchanged, because its sender cannot correct it. The record has the line's
 /// decision and person if they are readable, so that erasing either finds it.
 fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
-    let line: Map<String, Value> = serde_json::from_str(text).unwrap_or_default();
+    let line = Exact::parse_members(text).unwrap_or_default();
     let schema = schema_of("decision");
     let mut aliased = typed::parse("decision", &schema, text).unwrap_or_default();
     apply_aliases("decision", &mut aliased);
@@ -95,7 +130,7 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     }
 
     let ids = line.into_iter().filter(|(name, _)| is_subject_column(name));
-    let subject = map_line(ids.collect(), None, "log", id).map(|record| record.subject);
+    let subject = map_line(ids.collect(), "log", id).map(|(record, _)| record.subject.to_string());
     PendingRecord {
         record: fields.to_string(),
         subject: subject.unwrap_or_else(|_| derived_subject(id)),
@@ -104,68 +139,40 @@ fn dead_letter(text: &str, id: &str, error: &str) -> PendingRecord {
     }
 }
 
-/// Maps a line as an import would, so that fields outside the schema are erasable.
-fn map_line(
-    line: Map<String, Value>,
-    as_typed: Option<&Columns>,
-    kind: &str,
-    id: &str,
-) -> Result<PendingRecord, String> {
+/// Maps a line as an import would, so that fields outside the schema are erasable. Returns the
+/// record and the mapper's notes.
+fn map_line(line: ExactMembers, kind: &str, id: &str) -> Result<(NewRecord, Vec<String>), String> {
+    let line = Exact::Object(line);
+    let text = line.to_string();
+    let columns = parse_columns(&text)?;
+    // The number `3.10` is `3.1`, but the version is not.
+    let as_typed = parse_columns(&json::quote_respelled_numbers(&text))?;
+
     let mut mapping = Mapping::default();
     mapping.kind = Some(kind.to_owned());
-
-    // The mapper expects numbers in the form that the ledger stores.
-    let Value::Object(line) = candor_records::json::parse(&Value::Object(line).to_string())? else {
-        return Err("not a JSON object".to_owned());
-    };
-
     let mut mapper = Mapper::new(&mapping)?;
-    let columns = line.into_iter().collect();
     mapper.observe(&columns);
-    let row = mapper.map_as_typed(columns, as_typed)?;
-    let mut record = row
-        .records
-        .into_iter()
-        .next()
-        .ok_or("the line has no record")?;
-    record.normalise();
+    let mut row = mapper.map_as_typed(columns, Some(&as_typed))?;
+    let own_record = row.records.first_mut().ok_or("the line has no record")?;
+    own_record.keep_as_given(&line);
+    let mut record = NewRecord::imported(own_record).map_err(|error| error.to_string())?;
 
     // The gateway writes the record with its own token, which may have more rights than the sender.
-    let text = |name: &str| record.fields.permanent.get(name).and_then(Value::as_str);
+    let text = |name: &str| record.record.get(name)?.as_str();
     if let Some(action) = privileged::action(&record.subject, &record.kind, text) {
         return Err(format!("{action} is not possible by ingestion"));
     }
 
-    PrivacyPolicy::default().apply(&record.kind, &mut record.fields);
-    let mut fields = record.fields.permanent;
-    let erasable = record.fields.erasable;
-    fields.insert("capture".to_owned(), "shipped".into());
-    fields.insert("source_id".to_owned(), id.into());
-    let mut contents = Vec::new();
-    if !erasable.is_empty() {
-        contents.push(content(
-            ERASABLE_FIELDS_ROLE,
-            &Value::Object(erasable).to_string(),
-        ));
-    }
-
-    Ok(PendingRecord {
-        subject: record.subject.to_string(),
-        kind: record.kind,
-        record: Value::Object(fields).to_string(),
-        contents,
-    })
+    record.record.insert("capture".to_owned(), "shipped".into());
+    record.record.insert("source_id".to_owned(), id.into());
+    Ok((record, row.notes))
 }
 
-/// Parses the JSON in the `log` field, where Fluent Bit leaves it if no parser is configured.
-fn unwrap_raw_line(mut line: Map<String, Value>) -> Map<String, Value> {
-    if let Some(Value::String(raw)) = line.get(RAW_LINE_FIELD)
-        && let Ok(inner) = serde_json::from_str::<Map<String, Value>>(raw)
-    {
-        line.remove(RAW_LINE_FIELD);
-        line.extend(inner);
+fn parse_columns(text: &str) -> Result<Columns, String> {
+    match json::parse(text)? {
+        Value::Object(members) => Ok(members.into_iter().collect()),
+        _ => Err("not a JSON object".to_owned()),
     }
-    line
 }
 
 #[cfg(test)]
@@ -174,7 +181,13 @@ mod tests {
     use super::*;
 
     fn records(body: &str) -> Vec<PendingRecord> {
-        parse(body.as_bytes()).unwrap().records
+        parse(
+            body.as_bytes(),
+            &PrivacyPolicy::default(),
+            &mut BTreeSet::new(),
+        )
+        .unwrap()
+        .records
     }
 
     #[test]

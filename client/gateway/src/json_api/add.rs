@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::{Method, StatusCode};
 use candor_client::{Client, Error, NewRecord, Recorded};
 use candor_ledger::entry::CONTENTS_MAX;
+use candor_records::names::display_subject;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::{Violation, warnings};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -20,7 +21,7 @@ use super::evidence;
 use super::operation::{ApiOperation, Declaration, ResponseBody};
 use super::problem::{Code, Problem};
 use super::record::{KEY_ROLE, Record};
-use super::text::{Base64, MediaType, NAME_PATTERN, Name, schema};
+use super::text::{Base64, MediaType, NAME_PATTERN, Name, RawName, schema};
 use super::write::{self, CONCURRENCY, RESERVED_FIELDS};
 use crate::validation::{single_violation, validated};
 
@@ -76,7 +77,7 @@ struct AddRequest {
 #[serde(deny_unknown_fields)]
 struct RecordInput {
     /// A decision's ID, `decision:ID` or `model:NAME/VERSION`.
-    subject: Name,
+    subject: RawName,
     /// `decision`, `review`, `outcome`, `inference`, `tool`, `model`, another standard kind, or your
     /// own.
     kind: Name,
@@ -192,7 +193,7 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
             (AddStatus::Recorded, added)
         } else {
             let journaled = |record: &NewRecord| Added {
-                subject: record.subject.to_string(),
+                subject: display_subject(&record.subject),
                 record: None,
                 evidence: None,
             };
@@ -316,11 +317,7 @@ fn warnings_about(client: &Client, record: &NewRecord, names: &[String]) -> Vec<
     let names: Vec<_> = names.iter().map(String::as_str).collect();
     let mut messages = warnings::about_fields(&record.kind, &record.schema, &names);
     messages.extend(warnings::about_subject(&record.subject));
-    messages.extend(
-        client
-            .privacy_policy()
-            .warnings(&record.kind, &record.record),
-    );
+    messages.extend(record.warnings(client.privacy_policy()));
     if !candor_records::is_known_kind(&record.kind) {
         messages.push(candor_records::unknown_kind_warning(&record.kind));
     }
@@ -390,7 +387,7 @@ async fn describe_added(
 
     let mut files = files.into_iter();
     let added = records.iter().map(|recorded| Added {
-        subject: recorded.entry.subject.to_string(),
+        subject: display_subject(&recorded.entry.subject),
         record: Record::from_recorded(recorded),
         evidence: files.next(),
     });

@@ -2,6 +2,7 @@
 
 use candor_client::{Client, Error, Recorded};
 use candor_ledger::entry::{Body, Entry};
+use candor_records::names;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -44,11 +45,11 @@ impl Record {
         let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
         Some(Self {
             entry: entry.seq.0,
-            subject: entry.subject.to_string(),
+            subject: names::display_subject(&entry.subject),
             kind: record.kind.clone(),
             recorded: entry.time.to_string(),
             actor: entry.actor.clone(),
-            fields: candor_records::json::from_canonical(&record.record),
+            fields: names::display_fields(&record.kind, &record.record),
             contents: roles.cloned().collect(),
             sealed,
             retracted: false,

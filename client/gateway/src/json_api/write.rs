@@ -1,7 +1,5 @@
 //! Writes valid records once: through the journal, or directly with the caller's token.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use candor_client::{ChangeOptions, Error, NewRecord, Recorded, Search};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Subject, tenant};
@@ -75,19 +73,7 @@ pub(super) async fn to_journal(call: &ApiCall, mut records: Vec<NewRecord>) -> R
     let pending = records.into_iter().map(|mut record| {
         let actor = call.caller.actor.as_str();
         record.record.insert(CALLER.to_owned(), actor.into());
-        let contents = record.contents.into_iter().map(|content| {
-            (
-                content.role,
-                content.media_type,
-                STANDARD.encode(content.value),
-            )
-        });
-        PendingRecord {
-            subject: record.subject.to_string(),
-            kind: record.kind,
-            record: record.record.to_text(),
-            contents: contents.collect(),
-        }
+        PendingRecord::from(record.with_policy(call.client.privacy_policy()))
     });
     Ok(call.gateway.ingest("api", pending.collect()).await?)
 }
@@ -151,7 +137,9 @@ fn idempotency_key(call: &ApiCall) -> Result<Option<String>, Problem> {
 /// a key that is reused after the gateway has forgotten it cannot suppress another record.
 fn assign_source_ids(call: &ApiCall, key: &str, records: &mut [NewRecord]) -> Vec<TaggedDigest> {
     let assign = |(position, record): (usize, &mut NewRecord)| {
-        let contents = record
+        // A retry may reach a gateway of another release than the first attempt did.
+        let released = record.as_released();
+        let contents = released
             .contents
             .iter()
             .map(|content| (&content.role, &content.media_type, sha3_256(&content.value)));
@@ -161,7 +149,7 @@ fn assign_source_ids(call: &ApiCall, key: &str, records: &mut [NewRecord]) -> Ve
             [
                 record.subject.to_string(),
                 record.kind,
-                record.record.to_text()
+                released.record.to_text()
             ],
             contents.collect::<Vec<_>>(),
         ]);

@@ -86,10 +86,7 @@ impl Input {
         let mut number = 0;
         let read = reader.read(&self.mapper, &mut |row, _| {
             number += 1;
-            let columns = row.columns.clone();
-            let as_typed = row.as_typed.as_ref();
-            let mapped =
-                columns.and_then(|columns| self.mapper.map_numbered(columns, as_typed, number));
+            let mapped = row.map(&self.mapper, number);
             visit(row, mapped)
         });
         read.with_context(context)

@@ -9,7 +9,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
-use candor_records::{Verdict, persons, typed};
+use candor_records::json::Exact;
+use candor_records::{Verdict, intake, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
@@ -134,9 +135,9 @@ impl SpoolRecord {
 
     /// Gives the record its place in a spool's numbering.
     pub(crate) fn assign_number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
-        let PendingRecord { kind, record, .. } = &mut self.record;
-        let mut fields = typed::parse(kind, &self.schema, record)
-            .map_err(|problem| invalid("record", problem))?;
+        let record = &mut self.record.record;
+        let mut fields =
+            intake::parse_fields(record).map_err(|problem| invalid("record", problem))?;
 
         for (name, value) in [
             ("capture", json!("sdk")),
@@ -145,9 +146,9 @@ impl SpoolRecord {
         ] {
             // A field of the caller moves to `stated_<name>`, where it may displace another.
             let mut name = name.to_owned();
-            let mut value = value;
+            let mut value = Exact::from(value);
             while let Some(displaced) = fields.insert(name.clone(), value.clone()) {
-                if displaced.is_null() || (name == "capture" && displaced == value) {
+                if displaced == Exact::Null || (name == "capture" && displaced == value) {
                     break;
                 }
                 name = format!("stated_{name}");
@@ -155,7 +156,7 @@ impl SpoolRecord {
             }
         }
 
-        *record = serde_json::Value::Object(fields).to_string();
+        *record = Exact::Object(fields).to_string();
         Ok(())
     }
 
@@ -195,6 +196,17 @@ impl SpoolRecord {
                     format!("does not match `{schema}`: {violations}"),
                 ))
             }
+        }
+    }
+}
+
+impl From<NewRecord> for PendingRecord {
+    fn from(record: NewRecord) -> Self {
+        Self {
+            subject: record.subject.to_string(),
+            record: record.record.to_text(),
+            contents: record.contents.iter().map(stored_content).collect(),
+            kind: record.kind,
         }
     }
 }
@@ -240,9 +252,9 @@ impl PendingRecord {
             return None;
         }
 
-        let mut fields: Map<_, _> = serde_json::from_str(&self.record).ok()?;
-        fields.insert("contents".to_owned(), "partial".into());
-        self.record = serde_json::Value::Object(fields).to_string();
+        let mut fields = Exact::parse_members(&self.record)?;
+        fields.insert("contents".to_owned(), Exact::Text("partial".to_owned()));
+        self.record = Exact::Object(fields).to_string();
 
         Some(Self {
             contents: std::mem::take(&mut self.contents),
@@ -312,16 +324,11 @@ impl PendingRecord {
         let digest = TaggedDigest::sha3(sha3_256(self.record.as_bytes()));
         fields.insert("source_id".to_owned(), digest.to_string().into());
 
-        let stored = |content: &NewContent| {
-            let role = content.role.clone();
-            let media_type = content.media_type.clone();
-            (role, media_type, STANDARD.encode(&content.value))
-        };
         Self {
             subject: self.subject.clone(),
             kind: DEAD_LETTER_KIND.to_owned(),
             record: serde_json::Value::Object(fields).to_string(),
-            contents: contents.iter().map(stored).collect(),
+            contents: contents.iter().map(stored_content).collect(),
         }
     }
 
@@ -366,6 +373,12 @@ impl PendingRecord {
     fn content_bytes(&self) -> usize {
         self.contents.iter().map(|(_, _, value)| value.len()).sum()
     }
+}
+
+fn stored_content(content: &NewContent) -> (String, String, String) {
+    let role = content.role.clone();
+    let media_type = content.media_type.clone();
+    (role, media_type, STANDARD.encode(&content.value))
 }
 
 fn invalid(field: &'static str, problem: String) -> FieldError {

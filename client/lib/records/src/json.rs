@@ -13,6 +13,11 @@ use serde_json::{Map, Value};
 
 use crate::number;
 
+mod exact;
+
+#[doc(hidden)]
+pub use exact::{Exact, ExactMembers};
+
 /// Parses JSON. Fractions and large integers become decimal text, with every digit. Python's `NaN`
 /// becomes null, and `Infinity` becomes text.
 ///
@@ -101,7 +106,7 @@ pub fn quote_long_numbers(text: &str) -> Cow<'_, str> {
 }
 
 /// Replaces numbers and bare words outside of strings.
-fn replace_tokens(text: &str, replacement: fn(&str) -> Option<String>) -> Cow<'_, str> {
+fn replace_tokens(text: &str, mut replacement: impl FnMut(&str) -> Option<String>) -> Cow<'_, str> {
     let is_token = |byte: &u8| byte.is_ascii_alphanumeric() || b"+-.".contains(byte);
     let bytes = text.as_bytes();
     let mut quoted = String::new();
@@ -115,7 +120,7 @@ fn replace_tokens(text: &str, replacement: fn(&str) -> Option<String>) -> Cow<'_
         }
 
         let end = offset + rest.iter().take_while(|byte| is_token(byte)).count();
-        if let Some(replacement) = text.get(offset..end).and_then(replacement) {
+        if let Some(replacement) = text.get(offset..end).and_then(&mut replacement) {
             quoted.extend([
                 text.get(copied_len..offset).unwrap_or_default(),
                 &replacement,

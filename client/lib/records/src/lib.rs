@@ -13,11 +13,14 @@ mod fields;
 #[cfg(feature = "files")]
 pub mod file;
 pub mod findings;
+#[doc(hidden)]
+pub mod intake;
 pub mod json;
 pub mod label;
 #[doc(hidden)]
 pub mod legacy;
 mod lifecycle;
+mod list;
 pub mod lookup;
 pub mod mandate;
 mod mapping;

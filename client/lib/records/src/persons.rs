@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use crate::fields::fold_name;
-use crate::{json, names};
+use crate::list::{self, Spelled};
+use crate::names;
 
 /// The field in which the SDK gets the persons.
 pub const FIELD: &str = "person";
@@ -27,15 +28,23 @@ pub fn of(value: &Value) -> Option<Vec<String>> {
     }
 
     let text = to_name(value)?;
-    let spelled_out = parse_list(&text).and_then(|items| to_names(&items));
-    Some(spelled_out.unwrap_or_else(|| vec![text]))
+    match list::parse(&text) {
+        Spelled::List(items) => to_names(&items),
+        Spelled::Broken => None,
+        Spelled::Text => Some(vec![text]),
+    }
+}
+
+/// Whether a value is a text that looks like a list, but cannot be read as one of persons.
+pub(crate) fn is_broken_list(value: &Value) -> bool {
+    value.is_string() && of(value).is_none()
 }
 
 /// Returns the persons in a value of `persons`. Unlike in `person`, a text is a list, which `;` or
 /// `|` separates, or else `,`. A number is a count, and names nobody.
 pub(crate) fn parse_plural(value: &Value) -> Option<Vec<String>> {
     match value {
-        Value::String(text) if parse_list(text).is_none() => {
+        Value::String(text) if list::parse(text) == Spelled::Text => {
             let has_other = text.contains([';', '|']);
             let separators: &[char] = if has_other { &[';', '|'] } else { &[','] };
             let parts = text.split(separators);
@@ -57,8 +66,10 @@ pub fn to_value(mut persons: Vec<String>) -> Option<Value> {
     // Starting with the empty name drops the blank ones.
     let mut seen = BTreeSet::from([String::new()]);
     persons.retain(|person| seen.insert(names::normalise(person)));
-    match persons.len() {
-        0 | 1 => persons.pop().map(Value::from),
+    match persons.as_slice() {
+        [] => None,
+        // A name such as `[deleted]` stays in its list, where nobody takes it for one.
+        [only] if !is_broken_list(&only.as_str().into()) => persons.pop().map(Value::from),
         _ => Some(persons.into()),
     }
 }
@@ -85,18 +96,4 @@ pub(crate) fn gather(fields: &mut Map<String, Value>, more: Vec<String>) {
         Some(value) => fields.insert(FIELD.to_owned(), value),
         None => fields.remove(FIELD),
     };
-}
-
-/// Parses a list as JSON or Python writes it.
-fn parse_list(text: &str) -> Option<Vec<Value>> {
-    let text = text.trim();
-    if !text.starts_with('[') {
-        return None;
-    }
-
-    if let Ok(Value::Array(items)) = json::parse(text) {
-        return Some(items);
-    }
-    let inner = text.strip_prefix("['")?.strip_suffix("']")?;
-    Some(inner.split("', '").map(Value::from).collect())
 }

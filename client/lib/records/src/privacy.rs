@@ -10,7 +10,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_schemas::personal::CONTENT_DIGESTS;
 use serde_json::{Map, Value};
 
-use crate::fields::{self, FieldType, snake_case};
+use crate::fields::{FieldType, snake_case};
 pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
@@ -26,11 +26,17 @@ pub const ERASABLE_FIELDS_ROLE: &str = "texts";
 /// The field of an inference in which the gateway states the end user that a request names.
 pub const USER_FIELD: &str = "user_pseudonym";
 
+/// The name of an agent. Unlike other names, its schema lets it keep its spaces.
+pub(crate) const AGENT_FIELD: &str = "agent";
+
 /// The longest text in a permanent field: bytes of an identifier, or characters of a listed field.
 pub(crate) const TEXT_LEN_MAX: usize = 200;
 
 /// More words than this are prose, which may name people.
 const LABEL_WORDS_MAX: usize = 6;
+
+/// The limit for a name without which its record would be refused.
+const DEFINING_WORDS_MAX: usize = 12;
 
 /// Scripts without spaces have no words to count, so a label also has a limit in bytes.
 const LABEL_BYTES_MAX: usize = 80;
@@ -171,7 +177,7 @@ impl PrivacyPolicy {
 
     /// Decides how a field that starts as permanent is stored.
     pub fn storage(&self, kind: &str, name: &str, value: &Value) -> Storage {
-        if self.erasable.contains(name) && fields::is_added(kind, name) {
+        if self.keeps_erasable(kind, name) {
             return Storage::Erasable;
         }
         self.storage_by_type(kind, name, added::type_for_value(kind, name, value), value)
@@ -198,6 +204,15 @@ impl PrivacyPolicy {
             // A mandate names accountable actors, who may be known by their e-mail addresses.
             ("mandate", Some(_)) if value.get("authorities").is_some() => {
                 all_texts(value, &is_single_line)
+            }
+            _ if value
+                .as_str()
+                .is_some_and(|text| is_defining_name(kind, name, text)) =>
+            {
+                true
+            }
+            (AGENT_FIELD, Some(_)) if value.is_string() => {
+                is_permanent_schema_value(&FieldType::Label, value)
             }
             _ if ACCOUNTABLE.contains(&name) && value.is_string() => all_texts(value, &is_name),
             (_, Some(field_type)) => is_permanent_schema_value(field_type, value),
@@ -241,7 +256,23 @@ pub fn storage_in_entry(name: &str) -> Storage {
     }
 }
 
-/// A value of the wrong type counts as permanent too, so that schema validation rejects the record.
+/// Whether a text is the name that its record is about, which may be longer than a label.
+fn is_defining_name(kind: &str, field: &str, text: &str) -> bool {
+    let is_short = || text.split_whitespace().count() <= DEFINING_WORDS_MAX;
+    let fits = match (kind, field) {
+        ("agent", AGENT_FIELD) => is_short(),
+        ("decision" | "inference", "model") | ("tool", "tool") => {
+            is_short() && encode_name(text).len() <= TEXT_LEN_MAX
+        }
+        // It is stated to be permanent, like the reason of an erasure.
+        ("import_retraction", "reason_code") => true,
+        _ => false,
+    };
+    fits && is_single_line(text) && !is_personal_text(text)
+}
+
+/// The intake has read what can be read. Of the rest, a single word counts as permanent, so that
+/// the schema rejects the record. Releases accepted anything longer, so that only gets a warning.
 fn is_permanent_schema_value(field_type: &FieldType, value: &Value) -> bool {
     let fits = match field_type {
         FieldType::Name if value.is_string() => is_name,

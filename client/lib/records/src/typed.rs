@@ -1,14 +1,13 @@
 //! Gives what a caller typed the type that the schema prescribes, and each name its one spelling.
 //!
-//! Names are text, also when they look like numbers. Every way into the ledger passes its fields
-//! through [`normalise`].
+//! Names are text, also when they look like numbers. These are the first steps of the intake.
 
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::{Map, Value};
 
 pub use crate::fields::field_of;
 use crate::shape::{self, Shape, Text};
-use crate::{json, names, persons};
+use crate::{json, list, names, number, persons};
 
 /// Parses a record's fields like [`json::parse`], except that a number in a text field keeps its
 /// spelling: the version `3.10` is not `3.1`.
@@ -42,12 +41,17 @@ pub fn set(kind: &str, schema: &str, fields: &mut Map<String, Value>, texts: &[(
         let field = field_of(name);
         let value = match text.parse::<i64>() {
             _ if is_plural || shape.contains_key(field) => text.as_str().into(),
+            _ if is_label_field(kind, schema, field) => label_from_text(text),
             Ok(number) if number.to_string() == *text => number.into(),
             _ if text == "true" || text == "false" => (text == "true").into(),
             _ => Value::from(text.as_str()),
         };
 
+        let names_persons = is_plural || field == persons::FIELD;
         let value = match parsed.remove(name) {
+            // Joining would drop it, and `check` could not refuse it.
+            Some(earlier) if names_persons && persons::is_broken_list(&earlier) => earlier,
+            _ if names_persons && persons::is_broken_list(&value) => value,
             Some(earlier) if is_plural => {
                 join_persons([&earlier, &value].map(persons::parse_plural))
             }
@@ -83,6 +87,12 @@ pub fn check(fields: &Map<String, Value>) -> Result<(), String> {
         ));
     }
 
+    for (name, value) in fields {
+        if (name == persons::FIELD || persons::is_plural(name)) && persons::is_broken_list(value) {
+            return Err(format!("has a `person` that {}", list::BROKEN));
+        }
+    }
+
     match fields.get(persons::FIELD).map(persons::of) {
         Some(None) => Err(
             "has an invalid `person`: expected a string, an integer or a list of them".to_owned(),
@@ -104,6 +114,31 @@ pub fn rejected_field(problem: &str) -> Option<&'static str> {
 /// Whether a field or path is a version, in which `3.0` differs from `3`.
 pub(crate) fn is_version(path: &str) -> bool {
     path.ends_with("version")
+}
+
+/// Whether a field holds a result, which may be a text, a number or a truth value.
+pub(crate) fn is_label_field(kind: &str, schema: &str, field: &str) -> bool {
+    let is_result = matches!(
+        (kind, field),
+        ("decision", "prediction" | "human_decision")
+            | ("review", "prediction")
+            | ("outcome", "truth" | "harm")
+    );
+    is_result && schema == crate::schema_of(kind)
+}
+
+/// Reads a label from a source that has only texts, so that it is stored as from one with types.
+/// Codes such as `007` and `250.10` keep their digits.
+pub(crate) fn label_from_text(text: &str) -> Value {
+    match text.trim() {
+        "true" | "True" | "TRUE" => true.into(),
+        "false" | "False" | "FALSE" => false.into(),
+        text => {
+            // pandas writes the integers of a column with gaps as floats.
+            let integer = number::safe_integer(text.strip_suffix(".0").unwrap_or(text));
+            integer.map_or_else(|| text.into(), Value::from)
+        }
+    }
 }
 
 fn join_persons(lists: [Option<Vec<String>>; 2]) -> Value {

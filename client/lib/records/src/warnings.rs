@@ -3,9 +3,13 @@
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 
-use crate::fields::{self, NAMES, fold_name};
+use crate::fields::{self, FieldType, NAMES, fold_name};
 use crate::personal::{is_personal_name, is_personal_text};
 use crate::schemas::schema_of;
+
+/// The words by which a warning or a mapper's note says that a time had no offset.
+#[doc(hidden)]
+pub const NO_ZONE: &str = "has no time zone and is read as UTC";
 
 /// Ordinary names that happen to be one letter from a schema's field.
 const ORDINARY: [&str; 24] = [
@@ -46,6 +50,30 @@ pub fn about_fields(kind: &str, schema: &str, names: &[&str]) -> Vec<String> {
         ))
     };
     names.iter().filter_map(warning).collect()
+}
+
+/// Warns of a field of the schema whose value cannot go into the entry.
+pub(crate) fn about_erasable(name: &str, field_type: &FieldType) -> String {
+    let expected = match field_type {
+        FieldType::Choice(words) => &format!("one of: {}", words.join(", ")),
+        FieldType::Count => "a whole number from 0",
+        FieldType::Decimal => "a number",
+        FieldType::Digest => "a digest in hex",
+        FieldType::Flag => "`true` or `false`",
+        FieldType::Label | FieldType::Name => "at most six words, without personal data",
+        FieldType::List(_) => {
+            "a list without prose or personal data, and without spaces in its ids"
+        }
+        FieldType::Person => "a string, an integer or a list of them",
+        FieldType::Plain => "a number or a short id, without prose or personal data",
+        FieldType::Share => "a number from 0 to 1",
+        FieldType::Time => "an unambiguous time, such as 2026-05-14T10:00:00+02:00",
+        FieldType::Tokens => "an object of token counts",
+    };
+    format!(
+        "`{}` is stored as erasable content, so searches and reports ignore it: expected {expected}",
+        escaped(name)
+    )
 }
 
 /// Returns the field whose name or alias is one typo from `name`, unless `name` means something

@@ -92,8 +92,8 @@ impl Attributes {
         PERSONS
             .iter()
             .filter_map(|name| self.text(&[*name]))
-            .filter_map(|text| persons::of(&text.into()))
-            .flatten()
+            // A collector may have masked the user as `[REDACTED]`, which must not cost the span.
+            .flat_map(|text| persons::of(&text.as_str().into()).unwrap_or_else(|| vec![text]))
             .collect()
     }
 }

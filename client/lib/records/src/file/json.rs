@@ -54,6 +54,7 @@ fn parse_row(line: u64, text: &str) -> Row {
         line,
         columns: value.and_then(columns),
         json: Some(text.to_owned()),
+        item_json: None,
         as_typed: crate::json::parse_as_typed(text).and_then(|value| columns(value).ok()),
     }
 }

@@ -10,7 +10,8 @@ use std::ops::ControlFlow;
 use flate2::read::MultiGzDecoder;
 use serde_json::Value;
 
-use crate::mapping::{Columns, Mapper, resolve};
+use crate::json::Exact;
+use crate::mapping::{Columns, MappedRow, Mapper, resolve, resolve_exact};
 
 mod columns;
 mod csv;
@@ -43,6 +44,33 @@ pub struct Row {
     pub json: Option<String>,
     /// The values for [`Mapper::map_as_typed`], if the row is JSON with a number such as `3.10`.
     pub as_typed: Option<Columns>,
+    /// The row's text, if it is an item of a list in a larger object.
+    item_json: Option<String>,
+}
+
+impl Row {
+    /// Like [`Mapper::map_numbered`], but contents keep their numbers and nulls, and labels in
+    /// cells get their types.
+    ///
+    /// # Errors
+    /// If the row is invalid, or as [`Mapper::map`].
+    #[doc(hidden)]
+    pub fn map(&self, mapper: &Mapper, number: u64) -> Result<MappedRow, String> {
+        let columns = self.columns.as_ref().map_err(String::clone)?;
+        let mut row = mapper.map_numbered(columns.clone(), self.as_typed.as_ref(), number)?;
+
+        let json = self.json.as_ref().or(self.item_json.as_ref());
+        let given = match json {
+            Some(text) => Exact::parse(text).unwrap_or(Exact::Null),
+            // Of two columns with one name, a path means the first.
+            None => columns.iter().rev().cloned().collect::<Value>().into(),
+        };
+        for record in &mut row.records {
+            record.keep_as_given(&given);
+            record.is_from_cells = json.is_none();
+        }
+        Ok(row)
+    }
 }
 
 /// What the detected format says about the rows.
@@ -162,16 +190,18 @@ impl RowReader {
 
 /// Expands an object that wraps a list of rows, such as a page of an API.
 fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -> ControlFlow<()> {
-    let wrapped_rows = |columns: &Columns| {
+    let paths = || {
         mapper
             .mapping()
             .rows
             .iter()
             .flat_map(crate::mapping::Alternatives::as_slice)
-            .find_map(|path| match resolve(columns, path)?.into_owned() {
-                Value::Array(items) => Some(items),
-                _ => None,
-            })
+    };
+    let wrapped_rows = |columns: &Columns| {
+        paths().find_map(|path| match resolve(columns, path)?.into_owned() {
+            Value::Array(items) => Some(items),
+            _ => None,
+        })
     };
     let Some(items) = row.columns.as_ref().ok().and_then(wrapped_rows) else {
         return sink(row, layout);
@@ -183,12 +213,20 @@ fn unwrap_rows(mapper: &Mapper, row: Row, layout: Layout, sink: &mut Sink<'_>) -
         .and_then(wrapped_rows)
         .into_iter()
         .flatten();
+    let wrapper = row.json.as_deref().and_then(Exact::parse);
+    let given = paths().find_map(|path| match resolve_exact(wrapper.as_ref()?, path)? {
+        Exact::Array(items) => Some(items),
+        _ => None,
+    });
+    let mut given = given.into_iter().flatten();
+
     items.into_iter().try_for_each(|item| {
         sink(
             Row {
                 line: row.line,
                 columns: json::columns(item),
                 json: None,
+                item_json: given.next().map(|item| item.to_string()),
                 as_typed: as_typed.next().and_then(|item| json::columns(item).ok()),
             },
             layout,

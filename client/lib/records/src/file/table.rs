@@ -94,6 +94,7 @@ impl Table {
             columns: self.name_cells(cells, is_cut),
             json: None,
             as_typed: None,
+            item_json: None,
         })
     }
 

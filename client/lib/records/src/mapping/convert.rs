@@ -1,11 +1,13 @@
 //! Converts one value to the type of its field.
 
+use jiff::tz::TimeZone;
 use serde_json::{Map, Value};
 
 use super::path::{as_text, embedded_json};
 use crate::fields::{self, FieldType, snake_case};
+use crate::list::{self, Spelled};
 use crate::number::{self, DecimalMark, is_digits};
-use crate::time::{Clock, DateOrder};
+use crate::time::{ALL_ORDERS, Clock, DateOrder};
 
 /// What pandas, R, spreadsheets and databases write for a missing value.
 const MISSING: [&str; 9] = [
@@ -82,6 +84,21 @@ pub(crate) fn convert(
     Ok(Converted { value, is_assumed })
 }
 
+/// Like [`convert`], for a value that has no column to learn its format from.
+pub(crate) fn convert_single(
+    field_type: &FieldType,
+    value: &Value,
+    mark: Option<DecimalMark>,
+) -> Result<Converted, String> {
+    let format = Format {
+        clock: &Clock::new(TimeZone::UTC),
+        orders: ALL_ORDERS.to_vec(),
+        mark,
+        unit: None,
+    };
+    convert(field_type, value, &format)
+}
+
 /// Reads the id of a person, or a list of them.
 pub(crate) fn persons(value: &Value) -> Result<Value, String> {
     let Value::Array(items) = value else {
@@ -131,10 +148,17 @@ fn reject_spreadsheet_error(text: &str) -> Result<&str, String> {
 }
 
 fn parse_list(value: Value) -> Result<Value, String> {
+    let invalid = || "is not a list".to_owned();
     match value {
         Value::Array(_) => Ok(value),
+        // Releases computed `source_id` from this form, so the intake reads a list such as `['a']`.
         Value::String(ref word) if !word.contains(' ') => Ok(vec![value].into()),
-        _ => Err("is not a list".to_owned()),
+        Value::String(text) => match list::parse(&text) {
+            Spelled::List(items) => Ok(items.into()),
+            Spelled::Broken => Err(list::BROKEN.to_owned()),
+            Spelled::Text => Err(invalid()),
+        },
+        _ => Err(invalid()),
     }
 }
 

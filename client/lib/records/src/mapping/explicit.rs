@@ -1,12 +1,11 @@
 //! Applies aliases to fields that a caller names explicitly.
 
-use jiff::tz::TimeZone;
 use serde_json::{Map, Value};
 
-use super::convert::{Format, convert, persons};
+use super::convert::{convert_single, persons};
 use crate::fields::{self, FieldType, Match};
+use crate::number::DecimalMark;
 use crate::privacy::is_reference;
-use crate::time::{ALL_ORDERS, Clock};
 
 /// Renames fields such as `modelId` and `affectedUserId` to the names of the kind's schema.
 ///
@@ -57,15 +56,8 @@ fn convert_aliased(kind: &str, field: &str, value: &Value) -> Option<Value> {
     match fields::type_of(kind, field) {
         Some(FieldType::Person) => persons(value).ok(),
         Some(field_type) => {
-            let clock = Clock::new(TimeZone::UTC);
-            let format = Format {
-                clock: &clock,
-                orders: ALL_ORDERS.to_vec(),
-                mark: Some(crate::number::DecimalMark::Point),
-                unit: None,
-            };
-            let converted = convert(field_type, value, &format).ok()?;
-            // Unlike an import, a call has no way to say that it assumed a time zone.
+            let converted = convert_single(field_type, value, Some(DecimalMark::Point)).ok()?;
+            // The intake reads a time without a zone, because it can warn of that.
             (!converted.is_assumed || *field_type != FieldType::Time).then_some(converted.value)
         }
         None => {

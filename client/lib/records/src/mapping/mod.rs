@@ -3,7 +3,7 @@
 //! A [`Mapping`] holds the user's options. A [`Mapper`] first observes all rows, so that each
 //! column is read in one way, and then maps them.
 
-mod convert;
+pub(crate) mod convert;
 mod explicit;
 mod mapper;
 mod options;
@@ -21,4 +21,4 @@ pub use record::{MappedRecord, MappedRow, Source};
 pub type Columns = Vec<(String, serde_json::Value)>;
 
 #[cfg(feature = "files")]
-pub(crate) use path::resolve;
+pub(crate) use path::{resolve, resolve_exact};

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use serde_json::Value;
 
 use super::Columns;
-use crate::json;
+use crate::json::{self, Exact};
 
 /// Returns the value at a path, unless it is null or empty.
 pub(crate) fn resolve<'r>(columns: &'r Columns, path: &str) -> Option<Cow<'r, Value>> {
@@ -29,6 +29,29 @@ pub(crate) fn resolve<'r>(columns: &'r Columns, path: &str) -> Option<Cow<'r, Va
         .is_some_and(|last| crate::time::is_time_of_day(last));
     let separator = if is_timestamp { " " } else { "-" };
     Some(Cow::Owned(parts.join(separator).into()))
+}
+
+/// Like [`resolve`], in the row as it was given. A joined value is text, so `+` needs no support.
+pub(crate) fn resolve_exact(value: &Exact, path: &str) -> Option<Exact> {
+    match value {
+        Exact::Null => None,
+        Exact::Text(text) if text.is_empty() => None,
+        _ if path.is_empty() => Some(value.clone()),
+        Exact::Object(members) => {
+            let splits = path
+                .match_indices('.')
+                .filter_map(|(dot, _)| path.split_at_checked(dot));
+            splits
+                .chain([(path, ".")])
+                .find_map(|(name, rest)| resolve_exact(members.get(name)?, rest.strip_prefix('.')?))
+        }
+        Exact::Array(items) => match path.split_once('.').unwrap_or((path, "")) {
+            ("*", rest) => items.iter().find_map(|item| resolve_exact(item, rest)),
+            (index, rest) => resolve_exact(items.get(index.parse::<usize>().ok()?)?, rest),
+        },
+        Exact::Text(text) => resolve_exact(&Exact::parse(text)?, path),
+        Exact::Bool(_) | Exact::Number(_) => None,
+    }
 }
 
 /// Returns a text, number or boolean as text.

@@ -8,8 +8,9 @@ use candor_ledger::entry::Subject;
 use serde_json::Value;
 
 use super::convert::{self, is_missing};
+use super::path::resolve_exact;
 use crate::fields::fold_name;
-use crate::json::to_canonical;
+use crate::json::{Exact, ExactMembers, to_canonical};
 use crate::number::is_digits;
 use crate::privacy::Fields;
 use crate::{persons, schema_of, typed};
@@ -40,6 +41,10 @@ pub struct MappedRecord {
     pub sources: Vec<Source>,
     /// `confidence` only repeats the column `score`.
     pub(super) is_confidence_copied: bool,
+    /// The values as the row gave them, by [`Source::field`].
+    pub(crate) given: ExactMembers,
+    /// The row is from a table, whose cells have no types.
+    pub(crate) is_from_cells: bool,
 }
 
 /// The origin of one field.
@@ -71,6 +76,31 @@ impl MappedRecord {
         TaggedDigest::sha3(sha3_256(&canonical::Value::Array(parts).to_bytes())).to_string()
     }
 
+    /// Remembers the row as it was given, so that contents keep its numbers and nulls.
+    #[doc(hidden)]
+    pub fn keep_as_given(&mut self, row: &Exact) {
+        for Source { column, field } in &self.sources {
+            let Some(column) = column else { continue };
+            // A name may have dots of its own, and most columns are no paths.
+            let given = match row {
+                Exact::Object(members) if members.contains_key(column) => {
+                    members.get(column).cloned()
+                }
+                _ => resolve_exact(row, column),
+            };
+            self.given.extend(given.map(|given| (field.clone(), given)));
+        }
+    }
+
+    /// Returns the contents by role, as the row gave them.
+    #[doc(hidden)]
+    pub fn exact_contents(&self) -> impl Iterator<Item = (&str, Exact)> {
+        self.contents.iter().map(|(role, value)| {
+            let given = self.given.get(&format!("content.{role}"));
+            (role.as_str(), given.unwrap_or(&Exact::Null).restore(value))
+        })
+    }
+
     /// Gives names their one spelling, and gathers the persons of all columns in `person`. Call
     /// [`source_id`](Self::source_id) first: it must stay what earlier releases computed.
     pub fn normalise(&mut self) {
@@ -81,13 +111,38 @@ impl MappedRecord {
                 further_persons.extend(found);
                 self.fields.erasable.remove(&source.field);
                 persons::FIELD.clone_into(&mut source.field);
+            } else if let Some(value) = value
+                && is_person_column(source)
+                && persons::is_broken_list(value)
+            {
+                // Validation refuses it there.
+                self.fields
+                    .permanent
+                    .insert(persons::FIELD.to_owned(), value.clone());
             }
         }
 
         let fields = &mut self.fields.permanent;
         persons::gather(fields, further_persons);
-        typed::normalise(&self.kind, &schema_of(&self.kind), fields);
+        let schema = schema_of(&self.kind);
+        typed::normalise(&self.kind, &schema, fields);
+
+        for (name, value) in fields {
+            if self.is_from_cells
+                && typed::is_label_field(&self.kind, &schema, name)
+                && let Some(text) = value.as_str()
+            {
+                *value = typed::label_from_text(text);
+            }
+        }
     }
+}
+
+fn is_person_column(source: &Source) -> bool {
+    let column = source.column.as_deref().unwrap_or_default();
+    persons::is_plural(&source.field)
+        || persons::is_plural(column)
+        || fold_name(column) == persons::FIELD
 }
 
 /// Returns the persons in a column `persons`, or in a further column `person`.

@@ -7,7 +7,7 @@
 use candor_ledger::canonical::{self, Object};
 use serde_json::Value;
 
-use super::{PrivacyPolicy, Storage, is_number};
+use super::{AGENT_FIELD, PrivacyPolicy, Storage, is_identifier, is_number};
 use crate::fields::{self, FieldType, snake_case};
 use crate::lifecycle::DOCUMENT_EVENT;
 use crate::schemas::SCHEMAS;
@@ -17,9 +17,13 @@ const SHIPPED_SCORE_WARNING: &str = "a `score` from 0 to 1 is permanent, and is 
     `confidence` unless the line has its own: list `score` in `permanent_fields` of the client \
     configuration to accept that";
 
+const AGENT_WARNING: &str = "`agent` is stored permanently, and no erasure removes it; in 0.2.0 a \
+    name with spaces was erasable. To choose, list it in `permanent_fields` or `erasable_fields` of \
+    the client configuration";
+
 impl PrivacyPolicy {
-    /// Keeps fields erasable that became part of a schema in 0.2.0, such as `score`. It has no effect
-    /// on other fields.
+    /// Keeps fields erasable that became part of a schema in 0.2.0, such as `score`, and `agent`.
+    /// It has no effect on other fields.
     #[must_use]
     pub fn with_erasable(mut self, fields: &[String]) -> Self {
         self.erasable
@@ -41,24 +45,25 @@ impl PrivacyPolicy {
         self.is_quiet
     }
 
-    /// Warns of each field that this policy stores permanently, and that 0.1.0 kept erasable. The
-    /// texts contain no values.
+    /// Warns of each field that this policy stores permanently, and that a release kept erasable.
+    /// The texts contain no values.
     #[doc(hidden)]
     pub fn warnings(&self, kind: &str, record: &Object) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.agent_warning(kind, record));
+
         let awaits_user_choice = |name: &str| {
             fields::is_added(kind, name)
                 && !self.is_listed(name)
                 && !is_set_by_candor(kind, name, record)
         };
         if !record.iter().any(|(name, _)| awaits_user_choice(name)) {
-            return Vec::new();
+            return warnings;
         }
 
         let is_shipped = text(record, "capture") == Some("shipped");
         let is_imported = text(record, "source_id").is_some_and(|id| id.starts_with("sha3-256:"));
         let is_mapped = is_shipped || is_imported;
 
-        let mut warnings = Vec::new();
         for (name, value) in &json::from_canonical(record) {
             if !awaits_user_choice(name) || self.storage(kind, name, value) == Storage::Erasable {
                 continue;
@@ -78,6 +83,23 @@ impl PrivacyPolicy {
             }
         }
         warnings
+    }
+
+    /// Warns of an agent's name that 0.2.0 kept erasable for its spaces: it may be a human agent's.
+    fn agent_warning(&self, kind: &str, record: &Object) -> Option<String> {
+        let name = text(record, AGENT_FIELD)?;
+        let awaits_user_choice = kind != "agent"
+            && !is_identifier(name)
+            && !self.is_listed(AGENT_FIELD)
+            && !is_set_by_candor(kind, AGENT_FIELD, record)
+            && self.storage(kind, AGENT_FIELD, &name.into()) != Storage::Erasable;
+        awaits_user_choice.then(|| AGENT_WARNING.to_owned())
+    }
+
+    /// Whether the user has chosen to keep a field of the schema erasable.
+    pub(crate) fn keeps_erasable(&self, kind: &str, name: &str) -> bool {
+        self.erasable.contains(name)
+            && (fields::is_added(kind, name) || (name == AGENT_FIELD && kind != "agent"))
     }
 
     /// Whether 0.1.0 kept an unlisted field erasable. `is_mapped` is for imports and ingestion.
@@ -104,9 +126,10 @@ pub fn is_added_field(kind: &str, name: &str) -> bool {
 /// Whether [`PrivacyPolicy::with_erasable`] has an effect on a field of this name.
 pub fn is_added_to_any_kind(name: &str) -> bool {
     let name = snake_case(name);
-    SCHEMAS
-        .iter()
-        .any(|(kind, _)| fields::is_added(kind, &name))
+    name == AGENT_FIELD
+        || SCHEMAS
+            .iter()
+            .any(|(kind, _)| fields::is_added(kind, &name))
 }
 
 /// Returns a field's type, or `None` for a custom field. An added field whose value has another

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use super::ambiguous::permanent_note;
 use super::{Assignment, Mapper};
 use crate::fields::{self, FieldType, snake_case};
+use crate::json::ExactMembers;
 use crate::mapping::Columns;
 use crate::mapping::convert::{convert, identifier, is_missing};
 use crate::mapping::explicit::move_explanation_reference;
@@ -16,7 +17,8 @@ use crate::mapping::record::{MappedRecord, Source};
 use crate::mapping::vocabulary::{Vocabulary, is_time_of_decision};
 use crate::number;
 use crate::personal::is_personal_text;
-use crate::privacy::{Fields, unique_name};
+use crate::privacy::{Fields, PrivacyPolicy, Storage, unique_name};
+use crate::warnings::{NO_ZONE, about_erasable};
 
 /// Kinds of which a row can have a second record, through fields such as `outcome.truth`.
 pub(super) const COMPANIONS: [&str; 2] = ["review", "outcome"];
@@ -182,6 +184,8 @@ fn empty_record(
         contents: Vec::new(),
         sources,
         is_confidence_copied: false,
+        given: ExactMembers::new(),
+        is_from_cells: false,
     })
 }
 
@@ -258,7 +262,16 @@ fn assign(
         Ok(converted) if field == "context" && !is_context(&converted.value) => {
             keep_as_content(record, field, column.clone(), value.clone());
         }
+        // Releases read only JSON here, and a row must keep its `source_id`.
+        Ok(_) if field == "context" && value.is_string() && embedded_json(value).is_none() => {
+            notes.push(format!(
+                "values of column `{}` that are not JSON are erasable content",
+                escaped(name)
+            ));
+            keep_as_content(record, field, column.clone(), value.clone());
+        }
         Ok(converted) => {
+            notes.extend(prose_note(&record.kind, field, &converted.value));
             if is_added_time {
                 notes.push(permanent_note(field, name));
             }
@@ -330,12 +343,19 @@ pub(super) fn is_context(value: &Value) -> bool {
         .is_some_and(|items| items.iter().all(is_source))
 }
 
+/// Tells of a field of the schema that the privacy policy will move out of the entry.
+fn prose_note(kind: &str, field: &str, value: &Value) -> Option<String> {
+    let field_type = fields::type_of(kind, field)?;
+    let storage = PrivacyPolicy::default().storage(kind, field, value);
+    (storage == Storage::Erasable).then(|| about_erasable(field, field_type))
+}
+
 fn assumption_note(mapper: &Mapper, field: &str, column: &str) -> Option<String> {
     let has_unit_in_name = fields::fold_name(column).ends_with("ms");
     let column = escaped(column);
     match field {
         "occurred" if mapper.mapping.timezone.is_none() => Some(format!(
-            "column `{column}` has no time zone and is read as UTC; `--timezone` sets another"
+            "column `{column}` {NO_ZONE}; `--timezone` sets another"
         )),
         _ if field.ends_with("_ms") && !has_unit_in_name => Some(format!(
             "column `{column}` has no unit and is read as milliseconds; `--unit {field}=s` sets seconds"

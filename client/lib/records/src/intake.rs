@@ -1,0 +1,279 @@
+//! The one intake of records: it parses fields, reads and validates them, and only then lets the
+//! privacy policy divide them.
+//!
+//! A way in only translates its syntax: into a JSON object for [`Intake::from_json`], or into a
+//! mapped row for [`Intake::from_row`].
+
+use candor_ledger::canonical::Object;
+use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use serde_json::{Map, Value};
+
+use crate::fields::{self, FieldType, field_of};
+use crate::json::{self, Exact, ExactMembers};
+use crate::mapping::convert::{Converted, is_missing};
+use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
+use crate::warnings::{NO_ZONE, about_erasable};
+use crate::{MappedRecord, apply_aliases, typed};
+
+mod read;
+
+use read::{Reader, has_form};
+
+/// A record's fields on their way into the ledger.
+#[derive(Clone, Debug)]
+pub struct Intake<'r> {
+    reader: Reader<'r>,
+    fields: Fields,
+    /// The values as the caller wrote them.
+    given: ExactMembers,
+}
+
+/// Parses a record's fields for a writer that adds some of its own, and passes them on as text.
+///
+/// # Errors
+/// The message continues a sentence that begins with the record.
+pub fn parse_fields(text: &str) -> Result<ExactMembers, String> {
+    json::parse(text).map_err(|error| format!("is not valid JSON: {error}"))?;
+    Exact::parse_members(text).ok_or_else(|| "is not a JSON object".to_owned())
+}
+
+impl<'r> Intake<'r> {
+    /// Takes the fields that a caller names explicitly. A null field counts as absent.
+    ///
+    /// # Errors
+    /// The message continues a sentence that begins with the record.
+    pub fn from_json(kind: &'r str, schema: &'r str, text: &str) -> Result<Self, String> {
+        let mut fields = typed::parse(kind, schema, text)?;
+        fields.retain(|_, value| !value.is_null());
+        apply_aliases(kind, &mut fields);
+
+        let members = Exact::parse_members(text).unwrap_or_default();
+        let (mut given, renamed): (ExactMembers, ExactMembers) = members
+            .into_iter()
+            .filter(|(_, value)| *value != Exact::Null)
+            .partition(|(name, _)| fields.contains_key(name));
+        for (alias, value) in renamed {
+            // An alias's single value is converted already, so only a structure needs its original.
+            if !value.fits_entry() && !matches!(value, Exact::Number(_)) {
+                given.entry(field_of(&alias).to_owned()).or_insert(value);
+            }
+        }
+
+        Self::admit(
+            Reader { kind, schema },
+            Fields::new(fields, Map::new()),
+            given,
+        )
+    }
+
+    /// Takes a row of an import or a log line. `schema` is the default one of its kind.
+    ///
+    /// # Errors
+    /// The message continues a sentence that begins with the record.
+    pub fn from_row(row: &'r MappedRecord, schema: &'r str) -> Result<Self, String> {
+        let kind = &row.kind;
+        let mut row = row.clone();
+        row.normalise();
+
+        // The mapper has read the texts by their columns' formats, and has its own notes on that.
+        row.given.retain(|name, value| {
+            !matches!(value, Exact::Text(_))
+                || row.fields.permanent.get(name).is_some_and(is_structure)
+        });
+        Self::admit(Reader { kind, schema }, row.fields, row.given)
+    }
+
+    /// Continues with the results of [`permanent`](Self::permanent) and
+    /// [`originals`](Self::originals). A program may have set fields in between.
+    pub fn resume(
+        kind: &'r str,
+        schema: &'r str,
+        permanent: &Object,
+        originals: ExactMembers,
+    ) -> Self {
+        let reader = Reader { kind, schema };
+        let mut permanent = json::from_canonical(permanent);
+        reader.read_all(&mut permanent);
+        Self {
+            reader,
+            fields: Fields::new(permanent, Map::new()),
+            given: originals,
+        }
+    }
+
+    /// Adds the fields that an earlier [`erasable`](Self::erasable) returned.
+    pub fn resume_erasable(&mut self, erasable: ExactMembers) {
+        for (name, value) in erasable {
+            self.fields.erasable.insert(name.clone(), value.to_value());
+            self.given.insert(name, value);
+        }
+    }
+
+    fn admit(reader: Reader<'r>, mut fields: Fields, given: ExactMembers) -> Result<Self, String> {
+        reader.read_all(&mut fields.permanent);
+
+        typed::check(&fields.permanent)?;
+        reader.check_lists(&fields.permanent)?;
+
+        PrivacyPolicy::default().apply(reader.kind, &mut fields);
+        Ok(Self {
+            reader,
+            fields,
+            given,
+        })
+    }
+
+    /// Whether a policy could move a field into the entry or out of it.
+    pub fn is_affected_by(&self, policy: &PrivacyPolicy) -> bool {
+        let is_erasable = |(name, value): (&String, _)| {
+            policy.storage(self.reader.kind, name, value) == Storage::Erasable
+        };
+        policy.lists_fields() || self.fields.permanent.iter().any(is_erasable)
+    }
+
+    /// Divides the fields by a client's own policy.
+    pub fn apply(&mut self, policy: &PrivacyPolicy) {
+        policy.apply(self.reader.kind, &mut self.fields);
+    }
+
+    /// Returns the fields for the entry, before pseudonyms are computed.
+    pub fn permanent(&self) -> Object {
+        json::to_canonical(&self.fields.permanent)
+    }
+
+    /// Returns the erasable fields as they were given, in one JSON object, if there are any.
+    pub fn erasable(&self) -> Option<String> {
+        let restored = self.fields.erasable.iter().map(|(name, value)| {
+            let given = self.given.get(name).unwrap_or(&Exact::Null);
+            (name.clone(), given.restore(value))
+        });
+        object_text(restored.collect())
+    }
+
+    /// Returns the given values that the permanent fields no longer show, and that a client needs:
+    /// to keep them if its policy makes them erasable, to warn, and to recognise duplicates.
+    pub fn originals(&self) -> Option<String> {
+        let kind = self.reader.kind;
+        let needed = self.given.iter().filter(|(name, given)| {
+            let may_move = self.fields.permanent.contains_key(*name)
+                && (fields::type_of(kind, name).is_none() || fields::is_added(kind, name));
+            (may_move && !given.fits_entry()) || self.reading(name, given).is_some()
+        });
+        object_text(
+            needed
+                .map(|(name, given)| (name.clone(), given.clone()))
+                .collect(),
+        )
+    }
+
+    /// Returns the permanent and the erasable fields as 0.2.0 divided them. It did not read a text
+    /// in a typed field, and made it erasable if it had a space.
+    pub fn into_released(mut self, policy: &PrivacyPolicy) -> (Object, Object) {
+        for (name, given) in &self.given {
+            if self.reading(name, given).is_some() {
+                self.fields.permanent.remove(self.reader.target(name));
+                self.fields.permanent.insert(name.clone(), given.to_value());
+            }
+        }
+
+        let agent = self
+            .fields
+            .permanent
+            .get(AGENT_FIELD)
+            .and_then(Value::as_str);
+        if agent.is_some_and(|name| !is_identifier(name)) {
+            let agent = self.fields.permanent.remove_entry(AGENT_FIELD);
+            self.fields.erasable.extend(agent);
+        }
+
+        self.apply(policy);
+        (self.permanent(), json::to_canonical(&self.fields.erasable))
+    }
+
+    /// Whether [`warnings`](Self::warnings) looks at an erasable field of this name.
+    pub fn is_typed(&self, name: &str) -> bool {
+        self.reader.type_of(field_of(name)).is_some()
+    }
+
+    /// Warns of what is not stored as the caller may expect. The texts contain no values, because
+    /// they end up in logs.
+    pub fn warnings(mut self, policy: &PrivacyPolicy) -> Vec<String> {
+        let kind = self.reader.kind;
+        let record = self.permanent();
+        let mut warnings = policy.warnings(kind, &record);
+
+        for (name, given) in &self.given {
+            if self
+                .reading(name, given)
+                .is_some_and(|reading| reading.is_assumed)
+            {
+                warnings.push(format!(
+                    "`{}` {NO_ZONE}: add an offset, such as +02:00",
+                    escaped(name)
+                ));
+            }
+        }
+
+        // The schema accepts 30 February, and a schema of the caller's accepts anything.
+        if let Some(time) = record.get("occurred")
+            && Micros::parse_typed(time.as_str().unwrap_or_default()).is_err()
+        {
+            warnings.push(
+                "`occurred` is not a valid time, such as 2026-05-14T10:00:00+02:00".to_owned(),
+            );
+        }
+
+        self.apply(policy);
+        for (name, value) in &self.fields.erasable {
+            if let Some(field_type) = self.missed_type(name, value, policy) {
+                warnings.push(about_erasable(name, field_type));
+            }
+        }
+        warnings
+    }
+
+    /// Returns how a given text was read, if a permanent field still has the result.
+    fn reading(&self, name: &str, given: &Exact) -> Option<Converted> {
+        let Exact::Text(text) = given else {
+            return None;
+        };
+        let stored = self.fields.permanent.get(self.reader.target(name))?;
+        let reading = self.reader.read(name, &text.as_str().into())?;
+        (reading.value == *stored).then_some(reading)
+    }
+
+    /// Returns the type of the schema's field that an erasable value was meant for, and failed.
+    fn missed_type(
+        &self,
+        name: &str,
+        value: &Value,
+        policy: &PrivacyPolicy,
+    ) -> Option<&'static FieldType> {
+        let kind = self.reader.kind;
+        let field = field_of(name);
+        let field_type = self.reader.type_of(field)?;
+
+        let is_meant_as_content = match field {
+            "explanation" => true,
+            "context" => value.pointer("/0/source").is_none(),
+            _ => policy.keeps_erasable(kind, field) || is_missing(Some(field_type), value),
+        };
+        if is_meant_as_content || self.fields.permanent.contains_key(field) {
+            return None;
+        }
+
+        let is_valid = field == name
+            && has_form(field_type, value)
+            && PrivacyPolicy::default().storage(kind, field, value) != Storage::Erasable;
+        (!is_valid).then_some(field_type)
+    }
+}
+
+fn is_structure(value: &Value) -> bool {
+    value.is_array() || value.is_object()
+}
+
+fn object_text(members: ExactMembers) -> Option<String> {
+    (!members.is_empty()).then(|| Exact::Object(members).to_string())
+}
