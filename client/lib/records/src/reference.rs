@@ -22,9 +22,9 @@ See the [records guide](../guides/records.md) and the [import guide](../guides/i
 
 [Privacy](../concepts/privacy.md#what-is-permanent) explains the column *Stored as*, and how fields outside the schema are stored. \
 A value that is prose or recognisably personal is erasable even in a permanent field, and counts as missing if the schema requires that field. \
-A *percent-encoded* field stores `Jo Li` as `Jo%20Li`.
+A *percent-encoded* field stores `Jo Li` as `Jo%20Li`; names read back as typed.
 
-The ledger has no floating-point numbers, so fractions are stored as decimal strings. Null fields are omitted. \
+The ledger has no floating-point numbers, so permanent fractions are stored as decimal strings. Null fields are omitted. \
 `client/lib/records/typescript/records.d.ts` has TypeScript types for these records.
 ";
 
