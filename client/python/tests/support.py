@@ -36,6 +36,8 @@ class Proxy:
         """Refuses to forward anything."""
         self.lose_responses_to: bytes | None = None
         """Once a request contains these bytes, forwards it and drops all responses."""
+        self.garbled: bytes | None = None
+        """Overwrites these bytes in requests, so that the node rejects them."""
         self._is_mute = False
         self._sockets: list[socket.socket] = []
         self._listeners: list[socket.socket] = []
@@ -84,6 +86,8 @@ class Proxy:
             while (data := source.recv(1 << 16)) and not self.is_down:
                 if is_request and self.lose_responses_to and self.lose_responses_to in data:
                     self._is_mute = True
+                if is_request and self.garbled:
+                    data = data.replace(self.garbled, b"?" * len(self.garbled))
                 if is_request or not self._is_mute:
                     sink.sendall(data)
         with contextlib.suppress(OSError):

@@ -9,6 +9,7 @@ import hashlib
 import logging
 import secrets
 import time
+from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
@@ -16,6 +17,7 @@ from typing import Any
 
 from candor._capture import Capture
 from candor._requests import Identifier
+from candor.errors import FieldError
 
 _log = logging.getLogger("candor")
 
@@ -25,6 +27,9 @@ CONTENT_BYTES_MAX = 2 << 20
 _ERROR_CHARS_MAX = 10_000
 
 current: contextvars.ContextVar[Decision | None] = contextvars.ContextVar("decision", default=None)
+
+Linker = Callable[[list[Identifier], Any], None]
+"""Records that the decisions with these IDs concern a person."""
 
 
 def current_decision() -> Decision:
@@ -36,6 +41,21 @@ def current_decision() -> Decision:
     if (decision := current.get()) is None or decision._has_ended:
         raise LookupError("no decision is in progress: use `AIAuditLogger.observe` or `.decision`")
     return decision
+
+
+def link_to_enclosing(linker: Linker, decision_id: Identifier, person: Any) -> None:
+    """Has the decision in progress name the person of a recorded one, if that names nobody."""
+    outer = current.get()
+    if outer is not None and not outer._has_ended and _is_nobody(person):
+        outer._link_unnamed([(linker, decision_id)])
+
+
+def _is_nobody(person: Any) -> bool:
+    if isinstance(person, str):
+        return not person.strip()
+    if isinstance(person, (list, tuple, set, frozenset)):
+        return all(_is_nobody(item) for item in person)
+    return person is None
 
 
 class Content:
@@ -117,7 +137,7 @@ class Decision:
     trace_id: Identifier | None = None
     """Defaults to that of the enclosing decision, or else to a random ID."""
     person: Identifier | Collection[Identifier] | None = None
-    """Defaults to that of the enclosing decision, so that erasing the person reaches both."""
+    """Defaults to that of the enclosing decision, even if that is set after this one has ended."""
     prediction: Any = None
     """A label or a number, which is permanent."""
     output: Any = None
@@ -132,6 +152,9 @@ class Decision:
     _parent: Decision | None = None
     _observation: Observation | None = None
     _has_ended: bool = False
+    _linker: Linker | None = None
+    _unnamed: deque[tuple[Linker, Identifier]] = field(default_factory=deque)
+    """The decisions inside this one that were recorded before any person was known."""
 
     def __repr__(self) -> str:
         state = "recorded" if self.entry else "not recorded"
@@ -196,15 +219,56 @@ class Decision:
         self._has_ended = True
         if observation.output is None and self.output is not None:
             observation.output = Content.from_value(self.output, "output")
-        while self.person is None and ancestor is not None:
+        while self._stated_person() is None and ancestor is not None:
             self.person, ancestor = ancestor.person, ancestor._parent
         return observation
 
     def _submit(self, observation: Observation, has_failed: bool) -> None:
         try:
-            self.entry = self._record(self, observation)
+            self._record_and_link(observation)
         except Exception as problem:
             if not has_failed:
                 raise
             # The program's own exception must reach its handlers.
             _log.error("the failed decision `%s` was not recorded: %s", self.decision_id, problem)
+
+    def _stated_person(self) -> Any:
+        return self.fields.get("person") if self.person is None else self.person
+
+    def _record_and_link(self, observation: Observation) -> None:
+        unnamed = []
+        if self._linker is not None and _is_nobody(self._stated_person()):
+            unnamed.append((self._linker, self.decision_id))
+
+        try:
+            self.entry = self._record(self, observation)
+        except FieldError:
+            unnamed.clear()
+            raise
+        finally:
+            # The inner decisions are in the ledger, whatever has become of this one.
+            self._link_unnamed(unnamed)
+
+    def _link_unnamed(self, unnamed: list[tuple[Linker, Identifier]]) -> None:
+        """Links decisions to this one's person when it has ended, or else passes them outwards."""
+        # Adding before the check loses nothing if another thread ends the decision in between.
+        self._unnamed.extend(unnamed)
+        if not self._has_ended:
+            return
+
+        waiting = []
+        with contextlib.suppress(IndexError):
+            while True:
+                waiting.append(self._unnamed.popleft())
+
+        person = self._stated_person()
+        if _is_nobody(person):
+            if self._parent is not None:
+                self._parent._link_unnamed(waiting)
+            return
+
+        by_linker: dict[Linker, list[Identifier]] = {}
+        for linker, decision_id in dict.fromkeys(waiting):
+            by_linker.setdefault(linker, []).append(decision_id)
+        for linker, decision_ids in by_linker.items():
+            linker(decision_ids, person)

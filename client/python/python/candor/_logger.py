@@ -19,7 +19,7 @@ from candor._buffered import BufferedClient
 from candor._candor import Recorded
 from candor._capture import Capture
 from candor._client import Client
-from candor._decision import Content, Decision, Observation
+from candor._decision import Content, Decision, Observation, link_to_enclosing
 from candor._objects import is_service
 from candor._observe import Observer
 from candor._requests import Identifier, Record, format_time, source_id, to_json, to_time
@@ -34,7 +34,7 @@ from candor._values import (
     to_identifier,
 )
 from candor._warnings import warn
-from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown
+from candor.errors import CandorError, CandorWarning, FieldError, OutcomeUnknown, SpoolError
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -172,6 +172,7 @@ class AIAuditLogger:
             if earlier or isinstance(error, OutcomeUnknown):
                 self._unconfirmed.remember(_identify(call), attempt)
             raise
+        link_to_enclosing(self._link, decision, person)
         return AuditEntry(
             decision_id=decision,
             trace_id=fields["trace_id"],
@@ -311,7 +312,21 @@ class AIAuditLogger:
         self, store_input: bool, store_output: bool, data: Content | None
     ) -> Decision:
         stored = {"input": store_input, "output": store_output}
-        return Decision(functools.partial(self._record, stored), self.buffer is None, data)
+        record = functools.partial(self._record, stored)
+        return Decision(record, self.buffer is None, data, _linker=self._link)
+
+    def _link(self, decision_ids: list[Identifier], person: Any) -> None:
+        """Names the person of recorded decisions, so that searches and erasures reach them."""
+        links = [Record(case, {"person": person}, kind="person_link") for case in decision_ids]
+        if self.buffer is not None:
+            # The spool may have been closed or filled since it took the decisions.
+            with contextlib.suppress(SpoolError):
+                self.buffer.add_all(links)
+                return
+
+        for outcome in self.client.add_all(links, sealed=False):
+            if isinstance(outcome, CandorError):
+                raise outcome
 
     def _record(self, stored: dict[str, bool], decision: Decision, seen: Observation) -> AuditEntry:
         """Records a decision that has ended. `stored` says which contents to store."""
