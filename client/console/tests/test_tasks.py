@@ -6,6 +6,8 @@ synthetic.
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import hashlib
 import http.server
 import json
@@ -17,15 +19,15 @@ import threading
 import time
 import unittest
 import uuid
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from subprocess import DEVNULL
 
-from playwright.sync_api import Locator, Page
+from playwright.sync_api import BrowserContext, Locator, Page
 from support import AS_GIVEN, CANDOR, TIMEOUT_S, BrowserTest, run, serve
 
 CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
-RIGHTS = {"console": "audit,read,write", "dpo": "audit,read,write", "viewer": "audit,read"}
+GUIDE = (Path(__file__).parents[3] / "docs/guides/officer.md").read_text()
 OLD = "2020-01-01T00:00:00Z"
 TSA_CONFIG = """[tsa]
 default_tsa = it
@@ -37,6 +39,47 @@ signer_key = tsa.key
 signer_digest = sha256
 digests = sha256
 """
+
+
+def prescribed_rights() -> dict[str, list[str]]:
+    """Reads the guide's table: for each step of each task, the least rights that it allows."""
+    base, rows = re.search(r"besides `(\w+)` \|\n.*\n((?:\|.*\n)+)", GUIDE).groups()
+    tasks = {}
+    for row in rows.splitlines():
+        _, title, _, needed, _ = row.split("|")
+        steps = [re.findall(r"`(\w+)`", step)[:1] for step in needed.split(";")]
+        tasks[re.search(r"\[(.*)\]", title)[1]] = [",".join([base, *step]) for step in steps]
+    return tasks
+
+
+TASKS = prescribed_rights()
+TESTED_TASKS: set[str] = set()
+HOLD = "Set a legal hold"
+FINDING = "Assign, resolve or accept a finding"
+OFFICERS = sorted({rights for steps in TASKS.values() for rights in steps})
+TOKENS = {
+    **{rights: ("dpo", rights) for rights in OFFICERS},
+    "console": ("console", "audit,write"),
+    "application": ("console", "read,write"),
+    "reader": ("viewer", "read"),
+    "viewer": ("viewer", "audit"),
+}
+"""The actor and the rights of each token. An officer's is named by its rights."""
+
+
+def task(title: str) -> Callable:
+    """Runs a test with exactly the token that the guide prescribes for a task."""
+    TESTED_TASKS.add(title)
+
+    def decorate(test: Callable) -> Callable:
+        @functools.wraps(test)
+        def as_officer(self: Tasks) -> None:
+            with self.using(TASKS[title][0]):
+                test(self)
+
+        return as_officer
+
+    return decorate
 
 
 def wait_until(condition: Callable[[], object]) -> None:
@@ -92,12 +135,14 @@ class Authority(http.server.BaseHTTPRequestHandler):
 class Tasks(BrowserTest):
     """Tests that share a tenant of their own. The signed-in user is `dpo`."""
 
+    rights = ""
+
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()
         cls.tenant = f"t-{uuid.uuid4().hex[:8]}"
-        for actor in RIGHTS:
-            cls.issue(actor)
+        for name in TOKENS:
+            cls.issue(name)
         config = (cls.folder / "viewer.toml").read_text()
         for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
             one = cls.folder / "one.toml"
@@ -123,17 +168,37 @@ class Tasks(BrowserTest):
             {**call, "tokens_saved": tokens, "served_from": "exact", "model": "unpriced"},
         )
         cls.replica = cls.folder / "replica"
-        cls.console, cls.url, _ = cls.serve(cls.replica, "console")
-        cls.signed_in, cls.viewer = (cls.sign_in(cls.url, "dpo"), cls.sign_in(cls.url, "viewer"))
+        cls.start("console")
 
     @classmethod
-    def issue(cls, actor: str) -> None:
+    def start(cls, token: str) -> None:
+        """Starts the shared console, and signs in with each user's token."""
+        cls.console, cls.url, _ = cls.serve(cls.replica, token)
+        cls.officers = {rights: cls.sign_in(cls.url, rights) for rights in OFFICERS}
+        cls.viewer = cls.sign_in(cls.url, "viewer")
+
+    @property
+    def signed_in(self) -> BrowserContext:
+        """The officer's session with the rights of the current task."""
+        return self.officers[self.rights]
+
+    @contextlib.contextmanager
+    def using(self, rights: str) -> Iterator[None]:
+        """Opens pages with these rights."""
+        previous = self.rights
+        self.rights = rights
+        yield
+        self.rights = previous
+
+    @classmethod
+    def issue(cls, name: str) -> None:
         """Issues a token, and writes a configuration that uses it."""
-        token = cls.folder / f"{actor}.token"
-        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", RIGHTS[actor]]
+        actor, rights = TOKENS[name]
+        token = cls.folder / f"{name}.token"
+        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         run(CANDOR, "keys", "token", "--file", f"{CLUSTER}/tokens", *options, "--out", str(token))
         endpoints = re.search("endpoints = .*", (CLUSTER / "client.toml").read_text())[0]
-        (cls.folder / f"{actor}.toml").write_text(
+        (cls.folder / f"{name}.toml").write_text(
             f'{endpoints}\ntenant = "{cls.tenant}"\ntoken_file = "{token}"\n'
             f'policy_file = "{CLUSTER}/policy"\n'
         )
@@ -158,7 +223,7 @@ class Tasks(BrowserTest):
     @classmethod
     def candor(cls, *arguments: str, code: int = 0) -> str:
         """Runs the CLI as the actor `console`."""
-        return run(CANDOR, *arguments, "--config", str(cls.folder / "console.toml"), code=code)
+        return run(CANDOR, *arguments, "--config", str(cls.folder / "application.toml"), code=code)
 
     @classmethod
     def add(cls, *records: dict) -> None:
@@ -204,11 +269,13 @@ class Tasks(BrowserTest):
         """Submits a form, and then its duplicate, which must get the same result."""
         url, sent = self.url + form.get_attribute("action"), fields(form) | more
         press(form, button)
-        self.assertEqual(self.signed_in.request.post(url, form=sent).url, form.page.url)
+        self.assertEqual(form.page.request.post(url, form=sent).url, form.page.url)
 
     def hold(self, case: str, action: str) -> None:
         """Sets or lifts a legal hold."""
-        page = self.open("/retention")
+        to_set, to_lift = TASKS[HOLD]
+        with self.using(to_set if action == "set" else to_lift):
+            page = self.open("/retention")
         form = page.get_by_role("form", name="Legal hold")
         form.get_by_label("Case").fill(case)
         form.get_by_label("Action").select_option(action)
@@ -217,6 +284,54 @@ class Tasks(BrowserTest):
         self.press_twice(form, "Submit")
         self.assertIn("under the actor dpo", text(page))
 
+    def test_each_task_of_the_guide_is_tested_and_its_command_issues_one_of_the_tokens(
+        self,
+    ) -> None:
+        self.assertEqual(TESTED_TASKS, set(TASKS))
+        self.assertIn(re.search(r"--rights (\S+)", GUIDE)[1], TASKS["Erase a person"])
+
+    @task(HOLD)
+    def test_a_hold_is_set_on_the_page_of_its_case_and_lifted(self) -> None:
+        page = self.open("/case?id=ada-2")
+        page.get_by_text("Place a legal hold").click()
+        self.assert_guarded(page.get_by_role("form", name="Legal hold"))
+        press(page, "Set hold")
+        self.assertIn("Case ada-2 Under a legal hold", text(page))
+        self.hold("ada-2", "lift")
+
+    @task(FINDING)
+    def test_a_finding_is_assigned_resolved_and_accepted(self) -> None:
+        to_assign, to_close = TASKS[FINDING]
+        for rights, step in [(to_assign, ""), (to_close, "corrected"), (to_close, "accept")]:
+            with self.using(rights):
+                page = self.open("/findings", "What was done")
+            page.get_by_role("checkbox", name="Select:").first.check()
+            page.get_by_label("What was done").select_option(step)
+            page.get_by_label("Note" if step else "New owner").last.fill("Olga")
+            press(page, "Record")
+            self.assertRegex(text(page), r"Recorded in entry \d+, under the actor dpo")
+        self.assertEqual(len(self.records("--kind", "finding_step")), 3)
+
+    @task("Save an analysis of fairness")
+    def test_an_analysis_of_fairness_is_saved(self) -> None:
+        page = self.open("/fairness")
+        page.locator("[name=positive]").fill("declined")
+        page.locator("[name=attribute]").fill("category")
+        press(page, "Compute rates")
+        page = self.open(page.url.removeprefix(self.url), "Save the analysis")
+        press(page, "Save the analysis")
+        self.assertIn("Saved, and recorded in entry", text(page))
+
+    @task("Make a report")
+    def test_a_report_has_the_contents_of_its_case(self) -> None:
+        page = self.open("/reports")
+        page.get_by_label("Case (decision ID)").fill("ada-1")
+        page.get_by_label("Contents such as prompts").check()
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Generate report").click()
+        self.assertIn("Too little income.", download.value.path().read_text())
+
+    @task("Answer an access request")
     def test_an_access_request_is_answered_and_recorded_without_the_name(self) -> None:
         page = self.open("/access-request")
         page.get_by_label("identifier").fill("Ada Example")
@@ -243,6 +358,7 @@ class Tasks(BrowserTest):
         self.assertRegex(json.dumps(entry), r'"actor": "dpo".*"received": "2026-05-14"')
         self.assertNotIn("Ada", json.dumps(entry))
 
+    @task("Erase a person")
     def test_an_erasure_is_previewed_and_stops_at_a_hold(self) -> None:
         def preview() -> tuple[Page, Locator]:
             page = self.open("/erase")
@@ -253,11 +369,7 @@ class Tasks(BrowserTest):
             form.get_by_label("I understand").check()
             return page, form
 
-        page = self.open("/case?id=bo-2")
-        page.get_by_text("Place a legal hold").click()
-        self.assert_guarded(page.get_by_role("form", name="Legal hold"))
-        press(page, "Set hold")
-        self.assertIn("Case bo-2 Under a legal hold", text(page))
+        self.hold("bo-2", "set")
         page, form = preview()
         self.assertIn("bo-2 Blocked Nothing", text(page))
         self.assertRegex(text(page), r"bo-1 Erase key of entry \d+, \w+ of entry")
@@ -278,9 +390,10 @@ class Tasks(BrowserTest):
         self.assertEqual(len(self.records("--kind", "hold", "--decision", "bo-2")), 2)
         page, form = preview()
         press(form, "Erase permanently")
-        self.assertIn("Erased 2 values on all nodes, under the actor dpo", text(page))
+        self.assertIn("Erased 2 values on all nodes. Recorded under the actor dpo", text(page))
         self.assertNotIn("Too little income.", self.contents("bo-2"))
 
+    @task("Edit, run and schedule retention")
     def test_retention_is_edited_run_and_scheduled(self) -> None:
         self.hold("old-2", "set")
         page = self.open("/retention", "No retention rules are configured")
@@ -359,10 +472,10 @@ class Tasks(BrowserTest):
         cls.console.wait()
         file = self.replica / "retention-schedule.json"
         file.write_text(re.sub('"next": ".*"', f'"next": "{OLD}"', file.read_text()))
-        cls.console, cls.url, _ = self.serve(self.replica, actor)
-        cls.signed_in, cls.viewer = (self.sign_in(cls.url, "dpo"), self.sign_in(cls.url, "viewer"))
+        cls.start(actor)
         return self.open("/retention", expected)
 
+    @task("See who was served a cached answer, and revoke it")
     def test_a_cached_answer_lists_who_was_served_and_is_revoked(self) -> None:
         request, answer = self.folder / "request.json", self.folder / "answer"
         request.write_text('{"model": "chat", "messages": [{"role": "user", "content": "Hi"}]}')
@@ -370,7 +483,7 @@ class Tasks(BrowserTest):
         key = ["--request", str(request), "--model-version", "1", "--hardware-class", "cpu"]
         stored = self.candor("set", *key, "--ttl", "1h", str(answer))
         fingerprint = re.search(r"sha3-256:(\w+)", stored)[1]
-        run(CANDOR, "get", *key, "--config", str(self.folder / "viewer.toml"))
+        run(CANDOR, "get", *key, "--config", str(self.folder / "reader.toml"))
         read = int(re.search(r"recorded as entry (\d+)", self.candor("get", *key))[1])
         call = ["--kind", "inference", "--field", "model=chat", "--field", "served_from=exact"]
         for field in (f"read_seq={read}", f"fingerprint=sha3-256:{fingerprint}"):
@@ -401,6 +514,7 @@ class Tasks(BrowserTest):
         self.assertIn("Latest output Revoked", text(page))
         self.assertIn("miss: revoked", self.candor("get", *key, code=3))
 
+    @task("See savings at your own prices")
     def test_savings_use_stored_prices_and_name_the_models_without_one(self) -> None:
         page = self.open("/cache", "Saved Unknown")
         page.get_by_label("Input price of llm").fill("2.5")
@@ -418,6 +532,7 @@ class Tasks(BrowserTest):
         saved = [one for one in self.records("--actor", "dpo") if "prices_saved" in str(one)]
         self.assertEqual(len(saved), 1)
 
+    @task("Draft and approve a mandate, and add a model's documents")
     def test_a_mandate_is_drafted_read_approved_and_gets_its_document(self) -> None:
         page = self.open("/model?name=triage&version=2", "No approval of this version")
         page.get_by_text("Draft a mandate").click()
@@ -472,6 +587,7 @@ class Tasks(BrowserTest):
             page.goto(self.url + path)
             return text(page)
 
+    @task("Prepare for an audit")
     def test_readiness_passes_nothing_without_evidence(self) -> None:
         page = self.open("/readiness", "Last check")
         for title, expected in {
@@ -496,11 +612,12 @@ class Tasks(BrowserTest):
         page = self.open("/readiness", "Waiting for review: 0")
         self.assertRegex(item(page, "No review is overdue"), "^Unknown .*actor that decided: 1")
 
+    @task("Check witnesses, time stamps and anchors")
     def test_witnesses_time_stamps_and_anchors_are_verified(self) -> None:
         policy, anchors = self.anchor_once()
         options = ["--auditor-policy", str(policy), "--anchors", str(anchors)]
         _, url, _ = self.serve(self.folder / "outside", "viewer", *options)
-        page = self.sign_in(url, "viewer").new_page()
+        page = self.sign_in(url, self.rights).new_page()
 
         def wait_for(*expected: str) -> None:
             wait_until(lambda: page.goto(f"{url}/integrity") and expected[0] in text(page))
