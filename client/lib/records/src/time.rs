@@ -385,6 +385,18 @@ fn to_parsed_time(time: Timestamp, is_local: bool) -> Result<ParsedTime, String>
     })
 }
 
+/// Whether a text has the form that the schemas demand of a time.
+pub(crate) fn is_utc_time(text: &str) -> bool {
+    let Some(local) = text.strip_suffix('Z') else {
+        return false;
+    };
+    let (seconds, fraction) = local.split_once('.').unwrap_or((local, "0"));
+    let shape = seconds
+        .bytes()
+        .map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
+    shape.eq(*b"0000-00-00T00:00:00") && is_digits(fraction)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

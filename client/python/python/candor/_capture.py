@@ -20,7 +20,7 @@ from candor.errors import FieldError
 _SCALARS = frozenset({type(None), bool, int, float, str})
 
 # An object can refer to most of a program's memory, and to the same parts by many paths.
-_REACHED_VALUES_MAX = 200_000
+_REACHED_VALUES_MAX = 50_000
 
 _LISTED_LOSSES_MAX = 8
 

@@ -400,12 +400,12 @@ def _warn_of_losses(stored: dict[str, bool], seen: Observation) -> None:
 
 def _encode_input(value: Any) -> tuple[str, str, str]:
     """Returns the input as JSON, the same as earlier releases stored it, and its SHA-256 digest."""
-    if isinstance(value, Iterator):
+    if isinstance(value, Iterator) and not hasattr(value, "keys"):
         value = as_mapping(value, "input_data")
 
     named = unpack(value)
     if named is None and not is_service(value) and not is_large_sparse_matrix(value):
-        with contextlib.suppress(FieldError):
+        with contextlib.suppress(TypeError, ValueError):
             named = as_mapping(value, "input_data")
 
     capture = Capture(is_strict=True)

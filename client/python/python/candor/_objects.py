@@ -56,8 +56,10 @@ def is_service(value: Any) -> bool:
     )
     if is_declared_data:
         return False
+
+    is_like_mapping = hasattr(kind, "keys") and hasattr(kind, "__getitem__")
     return any(
-        _SERVICE_NAME.search(base.__name__)
+        (_SERVICE_NAME.search(base.__name__) and not is_like_mapping)
         or any(callable(vars(base).get(name)) for name in _SERVICE_METHODS)
         for base in kind.__mro__
     )

@@ -101,11 +101,12 @@ def _add_recognised(
         if simplify(record.fields.get(field), field) is None
     }
 
-    # The caller did not ask for these fields, so they must not make a row fail.
+    # The caller did not ask for these fields, so they must not make a row fail. Persons may,
+    # because no erasure would find a row that has lost them.
     problem = find_problem(added)
     warnings = []
     while problem is not None:
-        for field in added:
+        for field in sorted(added.keys() - {"persons"}):
             others = {name: value for name, value in added.items() if name != field}
             if (remaining := find_problem(others)) != problem:
                 break

@@ -12,6 +12,7 @@ use crate::mapping::convert::{Converted, convert_single};
 use crate::number::{self, DecimalMark, is_digits};
 use crate::privacy::{AGENT_FIELD, is_identifier};
 use crate::schemas::added;
+use crate::time::is_utc_time;
 use crate::{schema_of, typed};
 
 const TIME_FIELD: &str = "occurred";
@@ -173,15 +174,4 @@ pub(super) fn has_form(field_type: &FieldType, value: &Value) -> bool {
 
 fn is_decimal(text: &str) -> bool {
     text.splitn(2, '.').all(is_digits)
-}
-
-fn is_utc_time(text: &str) -> bool {
-    let Some(local) = text.strip_suffix('Z') else {
-        return false;
-    };
-    let (seconds, fraction) = local.split_once('.').unwrap_or((local, "0"));
-    let shape = seconds
-        .bytes()
-        .map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
-    shape.eq(*b"0000-00-00T00:00:00") && is_digits(fraction)
 }

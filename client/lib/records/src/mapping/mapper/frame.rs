@@ -11,8 +11,11 @@ use crate::fields::{self, FieldType, field_of, fold_name};
 use crate::mapping::convert::{convert, is_missing};
 use crate::mapping::record::persons_in;
 use crate::mapping::{Alternatives, Columns, Mapping, Source};
+use crate::number::is_digits;
 use crate::privacy::{PrivacyPolicy, Storage};
-use crate::{json, legacy};
+use crate::time::is_utc_time;
+use crate::warnings::{NO_ZONE, about_erasable};
+use crate::{json, legacy, persons};
 
 /// Maps the rows of a data frame, each given as a JSON object without the id.
 pub struct FrameMapper {
@@ -126,6 +129,16 @@ impl FrameMapper {
                 continue;
             };
 
+            // As in a single record, a value that the schema accepts keeps its spelling.
+            let is_spelled = value.as_str().is_some_and(|text| match field_type {
+                FieldType::Decimal | FieldType::Share => text.splitn(2, '.').all(is_digits),
+                FieldType::Time => is_utc_time(text),
+                _ => false,
+            });
+            if is_spelled {
+                continue;
+            }
+
             if let Some(value) = self.read(field_type, field, &column, value) {
                 converted.insert(name, value);
             } else if is_missing(Some(field_type), value) {
@@ -163,10 +176,15 @@ impl FrameMapper {
 
         let mut recognised = Vec::from_iter(self.further_persons(&columns));
         for (field, column) in sources {
-            if let Some(value) = values.get(field)
-                && policy.storage(&self.kind, field, value) != Storage::Erasable
-            {
+            let Some(value) = values.get(field) else {
+                continue;
+            };
+            if policy.storage(&self.kind, field, value) != Storage::Erasable {
                 recognised.push((field.to_owned(), column.clone(), value.to_string()));
+            } else if !policy.keeps_erasable(&self.kind, field)
+                && let Some(field_type) = fields::type_of(&self.kind, field)
+            {
+                self.warnings.insert(about_erasable(field, field_type));
             }
         }
         recognised
@@ -182,7 +200,12 @@ impl FrameMapper {
                 column: None,
                 field: column.clone(),
             };
-            let persons = Value::from(persons_in(&source, value)?);
+            // The intake refuses a list that does not parse.
+            let persons = if persons::is_plural(column) && persons::is_broken_list(value) {
+                value.clone()
+            } else {
+                persons_in(&source, value)?.into()
+            };
             Some(("persons".to_owned(), column.clone(), persons.to_string()))
         })
     }
@@ -215,7 +238,7 @@ impl FrameMapper {
 
         if converted.is_assumed && *field_type == FieldType::Time {
             self.warnings.insert(format!(
-                "column `{}` has no time zone and is read as UTC; `tz_localize` sets another",
+                "column `{}` {NO_ZONE}; `tz_localize` sets another",
                 escaped(column)
             ));
         } else if converted.is_assumed
