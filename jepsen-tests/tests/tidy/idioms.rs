@@ -39,3 +39,35 @@ fn function_bodies_are_written_for_the_reader() {
 
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
+
+/// Returns whether a line calls one of `Record`'s untyped accessors with a literal name.
+fn looks_up_by_literal(line: &str) -> bool {
+    [".field(\"", ".is(\"", ".text(\""]
+        .iter()
+        .flat_map(|call| line.split(call).skip(1))
+        .filter_map(|arguments| arguments.split_once('"'))
+        .any(|(_, rest)| rest.starts_with(')'))
+}
+
+#[test]
+fn stored_records_are_read_through_their_types() {
+    assert!(looks_up_by_literal(r#"review.text("action")"#));
+    assert!(!looks_up_by_literal(r#"page.text("p", text)"#));
+
+    let mut violations = Vec::new();
+    for (path, text) in super::sources("rs") {
+        // The gateway reads other systems' JSON through methods of the same names.
+        let is_reader = path.starts_with("client/") && !path.starts_with("client/gateway/");
+        if !is_reader || !super::product(&path) {
+            continue;
+        }
+
+        for (number, line) in super::code_lines(&text) {
+            if looks_up_by_literal(line) {
+                violations.push(format!("{path}:{number}: use `candor_records::schema`"));
+            }
+        }
+    }
+
+    assert!(violations.is_empty(), "\n{}", violations.join("\n"));
+}
