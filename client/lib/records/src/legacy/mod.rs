@@ -4,13 +4,11 @@
 //! recorded, in the form in which it recorded them.
 
 mod columns;
-mod frame;
 mod row;
 #[cfg(feature = "files")]
 mod stored;
 mod timestamp;
 
-pub(crate) use frame::frame_field;
 pub use row::{ImportFormat, ImportedRecord, import_row};
 #[cfg(feature = "files")]
 pub use stored::imported_fields;

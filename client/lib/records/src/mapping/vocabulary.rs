@@ -57,3 +57,18 @@ pub(super) fn is_time_of_decision(name: &str) -> bool {
         .filter_map(|beginning| name.strip_prefix(beginning))
         .any(|ending| TIME_ENDINGS.contains(&ending))
 }
+
+/// Returns the field for which release 0.2.0 took a data frame's column out of the content `input`.
+/// A row's `source_id` and `input_hash` depend on that, so it must not change.
+pub(super) fn released_frame_field<'c>(kind: &str, column: &'c str) -> Option<&'c str> {
+    let field = fields::field_of(column);
+    let is_taken = match field {
+        "model" | "model_version" | "occurred" | "person" | "trace_id" => true,
+        "confidence" | "latency_ms" | "review_required" => kind == "decision",
+        "prediction" => matches!(kind, "decision" | "review"),
+        "action" => matches!(kind, "outcome" | "review"),
+        "reviewer" => kind == "review",
+        _ => false,
+    };
+    is_taken.then_some(field)
+}

@@ -10,12 +10,13 @@ use super::{Assignment, Mapper, build};
 use crate::fields::{self, FieldType, field_of, fold_name};
 use crate::mapping::convert::{convert, is_missing};
 use crate::mapping::record::persons_in;
+use crate::mapping::vocabulary::released_frame_field;
 use crate::mapping::{Alternatives, Columns, Mapping, Source};
 use crate::number::is_digits;
 use crate::privacy::{PrivacyPolicy, Storage};
 use crate::time::is_utc_time;
 use crate::warnings::{NO_ZONE, about_erasable};
-use crate::{json, legacy, persons};
+use crate::{json, persons};
 
 /// Maps the rows of a data frame, each given as a JSON object without the id.
 pub struct FrameMapper {
@@ -304,7 +305,7 @@ fn stated_columns(
     }
 
     for name in names {
-        let Some(field) = legacy::frame_field(kind, name) else {
+        let Some(field) = released_frame_field(kind, name) else {
             continue;
         };
         let is_chosen = chosen
