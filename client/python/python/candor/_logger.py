@@ -350,6 +350,9 @@ class AIAuditLogger:
         recorded_hash = self._add(Record(decision.decision_id, fields, contents=contents), False)
         try:
             _warn_of_losses(stored, seen)
+            for name, value in decision.fields.items():
+                if fields[name] is not value and str(fields[name]) != str(value):
+                    warn(f"`decision.fields[{name!r}]` is ignored: the logger sets that field")
         except CandorWarning:
             # Warnings are errors here, but the program's own exception comes first.
             if seen.error_type is None:
