@@ -246,7 +246,7 @@ class Verdicts(TenantTest):
                 if question:
                     self.assertIn(f"id={case}", self.get(f"/findings?question={question}"))
         lead = text(self.get("/case?id=unapproved")).split("The five questions")[0]
-        self.assertIn("Decided: approved", lead)
+        self.assertIn("Decided: “approved”", lead)
         self.assertIn("No approval of “credit” version “unapproved” is recorded.", lead)
         self.assertIn("Governed? No.", text(self.get("/")))
         self.assertIn("1 case. Governed? Yes.", self.report("--case", "good"))

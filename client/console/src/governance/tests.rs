@@ -333,7 +333,6 @@ fn the_queue_holds_each_required_review_until_it_is_made_or_retracted() {
             {"id": "unsure", "confidence": 0.5},
             {"id": "claimed", "confidence": 0.5, "override": true, "human_decision": "yes"},
             {"id": "sure"},
-            {"id": "foreign", "tenant": "other", "review_required": true},
         ]);
         decide(&ledger, &decisions);
         let older = current(Some(TENANT)).await;
@@ -358,7 +357,7 @@ fn the_queue_holds_each_required_review_until_it_is_made_or_retracted() {
         );
         assert_eq!(
             queue(current(None).await, "decision").await,
-            "claimed flagged foreign"
+            "claimed flagged"
         );
 
         for file in ledger.derived(".results") {

@@ -81,7 +81,12 @@ fn keep_last(mut sentences: Vec<String>) -> Vec<String> {
 
 /// States how the case ended.
 fn headline(case: &Case<'_>, calls: usize) -> String {
+    let prediction = case.prediction().map(|label| label.to_string());
     match (case.ending(), calls) {
+        // The quotes keep a writer's own text from passing for a review.
+        (Some(ending), _) if prediction.as_ref() == Some(&ending) => {
+            format!("Decided: “{}”", escaped(&ending))
+        }
         (Some(ending), _) if case.decision().is_some() => format!("Decided: {}", escaped(&ending)),
         (Some(ending), _) => format!("No decision stands: {}", escaped(&ending)),
         (None, 0) => "No decision is recorded".to_owned(),
