@@ -190,7 +190,7 @@ pub(crate) enum RetentionCommand {
     /// Erase the contents that are due and not under a legal hold, on all nodes. This cannot be
     /// undone.
     Erase {
-        /// The approver's name, as one word. It is recorded permanently in the ledger.
+        /// The approver's name. It is recorded permanently in the ledger.
         #[arg(long)]
         approver: String,
     },

@@ -466,7 +466,7 @@ class GeneratedCases(TenantTest):
             with self.subTest(case):
                 page = text(self.get(f"/case?id={case.id}"))
                 self.assertEqual("awaits a human review" in page, case.review_state == "awaiting")
-                self.assertIn(f": {case.ending} ", page)
+                self.assertRegex(page, f": “?{re.escape(case.ending)}”? ")
                 if case.verdict:
                     self.assertIn(f"Governed? {RATINGS[case.verdict]}.", page)
                 if case.overrides:

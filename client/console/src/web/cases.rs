@@ -372,8 +372,8 @@ fn describe_reviews(case: &Case<'_>, approvals: &Approvals) -> String {
         }
     };
 
-    match (case.review_state(approvals), last_override, last) {
-        (ReviewState::Awaiting, ..) => ReviewState::Awaiting.name().to_owned(),
+    let state = case.review_state(approvals);
+    let made = match (state, last_override, last) {
         (_, _, Some(last)) if last.is_override() => describe(&last),
         (_, Some(earlier), Some(last)) => {
             format!("{}, then {}", describe(&earlier), describe(&last))
@@ -381,5 +381,11 @@ fn describe_reviews(case: &Case<'_>, approvals: &Approvals) -> String {
         (ReviewState::Overridden, ..) => "overridden before the latest decision".to_owned(),
         (_, _, Some(last)) => describe(&last),
         (_, _, None) => String::new(),
+    };
+
+    match state {
+        ReviewState::Awaiting if made.is_empty() => state.name().to_owned(),
+        ReviewState::Awaiting => format!("{}; so far {made}", state.name()),
+        _ => made,
     }
 }
