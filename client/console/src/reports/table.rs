@@ -7,6 +7,7 @@ use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use crate::sql::Tables;
+use crate::sql::names::with_typed_names;
 use crate::sql::saved::SavedQuery;
 
 /// The maximum number of rows displayed.
@@ -203,6 +204,10 @@ impl Table {
         let batches = tables
             .query(saved_query.sql, saved_query.all_time()?, Some(COUNTED_MAX))
             .await?;
+        let batches: Vec<_> = batches
+            .iter()
+            .map(with_typed_names)
+            .collect::<Result<_, _>>()?;
         Self::from_batches(saved_query.title(), &batches)
     }
 

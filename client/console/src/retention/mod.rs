@@ -206,7 +206,7 @@ impl Rules {
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
-            CASE WHEN h.subject IS NOT NULL THEN COALESCE(h.approver, h.actor) END AS held_by";
+            CASE WHEN h.subject IS NOT NULL THEN COALESCE(as_typed(h.approver), h.actor) END AS held_by";
         self.query_due(tables, columns, by, max_rows).await
     }
 
