@@ -17,18 +17,24 @@ from .excuses import Excuse, load_excuses
 
 # Of these keys, only the presence and the type are compared: positions in the ledger, measured
 # times, and lengths that depend on either.
-VOLATILE_KEY = re.compile(r"(\w+_)?(seq|size|time|at)|(latency|ttft|duration)_ms|nonce|len")
+VOLATILE_KEY = re.compile(
+    r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|nonce|len"
+    r"|(latency|ttft|first_chunk|duration)_ms"
+)
 # In printed JSON, these keys hold text for people.
 WORDING_KEY = re.compile(r"message|detail|title|hint|warnings")
 TIME = re.compile(r"(?P<date>\d{4}-\d\d-\d\d)([T ][\d:.]+Z?)?")
 # IDs are random, and digests depend on them or on the cluster's new keys.
 RANDOM = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{16,}|[A-Za-z0-9+/]{43,}=*")
+# The short IDs of keys and gateways, and the key that encrypts one record's contents.
+RANDOM_AFTER_PREFIX = re.compile(r'(key = "|key=|"gw-)[0-9a-f]{8}|(\.content\.key\.value = ).*')
 
 
 def mask(line: str, fixed_dates: set[str]) -> str:
     """Replaces what differs from run to run. A time on a date that the page states is compared."""
     line = TIME.sub(lambda time: time[0] if time["date"] in fixed_dates else "<time>", line)
-    return RANDOM.sub("<id>", line)
+    line = RANDOM.sub("<id>", line)
+    return RANDOM_AFTER_PREFIX.sub(r"\1\2<id>", line)
 
 
 def flatten(value: Any, path: str, ignored: list[re.Pattern[str]]) -> Iterator[str]:
@@ -71,6 +77,10 @@ def printed_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counte
 def stored_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counter[str]:
     values: Counter[str] = Counter()
     for entry in observation["entries"]:
+        # A slower import renews its lease more often.
+        if entry["body"].get("model_name") == "candor-import-lock":
+            continue
+
         kind = entry["body"].get("kind", entry["op"])
         path = f"{entry['subject']} {kind} by {entry['actor']} $"
         lines = flatten(entry["body"], path, [VOLATILE_KEY])
