@@ -2,6 +2,15 @@
 
 use serde_json::{Map, Value};
 
+/// Like `json!` for a record's fields, which it names by their constants in
+/// [`candor_records::schema::field`]. A misspelt name would become a custom field.
+macro_rules! record_fields {
+    ($($field:ident: $value:expr),* $(,)?) => {
+        serde_json::json!({ $((candor_records::schema::field::$field.name()): $value),* })
+    };
+}
+pub(crate) use record_fields;
+
 /// Returns the fields of a JSON object that are not null.
 pub(crate) fn non_null_fields(object: Value) -> Map<String, Value> {
     match object {

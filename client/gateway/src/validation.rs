@@ -3,6 +3,7 @@
 use candor_client::{Client, NewRecord};
 use candor_ledger::entry::record_problem;
 use candor_ledger::fingerprint::{FieldError, name_problem};
+use candor_records::schema::RecordKind;
 use candor_records::{Verdict, Violation, check_text, parse_subject, schema_of, typed};
 
 /// The most that the SDK sends for one record, less room for encryption.
@@ -43,7 +44,7 @@ pub(crate) fn validated(
     }
 
     // The fields are valid, so only a model's event can still fail, by its subject.
-    if kind == "model" {
+    if kind == RecordKind::Model {
         record
             .validate(client.privacy_policy())
             .map_err(|error| single_violation("subject", format!("a record {}", error.problem)))?;

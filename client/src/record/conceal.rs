@@ -10,6 +10,7 @@ use candor_ledger::rules::ID_FIELDS;
 use candor_records::digests::{self, Keyed};
 use candor_records::names;
 use candor_records::privacy::{self, Storage, USER_FIELD};
+use candor_records::schema::RecordKind;
 
 use super::person::{DeferredPseudonym, person_digest, stated_persons};
 use crate::request::privacy::TenantKey;
@@ -32,7 +33,7 @@ pub(super) fn normalize_subject(subject: &Subject) -> Subject {
 
 /// Spells a record's names. Its persons become unkeyed digests, of which the first stays in `person`.
 pub(super) fn normalize_fields(kind: &str, mut fields: Object, fold_case: bool) -> Object {
-    if kind == "inference"
+    if kind == RecordKind::Inference
         && let Some(user) = fields.get(USER_FIELD).and_then(Value::as_str)
     {
         let digest = person_digest(user, fold_case).to_string();

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::sync::Mutex;
 
-use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
 use candor_records::privacy::PrivacyPolicy;
+use candor_records::schema::field;
 use candor_runtime::locked;
 
 use crate::request::record::NewRecord;
@@ -25,10 +25,9 @@ pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
 
     // An import has notes of its own, which know the columns that the user left out.
     let fields = &record.record;
-    let is_imported = fields.get("capture").is_none()
-        && fields
-            .get("source_id")
-            .and_then(Value::as_str)
+    let is_imported = field::CAPTURE.raw().read(fields).is_none()
+        && field::SOURCE_ID
+            .read(fields)
             .and_then(TaggedDigest::parse_tagged)
             .is_some();
     let warnings = if is_imported {

@@ -2,6 +2,7 @@
 
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
+use candor_records::schema::field;
 
 use crate::request::record::NewRecord;
 
@@ -30,7 +31,8 @@ pub(crate) fn check(record: &NewRecord, text: &str) -> Result<(), FieldError> {
 /// Checks that a model event is about a model. Its order among other events is not checked: what
 /// happened is recorded, and timelines and audits flag an irregular order.
 pub(crate) fn check_subject(record: &NewRecord) -> Result<(), FieldError> {
-    let is_event = record.schema == "candor.model/1" && record.record.get("event").is_some();
+    let is_event = record.schema == "candor.model/1"
+        && field::MODEL_EVENT.raw().read(&record.record).is_some();
     if is_event && !matches!(record.subject, Subject::Model(_)) {
         return Err(invalid(
             "of kind `model` needs the subject `model:<name>/<version>`".to_owned(),

@@ -9,6 +9,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::json::Exact;
+use candor_records::schema::RecordKind;
 use candor_records::{intake, typed, warnings};
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -148,7 +149,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
     let (recorded, hold) = session::block_on(async {
         let client = args.connection.client()?;
         let recorded = client.add_record(record, ChangeOptions::default()).await?;
-        if args.kind == "model" {
+        if args.kind == RecordKind::Model {
             warn_if_irregular(&client, &recorded).await;
         }
         let hold = match args.kind.as_str() {

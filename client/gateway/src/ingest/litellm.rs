@@ -2,11 +2,12 @@
 //! per call.
 
 use candor_records::parse_time;
+use candor_records::schema::{CaptureMethod, RecordKind, Status};
 use serde_json::{Map, Value, json};
 
 use super::{ParsedBatch, content, derived_subject, digest, non_empty_text, objects};
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 
 /// `LiteLLM` call types and the corresponding operation names.
 const OPERATIONS: [(&str, &str); 10] = [
@@ -74,30 +75,30 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
         None
     };
 
-    let mut record = non_null_fields(json!({
-        "api_key_id": metadata("user_api_key_hash"),
-        "call_id": text("litellm_call_id"),
-        "capture": "callback",
-        "error_type": error_type,
-        "first_chunk_ms": first_chunk_ms,
-        "input_hash": request.as_deref().map(digest),
-        "latency_ms": millis_between("startTime", "endTime"),
-        "model": text("model").unwrap_or_else(|| "none".to_owned()),
-        "observed_model": nested("response", "/model"),
-        "occurred": occurred.map(|time| time.to_string()),
-        "operation": operation,
-        "output_hash": response.as_deref().map(digest),
-        "person": text("end_user"),
-        "provider": text("custom_llm_provider"),
-        "provider_request_id": provider_request_id,
-        "request_id": nested("metadata", "/requester_custom_headers/x-request-id"),
-        "response_id": text("id"),
-        "source": "litellm",
-        "source_id": id,
-        "status": if failed { "error" } else { "ok" },
-        "trace_id": text("trace_id"),
-        "workflow": text("model_group"),
-    }));
+    let mut record = non_null_fields(record_fields! {
+        API_KEY_ID: metadata("user_api_key_hash"),
+        CALL_ID: text("litellm_call_id"),
+        CAPTURE: CaptureMethod::Callback.name(),
+        ERROR_TYPE: error_type,
+        FIRST_CHUNK_MS: first_chunk_ms,
+        INPUT_HASH: request.as_deref().map(digest),
+        LATENCY_MS: millis_between("startTime", "endTime"),
+        MODEL: text("model").unwrap_or_else(|| "none".to_owned()),
+        OBSERVED_MODEL: nested("response", "/model"),
+        OCCURRED: occurred.map(|time| time.to_string()),
+        OPERATION: operation,
+        OUTPUT_HASH: response.as_deref().map(digest),
+        PERSON: text("end_user"),
+        PROVIDER: text("custom_llm_provider"),
+        PROVIDER_REQUEST_ID: provider_request_id,
+        REQUEST_ID: nested("metadata", "/requester_custom_headers/x-request-id"),
+        RESPONSE_ID: text("id"),
+        SOURCE: "litellm",
+        SOURCE_ID: id,
+        STATUS: if failed { Status::Error.name() } else { Status::Ok.name() },
+        TRACE_ID: text("trace_id"),
+        WORKFLOW: text("model_group"),
+    });
     record.extend(usage_fields(call));
 
     let mut contents = Vec::new();
@@ -108,7 +109,7 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
     }
     PendingRecord {
         subject: text("trace_id").unwrap_or_else(|| derived_subject(&id)),
-        kind: "inference".to_owned(),
+        kind: RecordKind::Inference.to_string(),
         record: Value::Object(record).to_string(),
         contents,
     }
@@ -124,13 +125,13 @@ fn usage_fields(call: &Map<String, Value>) -> Map<String, Value> {
     }));
 
     if call.get("cache_hit") == Some(&Value::Bool(true)) {
-        non_null_fields(json!({
-            "cost_saved": amount("saved_cache_cost"),
-            "served_from": "exact",
-            "tokens_saved": tokens,
-        }))
+        non_null_fields(record_fields! {
+            COST_SAVED: amount("saved_cache_cost"),
+            SERVED_FROM: "exact",
+            TOKENS_SAVED: tokens,
+        })
     } else {
-        non_null_fields(json!({ "cost": amount("response_cost"), "tokens": tokens }))
+        non_null_fields(record_fields! { COST: amount("response_cost"), TOKENS: tokens })
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use candor_client::Client;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::persons;
+use candor_records::schema::{CaptureMethod, RecordKind};
 use candor_runtime::now;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -18,7 +19,7 @@ use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;
 use crate::config::Recording;
 use crate::journal::{Journal, PendingRecord, Recorder};
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 use crate::providers::record_name;
 use crate::proxy::contents::{RawContent, fit};
 use crate::proxy::handler::describe_journal_error;
@@ -128,7 +129,7 @@ impl Server {
             // A span of the same call then does not count again.
             gateway.traces.reports().observe(&[PendingRecord {
                 subject: call.decision.clone(),
-                kind: "tool".to_owned(),
+                kind: RecordKind::Tool.to_string(),
                 record: json!(call.fields).to_string(),
                 contents: Vec::new(),
             }]);
@@ -167,26 +168,26 @@ impl Server {
             .as_str()
             .and_then(record_name);
 
-        let fields = non_null_fields(json!({
-            "args_hash": args_hash.to_string(),
-            "call_id": link.call_id,
-            "capture": "gateway",
-            "gateway_caller": context.actor,
-            "mcp_client": client.as_ref().or(session.client.as_ref()),
-            "mcp_server": self.name,
-            "mcp_session": session.id,
-            "mcp_transport": self.transport,
-            "occurred": now().to_string(),
-            "parent_span_id": link.trace.parent_span_id,
-            "person": persons::to_value(link.persons),
-            "purpose": context.purpose,
-            "source": self.sink.journal.name(),
-            "span_id": link.trace.span_id,
-            "tool": record_name(tool).unwrap_or_else(|| "unnamed".to_owned()),
-            "tool_hash": session.digests.tool.map(|digest| digest.to_string()),
-            "tools_hash": session.digests.tools.map(|digest| digest.to_string()),
-            "trace_id": link.trace.trace_id,
-        }));
+        let fields = non_null_fields(record_fields! {
+            ARGS_HASH: args_hash.to_string(),
+            CALL_ID: link.call_id,
+            CAPTURE: CaptureMethod::Gateway.name(),
+            GATEWAY_CALLER: context.actor,
+            MCP_CLIENT: client.as_ref().or(session.client.as_ref()),
+            MCP_SERVER: self.name,
+            MCP_SESSION: session.id,
+            MCP_TRANSPORT: self.transport,
+            OCCURRED: now().to_string(),
+            PARENT_SPAN_ID: link.trace.parent_span_id,
+            PERSON: persons::to_value(link.persons),
+            PURPOSE: context.purpose,
+            SOURCE: self.sink.journal.name(),
+            SPAN_ID: link.trace.span_id,
+            TOOL: record_name(tool).unwrap_or_else(|| "unnamed".to_owned()),
+            TOOL_HASH: session.digests.tool.map(|digest| digest.to_string()),
+            TOOLS_HASH: session.digests.tools.map(|digest| digest.to_string()),
+            TRACE_ID: link.trace.trace_id,
+        });
 
         JournaledCall {
             // `begin` sets the number, once the journal has assigned it.
@@ -240,20 +241,20 @@ impl Server {
         let (contents, is_complete) = fit(contents.into());
 
         let mut fields = call.fields;
-        fields.extend(non_null_fields(json!({
-            "contents": (!is_complete).then_some("partial"),
-            "error_type": outcome.error_type,
-            "http_status": outcome.http_status,
-            "latency_ms": u64::try_from(call.started.elapsed().as_millis()).ok(),
-            "result_hash": result_hash.map(|hash| TaggedDigest::sha3(hash).to_string()),
-            "round": (call.round > 1).then_some(call.round),
-            "source_seq": call.number,
-            "status": outcome.status,
-        })));
+        fields.extend(non_null_fields(record_fields! {
+            CONTENTS: (!is_complete).then_some("partial"),
+            ERROR_TYPE: outcome.error_type,
+            HTTP_STATUS: outcome.http_status,
+            LATENCY_MS: u64::try_from(call.started.elapsed().as_millis()).ok(),
+            RESULT_HASH: result_hash.map(|hash| TaggedDigest::sha3(hash).to_string()),
+            ROUND: (call.round > 1).then_some(call.round),
+            SOURCE_SEQ: call.number,
+            STATUS: outcome.status,
+        }));
 
         PendingRecord {
             subject: call.decision,
-            kind: "tool".to_owned(),
+            kind: RecordKind::Tool.to_string(),
             record: Value::Object(fields).to_string(),
             contents,
         }

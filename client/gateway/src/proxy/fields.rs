@@ -5,12 +5,13 @@ use std::time::Duration;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
 use candor_records::persons;
-use candor_records::privacy::{USER_FIELD, encode_name};
-use serde_json::{Map, Value, json};
+use candor_records::privacy::encode_name;
+use candor_records::schema::CaptureMethod;
+use serde_json::{Map, Value};
 
 use crate::gateway::Gateway;
 use crate::headers::header_text;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 use crate::price::{PriceRule, TokenUsage, Usage};
 use crate::providers::{Billing, record_name};
 use crate::proxy::call::{Call, Outcome};
@@ -44,39 +45,39 @@ impl Call {
             gateway.client.pseudonym(&digest.to_string())
         });
 
-        let mut fields = non_null_fields(json!({
-            "capture": "gateway",
-            "class": header("x-candor-class"),
-            "credential_pseudonym": credential,
-            "gateway_caller": self.actor,
-            "occurred": self.occurred.to_string(),
-            "operation": match api.name() {
+        let mut fields = non_null_fields(record_fields! {
+            CAPTURE: CaptureMethod::Gateway.name(),
+            CLASS: header("x-candor-class"),
+            CREDENTIAL_PSEUDONYM: credential,
+            GATEWAY_CALLER: self.actor,
+            OCCURRED: self.occurred.to_string(),
+            OPERATION: match api.name() {
                 "other" => path_name(&self.path),
                 name => name.to_owned(),
             },
-            "parent_span_id": self.trace.parent_span_id,
-            "person": persons::to_value(self.persons.clone()),
-            "provider": self.route.host().and_then(record_name),
-            "purpose": header("x-candor-purpose"),
-            "request_id": header("x-request-id").or_else(|| header("x-client-request-id")),
-            "source": gateway.journal.name(),
-            "span_id": self.trace.span_id,
-            "trace_id": self.trace.trace_id,
-            "workflow": route.name,
-        }));
+            PARENT_SPAN_ID: self.trace.parent_span_id,
+            PERSON: persons::to_value(self.persons.clone()),
+            PROVIDER: self.route.host().and_then(record_name),
+            PURPOSE: header("x-candor-purpose"),
+            REQUEST_ID: header("x-request-id").or_else(|| header("x-client-request-id")),
+            SOURCE: gateway.journal.name(),
+            SPAN_ID: self.trace.span_id,
+            TRACE_ID: self.trace.trace_id,
+            WORKFLOW: route.name,
+        });
 
         let kind_fields = if api.is_inference() {
-            json!({
-                "category": route.category,
-                "hardware_class": route.hardware_class,
-                "model": self.parsed.model.as_deref().unwrap_or("none"),
-                "model_checksum": route.model_checksum,
-                "model_version": route.model_version,
-                "semantic_role": self.semantic_role,
-                USER_FIELD: user,
-            })
+            record_fields! {
+                CATEGORY: route.category,
+                HARDWARE_CLASS: route.hardware_class,
+                MODEL: self.parsed.model.as_deref().unwrap_or("none"),
+                MODEL_CHECKSUM: route.model_checksum,
+                MODEL_VERSION: route.model_version,
+                SEMANTIC_ROLE: self.semantic_role,
+                USER_PSEUDONYM: user,
+            }
         } else {
-            json!({ "method": record_name(self.request.method.as_str()) })
+            record_fields! { METHOD: record_name(self.request.method.as_str()) }
         };
         fields.extend(non_null_fields(kind_fields));
         fields
@@ -89,16 +90,16 @@ impl Call {
         prices: &[PriceRule],
     ) -> Map<String, Value> {
         let input_hash = (!self.body.is_empty()).then(|| TaggedDigest::sha3(sha3_256(&self.body)));
-        let mut fields = non_null_fields(json!({
-            "error_type": outcome.error_type,
-            "http_status": outcome.http_status.map(|status| status.as_u16()),
-            "input_hash": input_hash.map(|digest| digest.to_string()),
-            "latency_ms": millis(self.started.elapsed()),
-            "output_hash": outcome.body.digest().map(|digest| digest.to_string()),
-            "provider_request_id": self.provider_request_id,
-            "source_seq": self.number,
-            "status": outcome.status.as_str(),
-        }));
+        let mut fields = non_null_fields(record_fields! {
+            ERROR_TYPE: outcome.error_type,
+            HTTP_STATUS: outcome.http_status.map(|status| status.as_u16()),
+            INPUT_HASH: input_hash.map(|digest| digest.to_string()),
+            LATENCY_MS: millis(self.started.elapsed()),
+            OUTPUT_HASH: outcome.body.digest().map(|digest| digest.to_string()),
+            PROVIDER_REQUEST_ID: self.provider_request_id,
+            SOURCE_SEQ: self.number,
+            STATUS: outcome.status.as_str(),
+        });
 
         if self.parsed.api.is_inference() {
             fields.extend(self.inference_fields(outcome));
@@ -140,21 +141,21 @@ impl Call {
             None => None,
         };
 
-        non_null_fields(json!({
-            "amended": self.added_usage_option.then_some(true),
-            "expected_checksum": expected_checksum,
-            "fingerprint": fingerprint,
-            "finish_reasons": (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
-            "first_chunk_ms": outcome.first_byte.map(millis),
-            "model_checksum": outcome.other_weights,
-            "observed_model": parsed.model,
-            "read_seq": cached.map(|provenance| provenance.read_seq.0),
-            "requested_tool_count": (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),
-            "requested_tools": (!tools.is_empty()).then_some(tools),
-            "response_id": parsed.id,
-            "served_from": served_from,
-            "system_fingerprint": parsed.system_fingerprint,
-        }))
+        non_null_fields(record_fields! {
+            AMENDED: self.added_usage_option.then_some(true),
+            EXPECTED_CHECKSUM: expected_checksum,
+            FINGERPRINT: fingerprint,
+            FINISH_REASONS: (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
+            FIRST_CHUNK_MS: outcome.first_byte.map(millis),
+            MODEL_CHECKSUM: outcome.other_weights,
+            OBSERVED_MODEL: parsed.model,
+            READ_SEQ: cached.map(|provenance| provenance.read_seq.0),
+            REQUESTED_TOOL_COUNT: (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),
+            REQUESTED_TOOLS: (!tools.is_empty()).then_some(tools),
+            RESPONSE_ID: parsed.id,
+            SERVED_FROM: served_from,
+            SYSTEM_FINGERPRINT: parsed.system_fingerprint,
+        })
     }
 
     /// Describes what a response on this call's route used.
@@ -187,11 +188,11 @@ impl Call {
         is_cache_hit: bool,
     ) -> Map<String, Value> {
         let region = || self.route.region(&self.path).and_then(record_name);
-        let mut fields = non_null_fields(json!({
-            "provider_region": billing.region.clone().or_else(region),
-            "service_tier": billing.service_tier,
-            "provider_usage": (!billing.figures.is_empty() && !is_cache_hit).then_some(&billing.figures),
-        }));
+        let mut fields = non_null_fields(record_fields! {
+            PROVIDER_REGION: billing.region.clone().or_else(region),
+            SERVICE_TIER: billing.service_tier,
+            PROVIDER_USAGE: (!billing.figures.is_empty() && !is_cache_hit).then_some(&billing.figures),
+        });
 
         if usage.tokens.input.is_some() || usage.tokens.output.is_some() {
             let cost = usage.cost(prices);
@@ -199,9 +200,9 @@ impl Call {
             let amount = cost.amount.map(|amount| amount.to_string());
             fields.insert("price_source".to_owned(), cost.source.into());
             fields.extend(non_null_fields(if is_cache_hit {
-                json!({ "cost_saved": amount, "tokens_saved": tokens })
+                record_fields! { COST_SAVED: amount, TOKENS_SAVED: tokens }
             } else {
-                json!({ "cost": amount, "tokens": tokens })
+                record_fields! { COST: amount, TOKENS: tokens }
             }));
         }
         fields

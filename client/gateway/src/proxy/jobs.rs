@@ -9,11 +9,12 @@ use std::time::Duration;
 use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, Subject};
-use serde_json::{Value, json};
+use candor_records::schema::{CaptureMethod, RecordKind, field};
+use serde_json::Value;
 
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 use crate::providers::{JobResult, Reference, record_name};
 use crate::proxy::call::{Call, Outcome, Status};
 
@@ -74,7 +75,7 @@ impl Call {
         let mut start = JobStart::Unknown;
         for record in records {
             match (&record.entry.body, &record.entry.subject) {
-                (Body::RecordAdd(add), _) if add.record.get("tokens").is_some() => {
+                (Body::RecordAdd(add), _) if field::TOKENS.read(&add.record).is_some() => {
                     return JobStart::Ended;
                 }
                 (_, Subject::Decision(id)) => {
@@ -118,22 +119,22 @@ impl Call {
         // Results are collected only from responses with status 200.
         let (status, error_type) = Status::from_ending(result.ending.clone(), true);
         let reasons = &result.finish_reasons;
-        let mut fields = non_null_fields(json!({
+        let mut fields = non_null_fields(record_fields! {
             // The gateway saw the provider's stored account of the call, and not the call.
-            "capture": "shipped",
-            "category": self.route.settings.category,
-            "error_type": error_type,
-            "finish_reasons": (!reasons.is_empty()).then_some(reasons),
-            "gateway_caller": self.actor,
-            "model": result.model,
-            "occurred": result.occurred.map(|time| time.to_string()),
-            "operation": result.operation,
-            "provider": self.route.host().and_then(record_name),
-            "response_id": result.id,
-            "source_id": TaggedDigest::sha3(digest).to_string(),
-            "status": status.as_str(),
-            "workflow": self.route.settings.name,
-        }));
+            CAPTURE: CaptureMethod::Shipped.name(),
+            CATEGORY: self.route.settings.category,
+            ERROR_TYPE: error_type,
+            FINISH_REASONS: (!reasons.is_empty()).then_some(reasons),
+            GATEWAY_CALLER: self.actor,
+            MODEL: result.model,
+            OCCURRED: result.occurred.map(|time| time.to_string()),
+            OPERATION: result.operation,
+            PROVIDER: self.route.host().and_then(record_name),
+            RESPONSE_ID: result.id,
+            SOURCE_ID: TaggedDigest::sha3(digest).to_string(),
+            STATUS: status.as_str(),
+            WORKFLOW: self.route.settings.name,
+        });
 
         let mut usage = self.usage(Some(&result.model), result.tokens, &result.billing);
         usage.occurred = result.occurred.unwrap_or(self.occurred);
@@ -141,7 +142,7 @@ impl Call {
 
         PendingRecord {
             subject: decision.unwrap_or_else(|| hex::encode(digest)),
-            kind: "inference".to_owned(),
+            kind: RecordKind::Inference.to_string(),
             record: Value::Object(fields).to_string(),
             contents: Vec::new(),
         }

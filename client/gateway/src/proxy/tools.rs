@@ -1,10 +1,11 @@
 //! The `tool` records of the results that pass through a model call.
 
-use serde_json::{Value, json};
+use candor_records::schema::{CaptureMethod, RecordKind, field};
+use serde_json::Value;
 
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 use crate::providers::{ParsedResponse, ToolResult};
 use crate::proxy::call::Call;
 use crate::proxy::contents::{RawContent, fit};
@@ -93,28 +94,28 @@ impl Call {
         }
         let (contents, is_complete) = fit(contents);
 
-        let record = non_null_fields(json!({
-            "args_hash": tool.arguments.to_string(),
-            "call_id": tool_use.id,
-            "capture": "gateway",
-            "contents": (!is_complete).then_some("partial"),
-            "gateway_caller": self.actor,
+        let record = non_null_fields(record_fields! {
+            ARGS_HASH: tool.arguments.to_string(),
+            CALL_ID: tool_use.id,
+            CAPTURE: CaptureMethod::Gateway.name(),
+            CONTENTS: (!is_complete).then_some("partial"),
+            GATEWAY_CALLER: self.actor,
             // The time at which the result reached the gateway.
-            "occurred": self.initial_fields.get("occurred"),
-            "parent_span_id": trace.parent_span_id,
-            "person": self.initial_fields.get("person"),
-            "result_hash": tool_use.result.digest.to_string(),
-            "source": gateway.journal.name(),
-            "source_seq": self.number,
-            "span_id": trace.span_id,
-            "status": status,
-            "tool": tool.name,
-            "trace_id": trace.trace_id,
-            "workflow": self.route.settings.name,
-        }));
+            OCCURRED: self.initial_fields.get(field::OCCURRED.name()),
+            PARENT_SPAN_ID: trace.parent_span_id,
+            PERSON: self.initial_fields.get(field::PERSON.name()),
+            RESULT_HASH: tool_use.result.digest.to_string(),
+            SOURCE: gateway.journal.name(),
+            SOURCE_SEQ: self.number,
+            SPAN_ID: trace.span_id,
+            STATUS: status,
+            TOOL: tool.name,
+            TRACE_ID: trace.trace_id,
+            WORKFLOW: self.route.settings.name,
+        });
         Some(PendingRecord {
             subject: trace.decision,
-            kind: "tool".to_owned(),
+            kind: RecordKind::Tool.to_string(),
             record: Value::Object(record).to_string(),
             contents,
         })

@@ -17,6 +17,7 @@ use super::index::{Index, Neighbour, Neighbours, Vector};
 use super::records::digest;
 use super::{guards, prompt};
 use crate::config::{SemanticMode, SemanticSettings};
+use crate::json::record_fields;
 use crate::providers::ParsedRequest;
 
 /// The semantic cache of one route.
@@ -244,15 +245,15 @@ impl Matcher {
         let similarity = canonical
             .map(|neighbour| neighbour.similarity)
             .or(attempt.nearest);
-        json!({
-            "semantic_encoder": self.settings.encoder(),
-            "semantic_guards": guards::VERSION,
-            "semantic_margin": attempt.margin.map(decimal),
-            "semantic_match": canonical.map(|neighbour| digest(neighbour.row.fingerprint)),
-            "semantic_result": attempt.outcome(),
-            "semantic_threshold": self.settings.threshold.to_string(),
-            "similarity": similarity.map(decimal),
-        })
+        record_fields! {
+            SEMANTIC_ENCODER: self.settings.encoder(),
+            SEMANTIC_GUARDS: guards::VERSION,
+            SEMANTIC_MARGIN: attempt.margin.map(decimal),
+            SEMANTIC_MATCH: canonical.map(|neighbour| digest(neighbour.row.fingerprint)),
+            SEMANTIC_RESULT: attempt.outcome(),
+            SEMANTIC_THRESHOLD: self.settings.threshold.to_string(),
+            SIMILARITY: similarity.map(decimal),
+        }
     }
 
     /// Returns the digest of the settings that a measured error rate depends on.

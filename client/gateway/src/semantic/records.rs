@@ -9,13 +9,14 @@ use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::time::Micros;
 use candor_records::persons;
+use candor_records::schema::CaptureMethod;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::index::{IndexRow, Vector};
 use super::judge::JudgedResponse;
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 
 /// The kind of a stored prompt's record, and the role of its content.
 pub(super) const PROMPT: &str = "semantic_prompt";
@@ -55,15 +56,15 @@ impl CallOrigin {
     /// Builds a record under this call's decision.
     pub(super) fn record(&self, kind: &str, route: &str, fields: Value) -> PendingRecord {
         let mut fields = non_null_fields(fields);
-        fields.extend(non_null_fields(json!({
-            "capture": "gateway",
-            "occurred": self.occurred.to_string(),
-            "parent_span_id": self.span_id,
-            "person": persons::to_value(self.persons.clone()),
-            "source": self.source,
-            "trace_id": self.trace_id,
-            "workflow": route,
-        })));
+        fields.extend(non_null_fields(record_fields! {
+            CAPTURE: CaptureMethod::Gateway.name(),
+            OCCURRED: self.occurred.to_string(),
+            PARENT_SPAN_ID: self.span_id,
+            PERSON: persons::to_value(self.persons.clone()),
+            SOURCE: self.source,
+            TRACE_ID: self.trace_id,
+            WORKFLOW: route,
+        }));
 
         PendingRecord {
             subject: self.decision.clone(),
@@ -82,7 +83,7 @@ impl CallOrigin {
 
 /// Builds a stand-in for a prompt's record, which is only compared with erasures.
 fn owner(subject: Subject, persons: Vec<String>, occurred: Micros) -> WaitingRecord {
-    let fields = non_null_fields(json!({ "person": persons::to_value(persons) }));
+    let fields = non_null_fields(record_fields! { PERSON: persons::to_value(persons) });
     let record = NewRecord {
         subject,
         kind: PROMPT.to_owned(),
@@ -108,13 +109,13 @@ impl IndexRow {
             output: hex::encode(self.output),
             answer: self.answer.clone(),
         };
-        let fields = json!({
-            "expires": self.expires.to_string(),
-            "fingerprint": digest(self.fingerprint),
-            "semantic_encoder": encoder,
-            "semantic_group": digest(self.group),
-            "semantic_scope": digest(self.scope),
-        });
+        let fields = record_fields! {
+            EXPIRES: self.expires.to_string(),
+            FINGERPRINT: digest(self.fingerprint),
+            SEMANTIC_ENCODER: encoder,
+            SEMANTIC_GROUP: digest(self.group),
+            SEMANTIC_SCOPE: digest(self.scope),
+        };
 
         let content = STANDARD.encode(json!(stored).to_string());
         PendingRecord {

@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
+use candor_records::names;
+use candor_records::schema::{Field, FieldType, RecordKind, Text, field};
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
@@ -63,13 +65,13 @@ impl ReportIndex {
                 kind: &record.kind,
                 fields: &fields,
             };
-            let Some(span_id) = report.text("span_id") else {
+            let Some(span_id) = report.text(field::SPAN_ID) else {
                 continue;
             };
 
             let exact = [
                 report.id_key(None),
-                report.span_key("under", "parent_span_id"),
+                report.span_key("under", field::PARENT_SPAN_ID),
             ];
             let keys: Vec<_> = exact
                 .into_iter()
@@ -94,31 +96,33 @@ impl ReportIndex {
         fields: &Map<String, Value>,
     ) -> Option<String> {
         let report = Report { kind, fields };
-        let report_id = report.text("span_id").or(report.text("source_id"))?;
+        let report_id = report
+            .text(field::SPAN_ID)
+            .or(report.text(field::SOURCE_ID))?;
 
         // The spans of an MCP client and its server are nested, as are those of a framework and a
         // client. A parent counts only for MCP: any other tool may well call itself.
-        let is_mcp = report.text("operation") == Some("tools/call");
+        let is_mcp = report.text(field::OPERATION) == Some("tools/call");
         let parent_key = |relation| {
             if is_mcp {
-                report.span_key(relation, "parent_span_id")
+                report.span_key(relation, field::PARENT_SPAN_ID)
             } else {
                 None
             }
         };
         let in_trace = report
-            .text("trace_id")
+            .text(field::TRACE_ID)
             .and_then(|id| report.id_key(Some(id)));
 
         let lookup_keys = [
             report.id_key(None),
             in_trace,
-            report.span_key("under", "span_id"),
+            report.span_key("under", field::SPAN_ID),
             parent_key("is"),
         ];
         let keys_to_store = [
             in_trace,
-            report.span_key("is", "span_id"),
+            report.span_key("is", field::SPAN_ID),
             parent_key("under"),
         ];
 
@@ -191,13 +195,18 @@ impl FirstReports {
 }
 
 impl Report<'_> {
-    fn text(&self, name: &str) -> Option<&str> {
-        self.fields.get(name)?.as_str()
+    fn text(&self, field: Field<impl FieldType>) -> Option<&str> {
+        self.fields.get(field.name())?.as_str()
+    }
+
+    /// Returns a name in its stored spelling, which the proxy's records have and spans do not.
+    fn name(&self, field: Field<Text>) -> Option<String> {
+        self.text(field).map(names::name)
     }
 
     /// Returns the subject, unless it is only the default for want of a decision ID.
     fn decision<'s>(&self, subject: &'s str) -> Option<&'s str> {
-        if self.text("trace_id") == Some(subject) {
+        if self.text(field::TRACE_ID) == Some(subject) {
             None
         } else {
             Some(subject)
@@ -206,9 +215,9 @@ impl Report<'_> {
 
     /// Returns a key that only calls of the same model or tool can share.
     fn key(&self, parts: &Value) -> Option<Key> {
-        let name = match self.kind {
-            "inference" => self.text("model")?,
-            "tool" => self.text("tool")?,
+        let name = match RecordKind::parse(self.kind)? {
+            RecordKind::Inference => self.name(field::MODEL)?,
+            RecordKind::Tool => self.name(field::TOOL)?,
             _ => return None,
         };
         Some(sha3_256(
@@ -219,20 +228,22 @@ impl Report<'_> {
     /// The ID of the response or tool call. Telemetry offers it only within its trace, because a
     /// cache elsewhere may repeat it.
     fn id_key(&self, trace_id: Option<&str>) -> Option<Key> {
-        let id = self.text("response_id").or(self.text("call_id"))?;
+        let id = self
+            .text(field::RESPONSE_ID)
+            .or(self.text(field::CALL_ID))?;
         if id.len() < UNIQUE_ID_LEN_MIN {
             return None;
         }
 
-        let parts = json!([self.kind, self.text("tool"), id, trace_id]);
+        let parts = json!([self.kind, self.name(field::TOOL), id, trace_id]);
         Some(sha3_256(parts.to_string().as_bytes()))
     }
 
     /// The key of a call that `is`, or is nested `under`, the span that `field` names.
-    fn span_key(&self, relation: &str, field: &str) -> Option<Key> {
+    fn span_key(&self, relation: &str, field: Field<Text>) -> Option<Key> {
         self.key(&json!([
             relation,
-            self.text("trace_id")?,
+            self.text(field::TRACE_ID)?,
             self.text(field)?
         ]))
     }
@@ -241,11 +252,14 @@ impl Report<'_> {
     fn usage_key(&self) -> Option<(Key, u64)> {
         let tokens = self
             .fields
-            .get("tokens")
-            .or(self.fields.get("tokens_saved"))?;
+            .get(field::TOKENS.name())
+            .or(self.fields.get(field::TOKENS_SAVED.name()))?;
         let output = tokens.get("output").and_then(Value::as_u64).unwrap_or(0);
-        let start = Micros::parse(self.text("occurred")?).ok()?;
-        let latency_ms = self.fields.get("latency_ms").and_then(Value::as_u64);
+        let start = Micros::parse(self.text(field::OCCURRED)?).ok()?;
+        let latency_ms = self
+            .fields
+            .get(field::LATENCY_MS.name())
+            .and_then(Value::as_u64);
         let end = start
             .0
             .saturating_add(latency_ms.unwrap_or(0).saturating_mul(1_000));

@@ -6,13 +6,13 @@
 
 use candor_ledger::canonical::Object;
 use candor_ledger::escape::escaped;
-use candor_ledger::time::Micros;
 use serde_json::{Map, Value};
 
 use crate::fields::{self, FieldType, field_of};
 use crate::json::{self, Exact, ExactMembers};
 use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
+use crate::schema::field;
 use crate::warnings::{NO_ZONE, about_erasable};
 use crate::{MappedRecord, apply_aliases, typed};
 
@@ -216,8 +216,7 @@ impl<'r> Intake<'r> {
         }
 
         // The schema accepts 30 February, and a schema of the caller's accepts anything.
-        if let Some(time) = record.get("occurred")
-            && Micros::parse_typed(time.as_str().unwrap_or_default()).is_err()
+        if field::OCCURRED.raw().read(&record).is_some() && field::OCCURRED.read(&record).is_none()
         {
             warnings.push(
                 "`occurred` is not a valid time, such as 2026-05-14T10:00:00+02:00".to_owned(),

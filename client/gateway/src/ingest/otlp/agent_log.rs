@@ -4,10 +4,11 @@
 //! only single words of them become permanent.
 
 use candor_ledger::time::Micros;
-use serde_json::json;
+use candor_records::schema::RecordKind;
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{Draft, PROMPT};
+use crate::json::record_fields;
 
 /// Stands for a name that is missing, or that is not safe to make permanent.
 const UNKNOWN: &str = "unknown";
@@ -54,8 +55,8 @@ impl Event<'_> {
 
     pub(super) fn prompt(&self) -> Draft {
         let prompt = self.attributes.text(&["prompt"]);
-        let fields = json!({ "prompt_length": self.attributes.count(&["prompt_length"]) });
-        Draft::new("user_prompt", fields)
+        let fields = record_fields! { PROMPT_LENGTH: self.attributes.count(&["prompt_length"]) };
+        Draft::new(RecordKind::UserPrompt, fields)
             .with_content(PROMPT, prompt.filter(|text| text != "[REDACTED]"))
     }
 
@@ -69,11 +70,11 @@ impl Event<'_> {
             _ => UNKNOWN,
         };
 
-        let fields = json!({
-            "stated_decider": self.attributes.word(&["source"]),
-            "stated_permission": stated,
-            "tool_permission": permission,
-        });
-        Draft::new("tool_permission", fields)
+        let fields = record_fields! {
+            STATED_DECIDER: self.attributes.word(&["source"]),
+            STATED_PERMISSION: stated,
+            TOOL_PERMISSION: permission,
+        };
+        Draft::new(RecordKind::ToolPermission, fields)
     }
 }

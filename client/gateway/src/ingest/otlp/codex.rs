@@ -2,10 +2,12 @@
 
 use std::collections::HashSet;
 
-use serde_json::{Value, json};
+use candor_records::schema::{RecordKind, Status, ToolPermission, field};
+use serde_json::Value;
 
 use super::agent_log::Event;
 use super::draft::{ARGUMENTS, Draft, RESULT};
+use crate::json::record_fields;
 use crate::price::TokenUsage;
 
 const ALLOWED: [&str; 4] = [
@@ -43,26 +45,26 @@ pub(super) fn convert(event: &Event<'_>) -> Option<Draft> {
 pub(super) fn mark_refused(drafts: &mut [Draft]) {
     let mut denied = HashSet::new();
     for draft in drafts {
-        let Some(call_id) = draft.text("call_id") else {
+        let Some(call_id) = draft.text(field::CALL_ID) else {
             continue;
         };
         let call = (draft.subject.clone(), call_id.to_owned());
-        if draft.text("tool_permission") == Some("denied") {
+        if draft.text(field::TOOL_PERMISSION) == Some(ToolPermission::Denied.name()) {
             denied.insert(call);
-        } else if draft.kind == "tool" && denied.contains(&call) {
-            draft.fields.insert("status".to_owned(), "refused".into());
+        } else if draft.kind == RecordKind::Tool && denied.contains(&call) {
+            field::STATUS.write(&mut draft.fields, Status::Refused);
         }
     }
 }
 
 fn agent_run_draft(event: &Event<'_>) -> Draft {
-    let fields = json!({
-        "agent_version": event.attributes.word(&["app.version"]),
-        "approval_policy": event.attributes.word(&["approval_policy"]),
-        "model": event.model(),
-        "sandbox_policy": event.attributes.word(&["sandbox_policy"]),
-    });
-    Draft::new("agent", fields)
+    let fields = record_fields! {
+        AGENT_VERSION: event.attributes.word(&["app.version"]),
+        APPROVAL_POLICY: event.attributes.word(&["approval_policy"]),
+        MODEL: event.model(),
+        SANDBOX_POLICY: event.attributes.word(&["sandbox_policy"]),
+    };
+    Draft::new(RecordKind::Agent, fields)
 }
 
 /// A request that succeeds is recorded from the end of its stream.
@@ -77,11 +79,11 @@ fn failed_request(event: &Event<'_>) -> Option<Draft> {
         return None;
     }
 
-    let fields = json!({
-        "http_status": status,
-        "latency_ms": event.duration_ms(),
-        "occurred": event.start(),
-    });
+    let fields = record_fields! {
+        HTTP_STATUS: status,
+        LATENCY_MS: event.duration_ms(),
+        OCCURRED: event.start(),
+    };
     Some(
         model_call(event, "error")
             .with_error(error)
@@ -110,21 +112,21 @@ fn response_draft(event: &Event<'_>) -> Option<Draft> {
 }
 
 fn model_call(event: &Event<'_>, status: &str) -> Draft {
-    let fields = json!({
-        "model": event.model(),
-        "operation": "responses",
-        "service_tier": event.attributes.word(&["service_tier"]),
-        "status": status,
-    });
-    Draft::new("inference", fields)
+    let fields = record_fields! {
+        MODEL: event.model(),
+        OPERATION: "responses",
+        SERVICE_TIER: event.attributes.word(&["service_tier"]),
+        STATUS: status,
+    };
+    Draft::new(RecordKind::Inference, fields)
 }
 
 fn tool_names(event: &Event<'_>) -> Value {
-    json!({
-        "call_id": event.attributes.word(&["call_id"]),
-        "mcp_server": event.attributes.word(&["mcp_server"]),
-        "tool": event.name_or_unknown("tool_name"),
-    })
+    record_fields! {
+        CALL_ID: event.attributes.word(&["call_id"]),
+        MCP_SERVER: event.attributes.word(&["mcp_server"]),
+        TOOL: event.name_or_unknown("tool_name"),
+    }
 }
 
 fn tool_draft(event: &Event<'_>) -> Draft {
@@ -145,12 +147,12 @@ fn tool_draft(event: &Event<'_>) -> Draft {
         _ => "error",
     };
 
-    let fields = json!({
-        "error_type": code.filter(|code| *code != 0).map(|code| format!("exit_code_{code}")),
-        "latency_ms": event.duration_ms(),
-        "status": status,
-    });
-    Draft::new("tool", fields)
+    let fields = record_fields! {
+        ERROR_TYPE: code.filter(|code| *code != 0).map(|code| format!("exit_code_{code}")),
+        LATENCY_MS: event.duration_ms(),
+        STATUS: status,
+    };
+    Draft::new(RecordKind::Tool, fields)
         .with_content(ARGUMENTS, event.attributes.text(&["arguments"]))
         .with_content(RESULT, output)
 }

@@ -2,11 +2,12 @@
 
 use candor_ledger::time::Micros;
 use candor_records::persons;
-use serde_json::{Map, Value, json};
+use candor_records::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
+use serde_json::{Map, Value};
 
 use crate::ingest::{content, digest};
 use crate::journal::PendingRecord;
-use crate::json::non_null_fields;
+use crate::json::{non_null_fields, record_fields};
 use crate::price::{PriceRule, TokenUsage, Usage};
 
 /// The fields that a second report of a call keeps. None of them counts in a total or a verdict.
@@ -45,16 +46,16 @@ pub(super) const SYSTEM_PROMPT: Role = ("system_prompt", "system_prompt_hash");
 
 pub(super) struct Draft {
     pub(super) subject: String,
-    pub(super) kind: &'static str,
+    pub(super) kind: RecordKind,
     pub(super) fields: Map<String, Value>,
     tokens: TokenUsage,
     contents: Vec<(&'static str, String)>,
 }
 
 impl Draft {
-    pub(super) fn new(kind: &'static str, fields: Value) -> Self {
+    pub(super) fn new(kind: RecordKind, fields: Value) -> Self {
         let mut fields = non_null_fields(fields);
-        fields.insert("capture".to_owned(), "telemetry".into());
+        field::CAPTURE.write(&mut fields, CaptureMethod::Telemetry);
         Self {
             subject: String::new(),
             kind,
@@ -92,7 +93,7 @@ impl Draft {
     pub(super) fn with_tokens(mut self, tokens: TokenUsage) -> Self {
         self.tokens = tokens;
         let tokens = Some(tokens.to_json()).filter(|tokens| !tokens.is_empty());
-        self.with_defaults(json!({ "tokens": tokens }))
+        self.with_defaults(record_fields! { TOKENS: tokens })
     }
 
     pub(super) fn add_persons(&mut self, mut names: Vec<String>) {
@@ -104,8 +105,8 @@ impl Draft {
         }
     }
 
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
-        self.fields.get(name)?.as_str()
+    pub(super) fn text(&self, field: Field<impl FieldType>) -> Option<&str> {
+        self.fields.get(field.name())?.as_str()
     }
 
     /// Adds the cost of a model call, as the proxy computes it.
@@ -114,32 +115,35 @@ impl Draft {
             return;
         }
 
-        let occurred = self.text("occurred").map(Micros::parse);
+        let occurred = self.text(field::OCCURRED).map(Micros::parse);
         let usage = Usage {
-            provider: self.text("provider"),
-            requested: self.text("model"),
-            observed: self.text("observed_model"),
+            provider: self.text(field::PROVIDER),
+            requested: self.text(field::MODEL),
+            observed: self.text(field::OBSERVED_MODEL),
             tokens: self.tokens,
-            service_tier: self.text("service_tier"),
+            service_tier: self.text(field::SERVICE_TIER),
             occurred: occurred.and_then(Result::ok).unwrap_or(Micros(0)),
             ..Usage::default()
         };
 
         let cost = usage.cost(prices);
         let amount = cost.amount.map(|amount| amount.to_string());
-        let fields = json!({ "cost": amount, "price_source": cost.source });
+        let fields = record_fields! { COST: amount, PRICE_SOURCE: cost.source };
         self.fields.extend(non_null_fields(fields));
     }
 
     /// Turns a call that has a record already into a step that refers to that record. It keeps its
     /// place in the trace, and its contents.
     pub(super) fn refer_to(&mut self, span_id: &str) {
-        let name = self.fields.get("tool").or(self.fields.get("model"));
-        let added = non_null_fields(json!({ "same_call_as": span_id, "step_name": name }));
+        let name = self
+            .fields
+            .get(field::TOOL.name())
+            .or(self.fields.get(field::MODEL.name()));
+        let added = non_null_fields(record_fields! { SAME_CALL_AS: span_id, STEP_NAME: name });
         self.fields
             .retain(|name, _| STEP_FIELDS.contains(&name.as_str()));
         self.fields.extend(added);
-        self.kind = "agent_step";
+        self.kind = RecordKind::AgentStep;
     }
 
     pub(super) fn into_record(self, store_content: bool) -> PendingRecord {
@@ -155,7 +159,7 @@ impl Draft {
         PendingRecord {
             contents,
             subject: self.subject,
-            kind: self.kind.to_owned(),
+            kind: self.kind.to_string(),
             record: Value::Object(self.fields).to_string(),
         }
     }

@@ -1,11 +1,13 @@
 //! Converts the log events of Gemini CLI.
 
-use serde_json::{Value, json};
+use candor_records::schema::{RecordKind, Status, ToolPermission, field};
+use serde_json::Value;
 
 use super::agent_log::Event;
 use super::attributes::is_word;
 use super::draft::{ANSWER, ARGUMENTS, Draft};
 use super::inference::{ending, requested_tools};
+use crate::json::record_fields;
 use crate::price::TokenUsage;
 
 const ALLOWED: [&str; 3] = ["accept", "auto_accept", "modify"];
@@ -23,22 +25,22 @@ pub(super) fn convert(event: &Event<'_>) -> Vec<Draft> {
 }
 
 fn agent_run_draft(event: &Event<'_>) -> Draft {
-    let fields = json!({
-        "approval_policy": event.attributes.word(&["approval_mode"]),
-        "model": event.model(),
-    });
-    Draft::new("agent", fields)
+    let fields = record_fields! {
+        APPROVAL_POLICY: event.attributes.word(&["approval_mode"]),
+        MODEL: event.model(),
+    };
+    Draft::new(RecordKind::Agent, fields)
 }
 
 fn model_call(event: &Event<'_>) -> Draft {
-    let fields = json!({
-        "http_status": event.attributes.count(&["status_code"]),
-        "latency_ms": event.duration_ms(),
-        "model": event.model(),
-        "occurred": event.start(),
-        "operation": "generate_content",
-    });
-    Draft::new("inference", fields)
+    let fields = record_fields! {
+        HTTP_STATUS: event.attributes.count(&["status_code"]),
+        LATENCY_MS: event.duration_ms(),
+        MODEL: event.model(),
+        OCCURRED: event.start(),
+        OPERATION: "generate_content",
+    };
+    Draft::new(RecordKind::Inference, fields)
 }
 
 fn response_draft(event: &Event<'_>) -> Draft {
@@ -79,11 +81,11 @@ fn response_draft(event: &Event<'_>) -> Draft {
     model_call(event)
         .with_defaults(ending(attributes, &["finish_reasons"]))
         .with_defaults(requested_tools(&tools))
-        .with_defaults(json!({
-            "observed_model": first("modelVersion"),
-            "response_id": first("responseId"),
-            "status": "ok",
-        }))
+        .with_defaults(record_fields! {
+            OBSERVED_MODEL: first("modelVersion"),
+            RESPONSE_ID: first("responseId"),
+            STATUS: Status::Ok.name(),
+        })
         .with_tokens(tokens)
         .with_content(ANSWER, attributes.text(&["response_text"]))
 }
@@ -91,17 +93,17 @@ fn response_draft(event: &Event<'_>) -> Draft {
 fn failed_call_draft(event: &Event<'_>) -> Draft {
     let error_type = event.attributes.word(&["error.type", "error_type"]);
     model_call(event)
-        .with_defaults(json!({ "error_type": error_type, "status": "error" }))
+        .with_defaults(record_fields! { ERROR_TYPE: error_type, STATUS: Status::Error.name() })
         .with_error(event.attributes.text(&["error.message", "error"]))
 }
 
 /// One event reports both the permission, if one was needed, and the result.
 fn tool_drafts(event: &Event<'_>) -> Vec<Draft> {
     let attributes = event.attributes;
-    let names = json!({
-        "mcp_server": attributes.word(&["mcp_server_name"]),
-        "tool": event.name_or_unknown("function_name"),
-    });
+    let names = record_fields! {
+        MCP_SERVER: attributes.word(&["mcp_server_name"]),
+        TOOL: event.name_or_unknown("function_name"),
+    };
 
     let mut drafts = Vec::new();
     let mut is_denied = false;
@@ -109,8 +111,8 @@ fn tool_drafts(event: &Event<'_>) -> Vec<Draft> {
         let permission = event
             .permission(&ALLOWED, &DENIED)
             .with_defaults(names.clone())
-            .with_defaults(json!({ "occurred": event.start() }));
-        is_denied = permission.text("tool_permission") == Some("denied");
+            .with_defaults(record_fields! { OCCURRED: event.start() });
+        is_denied = permission.text(field::TOOL_PERMISSION) == Some(ToolPermission::Denied.name());
         drafts.push(permission);
     }
 
@@ -123,12 +125,12 @@ fn tool_drafts(event: &Event<'_>) -> Vec<Draft> {
         None => "unknown",
     };
 
-    let fields = json!({
-        "error_type": error_type,
-        "latency_ms": event.duration_ms(),
-        "status": status,
-    });
-    let tool = Draft::new("tool", fields)
+    let fields = record_fields! {
+        ERROR_TYPE: error_type,
+        LATENCY_MS: event.duration_ms(),
+        STATUS: status,
+    };
+    let tool = Draft::new(RecordKind::Tool, fields)
         .with_defaults(names)
         .with_content(ARGUMENTS, attributes.text(&["function_args"]))
         .with_error(attributes.text(&["error.message"]));

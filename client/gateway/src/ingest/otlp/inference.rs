@@ -1,10 +1,12 @@
 //! Reads a model call from the attributes of a span or an event.
 
-use serde_json::{Map, Value, json};
+use candor_records::schema::{RecordKind, Status};
+use serde_json::{Map, Value};
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ANSWER, Draft, REQUEST, SYSTEM_PROMPT};
 use crate::ingest::non_empty_text;
+use crate::json::record_fields;
 use crate::price::TokenUsage;
 use crate::providers::{CONTENT_FILTER, is_refusal, record_name};
 
@@ -56,16 +58,16 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         "openai.response.service_tier",
         "gen_ai.openai.response.service_tier",
     ]);
-    let fields = json!({
-        "first_chunk_ms": seconds.map(|seconds| (seconds * 1_000.0).round()),
-        "model": requested.or_else(|| text(&MODELS)).unwrap_or_else(|| "none".to_owned()),
-        "observed_model": observed,
-        "params": parameters(attributes, &invocation),
-        "person": non_empty_text(invocation.get("user")),
-        "provider": text(&["gen_ai.provider.name", "gen_ai.system", "llm.provider", "llm.system"]),
-        "response_id": text(&["gen_ai.response.id"]).or_else(|| record_name(output.get("id")?.as_str()?)),
-        "service_tier": tier.or_else(|| record_name(output.get("service_tier")?.as_str()?)),
-    });
+    let fields = record_fields! {
+        FIRST_CHUNK_MS: seconds.map(|seconds| (seconds * 1_000.0).round()),
+        MODEL: requested.or_else(|| text(&MODELS)).unwrap_or_else(|| "none".to_owned()),
+        OBSERVED_MODEL: observed,
+        PARAMS: parameters(attributes, &invocation),
+        PERSON: non_empty_text(invocation.get("user")),
+        PROVIDER: text(&["gen_ai.provider.name", "gen_ai.system", "llm.provider", "llm.system"]),
+        RESPONSE_ID: text(&["gen_ai.response.id"]).or_else(|| record_name(output.get("id")?.as_str()?)),
+        SERVICE_TIER: tier.or_else(|| record_name(output.get("service_tier")?.as_str()?)),
+    };
 
     let content = |names: &[&str], prefixes: [&str; 2]| {
         text(names).or_else(|| {
@@ -87,7 +89,7 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         ["gen_ai.completion.", "llm.output_messages."],
     );
 
-    Draft::new("inference", fields)
+    Draft::new(RecordKind::Inference, fields)
         .with_defaults(ending(
             attributes,
             &["gen_ai.response.finish_reasons", "llm.finish_reason"],
@@ -115,11 +117,11 @@ pub(super) fn ending(attributes: &Attributes, names: &[&str]) -> Value {
         .collect();
 
     let is_refused = reasons.iter().any(|reason| is_refusal(reason));
-    json!({
-        "error_type": is_refused.then_some(CONTENT_FILTER),
-        "finish_reasons": (!reasons.is_empty()).then_some(reasons),
-        "status": is_refused.then_some("refused"),
-    })
+    record_fields! {
+        ERROR_TYPE: is_refused.then_some(CONTENT_FILTER),
+        FINISH_REASONS: (!reasons.is_empty()).then_some(reasons),
+        STATUS: is_refused.then_some(Status::Refused.name()),
+    }
 }
 
 pub(super) fn requested_tools(names: &[String]) -> Value {
@@ -128,10 +130,10 @@ pub(super) fn requested_tools(names: &[String]) -> Value {
         .take(TOOLS_MAX)
         .filter_map(|name| record_name(&format!("{name:.TOOL_NAME_LEN_MAX$}")))
         .collect();
-    json!({
-        "requested_tool_count": (names.len() > TOOLS_MAX).then_some(names.len()),
-        "requested_tools": (!recorded_names.is_empty()).then_some(recorded_names),
-    })
+    record_fields! {
+        REQUESTED_TOOL_COUNT: (names.len() > TOOLS_MAX).then_some(names.len()),
+        REQUESTED_TOOLS: (!recorded_names.is_empty()).then_some(recorded_names),
+    }
 }
 
 fn tool_names(attributes: &Attributes) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! Converts log records: the events of coding agents, and model calls that have no span.
 
 use candor_ledger::time::Micros;
+use candor_records::schema::Status;
 use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use serde_json::json;
 
 use super::agent_log::Event;
 use super::attributes::Attributes;
@@ -11,6 +11,7 @@ use super::draft::Draft;
 use super::spans::{SPAN_ID_BYTES, is_id};
 use super::{codex, gemini, inference};
 use crate::ingest::{derived_subject, digest};
+use crate::json::record_fields;
 
 const MODEL_CALL: &str = "gen_ai.client.inference.operation.details";
 
@@ -79,14 +80,14 @@ fn convert_log_record(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft
     let add_common_fields = |draft: Draft| {
         // A log record has no ID. This one is the same when it is sent again, in either encoding.
         let id = digest(&format!("{}\n{nanos}\n{all_attributes}", draft.kind));
-        let mut draft = draft.with_defaults(json!({
-            "agent": agent,
-            "conversation": run,
-            "environment": resource.word(&["deployment.environment.name"]),
-            "occurred": (nanos != 0).then(|| event.time.to_string()),
-            "source": source,
-            "source_id": id,
-        }));
+        let mut draft = draft.with_defaults(record_fields! {
+            AGENT: agent,
+            CONVERSATION: run,
+            ENVIRONMENT: resource.word(&["deployment.environment.name"]),
+            OCCURRED: (nanos != 0).then(|| event.time.to_string()),
+            SOURCE: source,
+            SOURCE_ID: id,
+        });
         draft.subject = decision.clone().unwrap_or_else(|| derived_subject(&id));
         draft.add_persons([attributes.persons(), resource.persons()].concat());
         draft
@@ -96,9 +97,9 @@ fn convert_log_record(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft
 
 fn model_call(attributes: &Attributes) -> Draft {
     let error_type = attributes.text(&["error.type"]);
-    inference::draft(attributes).with_defaults(json!({
-        "error_type": error_type,
-        "operation": attributes.word(&["gen_ai.operation.name"]),
-        "status": if error_type.is_some() { "error" } else { "ok" },
-    }))
+    inference::draft(attributes).with_defaults(record_fields! {
+        ERROR_TYPE: error_type,
+        OPERATION: attributes.word(&["gen_ai.operation.name"]),
+        STATUS: if error_type.is_some() { Status::Error.name() } else { Status::Ok.name() },
+    })
 }

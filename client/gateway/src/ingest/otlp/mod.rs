@@ -83,7 +83,7 @@ impl Signal {
         let records = drafts.into_iter().map(|mut draft| {
             match context
                 .reports
-                .find_duplicate(&draft.subject, draft.kind, &draft.fields)
+                .find_duplicate(&draft.subject, draft.kind.name(), &draft.fields)
             {
                 Some(span_id) => draft.refer_to(&span_id),
                 None => draft.add_cost(context.prices),

@@ -4,13 +4,14 @@
 use std::collections::HashMap;
 
 use candor_ledger::time::Micros;
+use candor_records::schema::{RecordKind, Status};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
-use serde_json::json;
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ARGUMENTS, Draft, INPUT, OUTPUT, RESULT};
 use super::inference;
+use crate::json::record_fields;
 
 /// Attribute prefixes that mark a span as AI activity.
 const AI_PREFIXES: [&str; 5] = [
@@ -132,19 +133,19 @@ impl ParsedSpan {
         let has_parent = is_id(&span.parent_span_id, SPAN_ID_BYTES);
         let mut draft = draft
             .with_error(message.filter(|text| !text.is_empty()))
-            .with_defaults(json!({
-                "conversation": attributes.text(&["gen_ai.conversation.id", "session.id"]),
-                "environment": resource.text(&["deployment.environment.name"]),
-                "error_type": error_type,
-                "latency_ms": end.saturating_sub(start) / 1_000_000,
-                "occurred": Micros(start / 1_000).to_string(),
-                "operation": operation,
-                "parent_span_id": has_parent.then(|| hex::encode(&span.parent_span_id)),
-                "source": source,
-                "span_id": hex::encode(&span.span_id),
-                "status": if error_type.is_some() { "error" } else { "ok" },
-                "trace_id": trace_id,
-            }));
+            .with_defaults(record_fields! {
+                CONVERSATION: attributes.text(&["gen_ai.conversation.id", "session.id"]),
+                ENVIRONMENT: resource.text(&["deployment.environment.name"]),
+                ERROR_TYPE: error_type,
+                LATENCY_MS: end.saturating_sub(start) / 1_000_000,
+                OCCURRED: Micros(start / 1_000).to_string(),
+                OPERATION: operation,
+                PARENT_SPAN_ID: has_parent.then(|| hex::encode(&span.parent_span_id)),
+                SOURCE: source,
+                SPAN_ID: hex::encode(&span.span_id),
+                STATUS: if error_type.is_some() { Status::Error.name() } else { Status::Ok.name() },
+                TRACE_ID: trace_id,
+            });
 
         // A span that is sent again is recognised within its subject, so this must never change.
         draft.subject = attributes.text(&["candor.decision"]).unwrap_or(trace_id);
@@ -161,18 +162,20 @@ impl ParsedSpan {
             "execute_tool" | "tool" | "tools/call" => self.tool_draft(),
             "invoke_agent" | "create_agent" | "invoke_workflow" | "agent" | "chain"
             | "workflow" => self.agent_draft(),
-            "retrieval" | "retriever" | "reranker" | "resources/read" => self.step("retrieval"),
-            "prompt" | "prompts/get" => self.step("prompt_template"),
-            "guardrail" | "apply_guardrail" => self.step("guardrail"),
-            "task" | "plan" | "evaluator" | "decision" => self.step("agent_step"),
+            "retrieval" | "retriever" | "reranker" | "resources/read" => {
+                self.step(RecordKind::Retrieval)
+            }
+            "prompt" | "prompts/get" => self.step(RecordKind::PromptTemplate),
+            "guardrail" | "apply_guardrail" => self.step(RecordKind::Guardrail),
+            "task" | "plan" | "evaluator" | "decision" => self.step(RecordKind::AgentStep),
             "chat" | "completion" | "text_completion" | "generate_content" | "embedding"
             | "embeddings" | "llm" => inference::draft(attributes),
             // The rest of MCP only keeps a session going.
             _ if attributes.get("mcp.method.name").is_some() => return None,
-            _ if is_search => self.step("retrieval"),
+            _ if is_search => self.step(RecordKind::Retrieval),
             _ if inference::is_model_call(attributes) => inference::draft(attributes)
-                .with_defaults(json!({ "operation": operation.unwrap_or("chat") })),
-            _ => self.step("agent_step"),
+                .with_defaults(record_fields! { OPERATION: operation.unwrap_or("chat") }),
+            _ => self.step(RecordKind::AgentStep),
         })
     }
 
@@ -181,15 +184,15 @@ impl ParsedSpan {
         let name = attributes.text(&["gen_ai.tool.name", "tool.name", "traceloop.entity.name"]);
         // An MCP client's span may have the tool only in its name.
         let in_span = self.span.name.trim_start_matches("tools/call ");
-        let fields = json!({
-            "call_id": attributes.text(&["gen_ai.tool.call.id", "tool_call.id", "tool.id"]),
-            "operation": attributes.text(&["mcp.method.name"]),
-            "tool": name.as_deref().unwrap_or(in_span),
-        });
+        let fields = record_fields! {
+            CALL_ID: attributes.text(&["gen_ai.tool.call.id", "tool_call.id", "tool.id"]),
+            OPERATION: attributes.text(&["mcp.method.name"]),
+            TOOL: name.as_deref().unwrap_or(in_span),
+        };
 
         let arguments = attributes.text(&["gen_ai.tool.call.arguments"]);
         let result = attributes.text(&["gen_ai.tool.call.result"]);
-        Draft::new("tool", fields)
+        Draft::new(RecordKind::Tool, fields)
             .with_content(ARGUMENTS, arguments.or_else(|| self.input()))
             .with_content(RESULT, result.or_else(|| self.output()))
     }
@@ -197,17 +200,17 @@ impl ParsedSpan {
     fn agent_draft(&self) -> Draft {
         let attributes = &self.attributes;
         let name = attributes.text(&["gen_ai.agent.name", "gen_ai.workflow.name", "agent.name"]);
-        let fields = json!({
-            "agent": name.as_ref().unwrap_or(&self.span.name),
-            "agent_id": attributes.text(&["gen_ai.agent.id"]),
-            "agent_version": attributes.text(&["gen_ai.agent.version"]),
-            "model": attributes.text(&["gen_ai.request.model"]),
-        });
-        Draft::new("agent", fields)
+        let fields = record_fields! {
+            AGENT: name.as_ref().unwrap_or(&self.span.name),
+            AGENT_ID: attributes.text(&["gen_ai.agent.id"]),
+            AGENT_VERSION: attributes.text(&["gen_ai.agent.version"]),
+            MODEL: attributes.text(&["gen_ai.request.model"]),
+        };
+        Draft::new(RecordKind::Agent, fields)
     }
 
     /// Builds a step that runs no model. It names none either, so no search by model finds it.
-    fn step(&self, kind: &'static str) -> Draft {
+    fn step(&self, kind: RecordKind) -> Draft {
         let attributes = &self.attributes;
         let stated_name = attributes.word(&["gen_ai.data_source.id", "gen_ai.prompt.name"]);
         // The name of a span may end in a path or a URL.
@@ -228,7 +231,7 @@ impl ParsedSpan {
             .or_else(|| attributes.gather_as_json("reranker.output_documents."))
             .or_else(|| self.output());
 
-        let fields = json!({ "step_name": Some(name).filter(|name| !name.is_empty()) });
+        let fields = record_fields! { STEP_NAME: Some(name).filter(|name| !name.is_empty()) };
         Draft::new(kind, fields)
             .with_content(INPUT, input)
             .with_content(OUTPUT, output)

@@ -11,11 +11,12 @@ use crate::list::{self, Spelled};
 use crate::mapping::convert::{Converted, convert_single};
 use crate::number::{self, DecimalMark, is_digits};
 use crate::privacy::{AGENT_FIELD, is_identifier};
+use crate::schema::{RecordKind, field};
 use crate::schemas::added;
 use crate::time::is_utc_time;
-use crate::{schema_of, typed};
+use crate::{persons, schema_of, typed};
 
-const TIME_FIELD: &str = "occurred";
+const TIME_FIELD: &str = field::OCCURRED.name();
 
 /// The kind and the schema of a record, which decide what its fields mean.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +46,13 @@ impl Reader<'_> {
             typed::normalise(self.kind, self.schema, fields);
         }
 
-        if self.kind == "outcome" && self.is_built_in() && fields.contains_key("truth") {
-            fields.entry("action").or_insert_with(|| "observed".into());
+        if self.kind == RecordKind::Outcome
+            && self.is_built_in()
+            && fields.contains_key(field::TRUTH.name())
+        {
+            fields
+                .entry(field::OUTCOME_ACTION.name())
+                .or_insert_with(|| "observed".into());
         }
     }
 
@@ -75,7 +81,7 @@ impl Reader<'_> {
 
         match field_type {
             // Text in this field is what the model was given.
-            FieldType::List(_) if field == "context" => None,
+            FieldType::List(_) if field == field::CONTEXT.name() => None,
             FieldType::List(_) => match list::parse(list_text(value)?) {
                 Spelled::List(items) => Some(certain(items.into())),
                 Spelled::Text if !text.is_empty() => convert_single(field_type, value, None).ok(),
@@ -100,7 +106,7 @@ impl Reader<'_> {
     /// Refuses the lists that [`read_all`](Self::read_all) could not read.
     pub(super) fn check_lists(self, fields: &Map<String, Value>) -> Result<(), String> {
         for (name, value) in fields {
-            if name != "context"
+            if name != field::CONTEXT.name()
                 && matches!(self.type_of(name), Some(FieldType::List(_)))
                 && list_text(value).map(list::parse) == Some(Spelled::Broken)
             {
@@ -118,7 +124,7 @@ impl Reader<'_> {
     /// person.
     pub(super) fn type_of(self, field: &str) -> Option<&'static FieldType> {
         let field_type = fields::type_of(self.kind, field)?;
-        (matches!(field, TIME_FIELD | "person") || self.is_built_in()).then_some(field_type)
+        (matches!(field, TIME_FIELD | persons::FIELD) || self.is_built_in()).then_some(field_type)
     }
 
     /// Returns the field that [`read`](Self::read) fills from a name.
