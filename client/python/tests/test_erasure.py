@@ -54,7 +54,7 @@ class Erasures(ClusterTest):
     def test_nested_decisions_that_wait_in_a_spool_arrive_erased(self) -> None:
         proxy = self.proxy()
         proxy.is_down = True
-        client = candor.Client(proxy.config)
+        client = candor.Client(config=proxy.config)
         spool = self.directory / "spool"
         with candor.AIAuditLogger(self.name, "1", client=client, spool=spool) as logger:
             self.decide(logger)
@@ -71,7 +71,7 @@ class Erasures(ClusterTest):
 
         proxy.garbled = stored["b"]["digest"].encode()
         with self.assertRaisesRegex(candor.Rejected, "erased 2 values for certain") as raised:
-            candor.Client(proxy.config, timeout=TIMEOUT_S).erase_person(self.name, **ERASURE)
+            candor.Client(config=proxy.config, timeout=TIMEOUT_S).erase_person(self.name, **ERASURE)
         self.assertEqual(raised.exception.erasure.status, "unknown")
 
         proxy.garbled = stored["c"]["digest"].encode()
