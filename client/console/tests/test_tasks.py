@@ -316,9 +316,12 @@ class Tasks(BrowserTest):
     def test_an_analysis_of_fairness_is_saved(self) -> None:
         page = self.open("/fairness")
         page.locator("[name=positive]").fill("declined")
-        page.locator("[name=attribute]").fill("category")
+        # An erasable field, so that the analysis reads contents with the officer's token.
+        page.locator("[name=attribute]").fill("explanation")
         press(page, "Compute rates")
-        page = self.open(page.url.removeprefix(self.url), "Save the analysis")
+        wait_until(lambda: "The analysis is running" not in page.request.get(page.url).text())
+        page = self.open(page.url.removeprefix(self.url))
+        self.assertIn("Keep watching", text(page))
         press(page, "Save the analysis")
         self.assertIn("Saved, and recorded in entry", text(page))
 
