@@ -501,7 +501,7 @@ class GeneratedCases(TenantTest):
         ratings = {case["decision"]: rating(case) for case in verdict["cases"]}
         for case in self.cases:
             with self.subTest(case):
-                row = re.search(rf"{case.id} \S+Z .*? scorer \d (.*?) (case-|Verify)", page)[1]
+                row = re.search(rf"{case.id} \S+Z \S+Z scorer \d (.*?) (case-|Verify)", page)[1]
                 answer = RATINGS.get(case.verdict, "Retracted")
                 self.assertEqual(row, f"{case.ending} {case.review_state} {answer}")
                 self.assert_summary(summaries[f"decision:{case.id}"], case)

@@ -372,6 +372,9 @@ impl<'b> Case<'b> {
     pub(crate) fn main_record(&self) -> Option<Record<'b>> {
         let newest = if self.revision < Revision::V3 {
             self.decisions().max_by_key(|record| record.occurred())
+        } else if self.is_retracted {
+            // The retraction itself names no model, and has another date.
+            self.records().filter(|record| record.is_model_use()).last()
         } else {
             self.folded.decision()
         };
