@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, RangeItem};
@@ -20,6 +21,9 @@ use crate::sql::Tables;
 /// Entries that are at most this far apart share one proof. The hashes between them take about as
 /// much room as a second one.
 const SPAN_GAP_MAX: u64 = 24;
+
+const FIRST_HEAD_WAIT: Duration = Duration::from_secs(10);
+const HEAD_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The inputs of a bundle.
 pub(super) struct Assembler<'a> {
@@ -248,6 +252,19 @@ impl Assembler<'_> {
         Ok(Span::new(first, lines, reader.frontier(), reader.path()))
     }
 
+    /// Returns whether the ledger is witnessed. An anchor that has just started serves its index
+    /// before it has stored its first head, so this waits a little for one.
+    async fn has_heads(&self) -> anyhow::Result<bool> {
+        let deadline = Instant::now() + self.args.cosignature_timeout().min(FIRST_HEAD_WAIT);
+        while self.client.stored_heads(1).await?.is_empty() {
+            if Instant::now() >= deadline {
+                return Ok(false);
+            }
+            tokio::time::sleep(HEAD_POLL_INTERVAL).await;
+        }
+        Ok(true)
+    }
+
     /// Attaches heads and time stamps. A proof from the index counts only with a checker's head.
     async fn attach_outside_proofs(
         &self,
@@ -258,9 +275,7 @@ impl Assembler<'_> {
         let client = self.client;
         let mut options = AnchorOptions::default();
         let changes = client.membership_changes(checkpoint).await?;
-        if matches!(bundle.completeness, Completeness::Index { .. })
-            && !client.stored_heads(1).await?.is_empty()
-        {
+        if matches!(bundle.completeness, Completeness::Index { .. }) && self.has_heads().await? {
             options.wait = Some(self.args.cosignature_timeout());
         }
 
