@@ -119,7 +119,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     });
     let fields = json!({
         "entries": entries?,
-        "fields": matches.iter().map(fields_as_typed).collect::<Vec<_>>(),
+        "names": matches.iter().map(names_as_typed).collect::<Vec<_>>(),
         "more": has_more,
         "retracted": retracted.iter().map(|seq| seq.0).collect::<Vec<_>>(),
         "size": size.map(|size| size.0),
@@ -251,11 +251,17 @@ pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
     })
 }
 
-fn fields_as_typed(recorded: &Recorded) -> Option<Map<String, Value>> {
-    match &recorded.entry.body {
-        Body::RecordAdd(record) => Some(names::display_fields(&record.kind, &record.record)),
-        _ => None,
-    }
+/// Returns the fields whose stored spelling is not the typed one. Repeating the others would
+/// double the matches of scripts that search the output's lines.
+fn names_as_typed(recorded: &Recorded) -> Map<String, Value> {
+    let Body::RecordAdd(record) = &recorded.entry.body else {
+        return Map::new();
+    };
+
+    let stored = candor_records::json::from_canonical(&record.record);
+    let mut typed = names::display_fields(&record.kind, &record.record);
+    typed.retain(|field, value| stored.get(field) != Some(value));
+    typed
 }
 
 fn format_match(recorded: &Recorded) -> String {
