@@ -82,7 +82,7 @@ impl FileStatus {
         match disposition {
             Disposition::Add | Disposition::Returned => self.has_new = true,
             Disposition::Present(_) | Disposition::Outdated | Disposition::Changed(_) => {
-                self.has_known = true
+                self.has_known = true;
             }
             Disposition::Conflict(conflict) => {
                 self.conflicts += 1;
