@@ -245,7 +245,12 @@ impl Arguments {
 
 /// Returns a record's field as text, or `None` if it is absent or the entry is no record.
 pub(super) fn field(recorded: &Recorded, name: &str) -> Option<String> {
-    Some(match fields_as_typed(recorded)?.remove(name)? {
+    let Body::RecordAdd(record) = &recorded.entry.body else {
+        return None;
+    };
+
+    let mut fields = names::display_fields(&record.kind, &record.record);
+    Some(match fields.remove(name)? {
         Value::String(text) => text,
         other => other.to_string(),
     })
