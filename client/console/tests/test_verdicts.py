@@ -297,16 +297,6 @@ class Verdicts(TenantTest):
             "with the model's result, and an explanation or a reference to one: 1.", report
         )
 
-    def test_a_report_on_a_person_has_every_content_as_it_was_stored(self) -> None:
-        notes = [f"Where is parcel {at:032x} now?" for at in range(52)]
-        chat = {"person": "cy", "model": "chat", "prediction": "answered"}
-        self.add(
-            [{**chat, "decision": f"chat-{at}", "note": note} for at, note in enumerate(notes)],
-            self.service,
-        )
-        report = self.report("--person", "cy", "--contents", "--no-proof")
-        self.assertEqual([note for note in notes if note not in report], [])
-
     def test_rates_and_drift_match_the_counts(self) -> None:
         # Group, prediction, truth and the number of such decisions.
         cells = [("a", 1, 1, 100), ("a", 1, 0, 50), ("a", 0, 1, 25), ("a", 0, 0, 75)]
@@ -374,6 +364,35 @@ class Verdicts(TenantTest):
         query = [*self.console, "sql", f"SELECT n FROM ({sql}) WHERE n > 1", "--timeout", "1"]
         done = subprocess.run(query, capture_output=True, text=True, timeout=60, check=False)
         self.assertIn("timed out after 1s", done.stderr)
+
+
+class ErasableFields(TenantTest):
+    """Readers of contents, on more cases than a period's report shows in detail."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        super().setUpClass()
+        cls.service = cls.issue("service")
+        cls.await_token(Path(cls.service[1]).read_text())
+
+        cls.notes = [f"Where is parcel {at:032x} now?" for at in range(52)]
+        chat = {"person": "cy", "model": "chat", "prediction": "answered", "region": "north"}
+        # The ledger's own JSON has no fractions, and contents do.
+        chat["features"] = {"weight": 0.5}
+        rows = [{**chat, "decision": f"c{at}", "note": note} for at, note in enumerate(cls.notes)]
+        cls.add(rows, cls.service)
+        cls.start_console()
+
+    def setUp(self) -> None:
+        self.await_text("/sql?sql=SELECT+COUNT(*)*1001+FROM+decisions", str(52 * 1001))
+
+    def test_a_report_on_a_person_has_every_content_as_it_was_stored(self) -> None:
+        report = self.report("--person", "cy", "--contents", "--no-proof")
+        self.assertEqual([note for note in self.notes if note not in report], [])
+
+    def test_a_fraction_does_not_hide_the_group_that_is_stored_beside_it(self) -> None:
+        rows = self.rows("fairness", "--model=chat", "--positive=answered", "--attribute=region")
+        self.assertIn("north", {row.get("group") for row in rows})
 
 
 class GeneratedCases(TenantTest):

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, Error, ErrorCode};
-use candor_ledger::canonical::{self, Object};
+use candor_ledger::canonical::Object;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_records::json::parse_erasable_fields;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::view::{value_at, value_text};
 use futures::future::join_all;
@@ -160,7 +161,7 @@ async fn erasable_fields(client: &Client, seq: Seq) -> Result<Object, Error> {
     let fields = match client.read_content(seq, ERASABLE_FIELDS_ROLE).await {
         // The record has no erasable fields, or they were erased after the snapshot.
         Err(error) if error.error_code() == Some(ErrorCode::InvalidField) => None,
-        content => canonical::parse(&content?.value).ok(),
+        content => parse_erasable_fields(&content?.value),
     };
     let fields = fields.and_then(|fields| fields.as_object().cloned());
     Ok(fields.unwrap_or_default())

@@ -1,9 +1,9 @@
 //! Finds the decisions that have an explanation, for the table `explained`.
 
 use candor_client::Story;
-use candor_ledger::canonical;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
+use candor_records::json::parse_erasable_fields;
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::schema::field;
 use candor_records::view::Record;
@@ -40,7 +40,7 @@ pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
         if role != ERASABLE_FIELDS_ROLE {
             return None;
         }
-        let fields = canonical::parse(&content.value).ok()?;
+        let fields = parse_erasable_fields(&content.value)?;
         field::EXPLANATION.read(fields.as_object()?).map(|_| *seq)
     })
 }

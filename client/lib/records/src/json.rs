@@ -70,6 +70,29 @@ pub fn from_canonical(fields: &canonical::Object) -> Map<String, Value> {
         .collect()
 }
 
+/// Reads a record's erasable fields into the type of its permanent ones, so that one reader serves
+/// both. They are stored as given, which the ledger's parser may refuse: a fraction becomes text.
+#[doc(hidden)]
+pub fn parse_erasable_fields(content: &[u8]) -> Option<canonical::Value> {
+    let text = std::str::from_utf8(content).ok()?;
+    Some(canonical_with_nulls(&parse(text).ok()?))
+}
+
+fn canonical_with_nulls(value: &Value) -> canonical::Value {
+    match value {
+        Value::Array(items) => {
+            canonical::Value::Array(items.iter().map(canonical_with_nulls).collect())
+        }
+        Value::Object(members) => {
+            let members = members
+                .iter()
+                .map(|(name, member)| (name.clone(), canonical_with_nulls(member)));
+            canonical::Value::Object(members.collect())
+        }
+        scalar => canonical_value(scalar),
+    }
+}
+
 fn canonical_value(value: &Value) -> canonical::Value {
     match value {
         Value::Null => canonical::Value::Null,

@@ -46,11 +46,11 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "59a6979028dc"),
+    ("records/src/timeline", "33d5beb4e510"),
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "2470a94949a9"),
     ("report/src/judge.rs", "6a57720f1348"),
-    ("report/src/page", "5f7ac78fe038"),
+    ("report/src/page", "757c86ea8ed6"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -322,7 +322,12 @@ impl Timeline<'_> {
                     details.push((role.clone(), description));
                 }
                 (None, Some((media_type, bytes))) => {
-                    details.extend(describe_content(role, media_type, bytes));
+                    details.extend(describe_content_under(
+                        self.revision,
+                        role,
+                        media_type,
+                        bytes,
+                    ));
                 }
                 (None, None) => {
                     let description =
@@ -420,9 +425,25 @@ fn describe_person(person: &Value) -> (String, String) {
 
 /// Describes a content that was read, as labels and values. Erasable fields are listed one by one.
 pub fn describe_content(role: &str, media_type: &str, bytes: &[u8]) -> Vec<(String, String)> {
-    if role == ERASABLE_FIELDS_ROLE
-        && let Ok(Value::Object(fields)) = candor_ledger::canonical::parse(bytes)
-    {
+    describe_content_under(Revision::default(), role, media_type, bytes)
+}
+
+/// Describes a content as that revision does.
+#[doc(hidden)]
+pub fn describe_content_under(
+    revision: Revision,
+    role: &str,
+    media_type: &str,
+    bytes: &[u8],
+) -> Vec<(String, String)> {
+    let fields = if role != ERASABLE_FIELDS_ROLE {
+        None
+    } else if revision < Revision::V3 {
+        candor_ledger::canonical::parse(bytes).ok()
+    } else {
+        json::parse_erasable_fields(bytes)
+    };
+    if let Some(Value::Object(fields)) = fields {
         let describe = |(name, value): (&str, _)| (name.replace('_', " "), format_value(value));
         return fields.iter().map(describe).collect();
     }

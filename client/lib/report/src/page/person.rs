@@ -4,7 +4,7 @@ use candor_ledger::entry::Body;
 use candor_records::mandate::{Question, Rating, ReviewState};
 use candor_records::review::{Review, ReviewAction};
 use candor_records::schema::{RecordKind, field};
-use candor_records::timeline::describe_content;
+use candor_records::timeline::describe_content_under;
 use candor_records::view::{Record, Revision, value_text};
 
 use super::exceptions::{Violation, describe_findings};
@@ -66,7 +66,14 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
     let contents = timelines::contents(selection, record.entry.seq)
         .into_iter()
-        .flat_map(|content| describe_content(&content.role, &content.media_type, &content.value.0));
+        .flat_map(|content| {
+            describe_content_under(
+                case.revision,
+                &content.role,
+                &content.media_type,
+                &content.value.0,
+            )
+        });
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();

@@ -6,7 +6,7 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
-use candor_records::timeline::{Step, Timeline, describe_content, missing_chapters, seconds};
+use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
 use candor_records::view::Revision;
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
@@ -159,7 +159,7 @@ fn write_chapters<'c>(
             } else {
                 contents(step.seq)
             };
-            write_step(page, step, &contents);
+            write_step(page, step, &contents, timeline.revision);
         }
     }
     missing_chapters(&chapters)
@@ -172,7 +172,7 @@ fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag: &str) {
     }
 }
 
-fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
+fn write_step(page: &mut Html, step: &Step, contents: &[&Content], revision: Revision) {
     let depth = step.depth.min(DEPTH_MAX);
     page.line(format_args!("<div class=\"step\" data-depth=\"{depth}\">"));
     let headline = display_text(page, &step.headline);
@@ -191,7 +191,12 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content]) {
             "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
         ));
         let describe = |content: &&Content| {
-            describe_content(&content.role, &content.media_type, &content.value.0)
+            describe_content_under(
+                revision,
+                &content.role,
+                &content.media_type,
+                &content.value.0,
+            )
         };
         let described: Vec<_> = contents.iter().flat_map(describe).collect();
         write_contents(page, &described);
@@ -316,7 +321,7 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
         is_folded.then_some("Show the history of the models"),
         |page| {
             for step in chapters.iter().flat_map(|chapter| &chapter.steps) {
-                write_step(page, step, &[]);
+                write_step(page, step, &[], selection.bundle.revision());
             }
         },
     );
