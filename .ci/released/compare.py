@@ -75,10 +75,16 @@ def printed_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counte
 
 
 def stored_values(observation: dict[str, Any], fixed_dates: set[str]) -> Counter[str]:
+    # How often an import's lease is renewed, and whether it expires, depends on timing.
+    leases = {
+        entry["subject"]
+        for entry in observation["entries"]
+        if entry["body"].get("model_name") == "candor-import-lock"
+    }
+
     values: Counter[str] = Counter()
     for entry in observation["entries"]:
-        # A slower import renews its lease more often.
-        if entry["body"].get("model_name") == "candor-import-lock":
+        if entry["subject"] in leases:
             continue
 
         kind = entry["body"].get("kind", entry["op"])
