@@ -48,8 +48,8 @@ impl Bookmark {
         (setting == self.setting && position <= size).then_some(position)
     }
 
-    /// Records that the task is done with the first `position` entries.
-    pub(super) fn advance(&mut self, disk: &impl Disk, position: TreeSize, now: Instant) {
+    /// Saves that the task is done with the first `position` entries, unless a save was recent.
+    pub(super) fn save_if_due(&mut self, disk: &impl Disk, position: TreeSize, now: Instant) {
         if now.saturating_duration_since(self.saved_at) < SAVE_INTERVAL {
             return;
         }
@@ -84,9 +84,9 @@ mod tests {
         let start = Instant::now();
         let size = TreeSize(9);
         let mut bookmark = Bookmark::new("position", 1, start);
-        bookmark.advance(&disk, size, start + SAVE_INTERVAL / 2);
+        bookmark.save_if_due(&disk, size, start + SAVE_INTERVAL / 2);
         assert_eq!(bookmark.load(&disk, size), None);
-        bookmark.advance(&disk, size, start + SAVE_INTERVAL);
+        bookmark.save_if_due(&disk, size, start + SAVE_INTERVAL);
         assert_eq!(bookmark.load(&disk, size), Some(size));
 
         assert_eq!(bookmark.load(&disk, TreeSize(8)), None);

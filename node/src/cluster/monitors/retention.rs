@@ -86,7 +86,7 @@ impl<E: Env> Retention<E> {
             tokio::time::sleep(Duration::from_secs(after_s).min(PASS_INTERVAL_MAX)).await;
             // Only a later marker makes the deletions durable.
             if self.cluster.log.shelf.durable_size() > size {
-                bookmark.advance(env.disk(), from, env.monotonic());
+                bookmark.save_if_due(env.disk(), from, env.monotonic());
             }
         }
     }

@@ -72,7 +72,7 @@ impl<E: Env> Verifier<E> {
         let env = &self.cluster.env;
         while walk.size() < pass.size {
             pass.bookmark
-                .advance(env.disk(), walk.size(), env.monotonic());
+                .save_if_due(env.disk(), walk.size(), env.monotonic());
             let until = self.repairer.file_end(walk.size()).min(pass.size);
 
             // The archiver verifies the objects, far less often.
