@@ -163,7 +163,7 @@ impl<C: Chat> Learner<'_, C> {
             "fingerprint": digest(row.fingerprint),
             "judge": matcher.settings.judge_model.as_deref().unwrap_or("equality"),
             "semantic_result": self.attempt.outcome(),
-            "semantic_rule": matcher.rule(),
+            "semantic_rule": matcher.settings_digest(),
             "semantic_scope": digest(row.scope),
             "similarity": decimal(neighbour.similarity),
             "verdict": verdict.as_str(),
@@ -208,7 +208,7 @@ impl<C: Chat> Learner<'_, C> {
                 "false_hit_bound": decimal(block.upper_bound()),
                 "false_hit_budget": matcher.settings.false_hit_budget.to_string(),
                 "semantic_mode": mode,
-                "semantic_rule": matcher.rule(),
+                "semantic_rule": matcher.settings_digest(),
                 "verdict": if block.has_passed { "within_budget" } else { "over_budget" },
             }),
         )

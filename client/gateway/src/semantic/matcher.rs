@@ -257,7 +257,7 @@ impl Matcher {
     }
 
     /// Returns the digest of the settings that a measured error rate depends on.
-    pub(super) fn rule(&self) -> String {
+    pub(super) fn settings_digest(&self) -> String {
         let settings = &self.settings;
         let rule = json!([
             settings.encoder(),

@@ -253,7 +253,7 @@ impl Synchronizer {
 
     /// Takes over the result of the newest block, so that all gateways of a route agree.
     fn adopt_mode(&self, entries: &[Entry]) {
-        let rule = self.matcher.rule();
+        let rule = self.matcher.settings_digest();
         let newest = entries.iter().find(|entry| match &entry.body {
             Body::RecordAdd(add) => text(&add.record, "semantic_rule") == Some(&rule),
             _ => false,
