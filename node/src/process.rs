@@ -174,15 +174,49 @@ impl Settings {
 /// # Errors
 /// [`ProcessError`]. The process should then exit with a failure status.
 pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError> {
+    let mut settings = Settings::read(config_file)?;
+    let filter = std::mem::take(&mut settings.filter);
+    let set_filter = start_log(filter, settings.config.log.format);
+
+    let active_tokens = settings.tokens.clone();
+    let reload = on_hangup(move || match Settings::reload(config_file) {
+        Ok(newer) => {
+            active_tokens.replace(&newer.tokens);
+            set_filter(newer.filter);
+            tracing::info!("reloaded the token file and `log.filter`");
+        }
+        Err(error) => {
+            let why = std::error::Error::source(&error).map(ToString::to_string);
+            tracing::error!(problem = %error, why, "reload failed; the previous tokens stay in use");
+        }
+    });
+
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(ProcessError::Runtime)?;
+    runtime.block_on(async {
+        tokio::select! {
+            ended = run_until(settings, stopped(exit_with_stdin)) => ended,
+            never = reload => match never {},
+        }
+    })
+}
+
+/// Runs a node until `stop` resolves, in a process that handles its own signals and logging.
+#[doc(hidden)]
+pub async fn run_until(
+    settings: Settings,
+    stop: impl Future<Output = ()> + Send,
+) -> Result<(), ProcessError> {
     let Settings {
         config,
         tokens,
         folder,
         secrets,
-        filter,
         tokens_file,
-    } = Settings::read(config_file)?;
-    let set_filter = start_log(filter, config.log.format);
+        ..
+    } = settings;
 
     let active_tokens = tokens.clone();
     let watch_tokens = on_file_change(&tokens_file, move |text| {
@@ -201,38 +235,17 @@ pub fn run(config_file: &Path, exit_with_stdin: bool) -> Result<(), ProcessError
         }
     });
 
-    let active_tokens = tokens.clone();
-    let reload = on_hangup(move || match Settings::reload(config_file) {
-        Ok(newer) => {
-            active_tokens.replace(&newer.tokens);
-            set_filter(newer.filter);
-            tracing::info!("reloaded the token file and `log.filter`");
-        }
-        Err(error) => {
-            let why = std::error::Error::source(&error).map(ToString::to_string);
-            tracing::error!(problem = %error, why, "reload failed; the previous tokens stay in use");
-        }
-    });
+    let env = RealEnv::open(&folder).map_err(|source| ProcessError::Folder {
+        path: folder,
+        source,
+    })?;
+    copy_log_keys(&env, &config, &secrets)?;
 
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(ProcessError::Runtime)?;
-    runtime.block_on(async {
-        let env = RealEnv::open(&folder).map_err(|source| ProcessError::Folder {
-            path: folder,
-            source,
-        })?;
-        copy_log_keys(&env, &config, &secrets)?;
-
-        let stop = stopped(exit_with_stdin);
-        let running = crate::node::run_with_secrets(env, config, &secrets, tokens, stop, |_| {});
-        tokio::select! {
-            ended = running => Ok(ended?),
-            never = reload => match never {},
-            never = watch_tokens => match never {},
-        }
-    })
+    let running = crate::node::run_with_secrets(env, config, &secrets, tokens, stop, |_| {});
+    tokio::select! {
+        ended = running => Ok(ended?),
+        never = watch_tokens => match never {},
+    }
 }
 
 /// Opens the data directory of a stopped node for single-node recovery. Requires a Tokio runtime.
