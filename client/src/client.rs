@@ -12,6 +12,7 @@ use candor_records::privacy::PrivacyPolicy;
 use crate::config::{Config, ConfigError, Connection};
 use crate::environment::Environment;
 use crate::error::Error;
+use crate::local::LocalLedger;
 use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 use crate::transport::checkpoint_store::CheckpointStore;
@@ -80,7 +81,33 @@ impl Client {
     /// [`Error::Config`] for an invalid configuration, or [`Error::Memory`] for an unusable
     /// checkpoint file.
     pub fn from_config(path: &Path) -> Result<Self, Error> {
+        Self::from_config_in(path, Environment::real())
+    }
+
+    /// Opens or creates the ledger in a directory, with nothing started beforehand.
+    ///
+    /// Processes that open the same directory share its ledger. Unless `candor serve` runs there,
+    /// this starts the `candor` on the `PATH`, which ends after the last client.
+    ///
+    /// # Errors
+    /// See [`LocalLedger::open_with`].
+    pub async fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
+        let ledger = LocalLedger::open_with(directory.as_ref(), Path::new("candor")).await?;
+        Self::from_local_ledger(&ledger)
+    }
+
+    /// Creates a client for a local ledger that is already open.
+    ///
+    /// # Errors
+    /// See [`Client::from_config`].
+    pub fn from_local_ledger(ledger: &LocalLedger) -> Result<Self, Error> {
+        let environment = Environment::real().with_local_ledger(ledger.clone());
+        Self::from_config_in(&ledger.config_file(), environment)
+    }
+
+    fn from_config_in(path: &Path, environment: Environment) -> Result<Self, Error> {
         let builder = ClientBuilder::from(Config::read(path)?)
+            .environment(environment)
             .privacy_policy(crate::config::read_privacy_policy(path)?);
         match Connection::read(path)?.tls {
             Some(files) => builder.tls(files).build(),

@@ -17,7 +17,6 @@ use candor_storage::wrapping::{self, KeyCommand};
 use serde::Deserialize;
 use zeroize::Zeroizing;
 
-use crate::environment;
 use crate::request::key_ring::KeyRing;
 use crate::request::privacy::TenantKey;
 
@@ -29,6 +28,9 @@ pub const CONFIG_VARIABLE: &str = "CANDOR_CONFIG";
 
 /// Bearer token, used when the configuration has neither `token` nor `token_file`.
 pub const TOKEN_VARIABLE: &str = "CANDOR_TOKEN";
+
+/// The name of the client configuration in a directory.
+pub(crate) const CONFIG_NAME: &str = "client.toml";
 
 const UNWRAP_SETTING: &str = "tenant_key_unwrap_command";
 
@@ -72,6 +74,14 @@ pub enum ConfigError {
         /// The file.
         path: PathBuf,
         /// The parser's message, with the position.
+        problem: String,
+    },
+    /// The ledger in a directory cannot be opened.
+    #[error("cannot open the ledger in `{}`: {problem}", path.display())]
+    LocalLedger {
+        /// The directory.
+        path: PathBuf,
+        /// The reason.
         problem: String,
     },
 }
@@ -195,8 +205,9 @@ impl Config {
                     "and `token_file` are mutually exclusive: remove one",
                 ));
             }
-            (None, None) => environment::variable(TOKEN_VARIABLE)
-                .map(|token| token.to_string_lossy().trim().to_owned()),
+            (None, None) => {
+                variable(TOKEN_VARIABLE).map(|token| token.to_string_lossy().trim().to_owned())
+            }
             (token, None) => token,
             (None, Some(name)) => Some(read_text(&resolve_path(&name))?.trim().to_owned()),
         };
@@ -335,17 +346,17 @@ fn resolve_path(file: &Path, name: &Path) -> PathBuf {
 }
 
 /// Locates the configuration: the given path, else `$CANDOR_CONFIG`, else
-/// `./.candor-dev/client.toml`.
+/// `./.candor-dev/client.toml`. A directory stands for the `client.toml` in it.
 ///
 /// # Errors
 /// [`ConfigError::NotFound`] if neither of the first two is set and the last does not exist. A path
 /// from the first two is not checked here.
 pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
-    if let Some(path) = given {
-        return Ok(path.to_owned());
-    }
-    if let Some(path) = environment::variable(CONFIG_VARIABLE) {
-        return Ok(path.into());
+    let variable = variable(CONFIG_VARIABLE).map(PathBuf::from);
+    match given.or(variable.as_deref()) {
+        Some(path) if path.is_dir() => return Ok(path.join(CONFIG_NAME)),
+        Some(path) => return Ok(path.to_owned()),
+        None => {}
     }
 
     let dev = PathBuf::from(DEV_CONFIG);
@@ -354,6 +365,11 @@ pub fn find_config(given: Option<&Path>) -> Result<PathBuf, ConfigError> {
     } else {
         Err(ConfigError::NotFound)
     }
+}
+
+/// Reads an environment variable, treating an empty value as unset.
+pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 fn read_key_ring(path: &Path, unwrap: Option<&KeyCommand>) -> Result<KeyRing, ConfigError> {

@@ -9,6 +9,8 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use crate::local::LocalLedger;
+
 /// Timeout for connecting, because a machine that is down sends nothing at all.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -26,19 +28,27 @@ pub(crate) fn dial_plain(endpoint: &Endpoint) -> Channel {
 }
 
 /// Creates a TLS channel that connects on first use. Each connection reloads the certificate files.
-pub(crate) fn dial_tls(tls: &Arc<Tls>, endpoint: &Endpoint) -> Channel {
+pub(crate) fn dial_tls(
+    tls: &Arc<Tls>,
+    endpoint: &Endpoint,
+    local_ledger: Option<LocalLedger>,
+) -> Channel {
     let tls = Arc::clone(tls);
     let endpoint = endpoint.clone().connect_timeout(TLS_TIMEOUT);
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let tls = Arc::clone(&tls);
+let local_ledger = local_ledger.clone();
         async move {
             if let News::Refused(problem) = tls.refresh() {
                 tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
 
-            let address = host_and_port(&uri);
-            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(address)).await??;
-            let secured = tls.connect(host_of(address), stream).await?;
+            let address = match local_ledger {
+Some(ledger) => ledger.address().await?,
+None => host_and_port(&uri).to_owned(),
+};
+            let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(&address)).await??;
+            let secured = tls.connect(host_of(&address), stream).await?;
             std::io::Result::Ok(TokioIo::new(CoalescingStream::client(secured)))
         }
     }))

@@ -9,7 +9,9 @@ use candor_ledger::time::Micros;
 use candor_proto::tls::{Tls, TlsError, TlsFiles};
 use tonic::transport::{Channel, Endpoint};
 
+use crate::config::variable;
 use crate::dial;
+use crate::local::LocalLedger;
 
 /// The source of a client's time, random bytes and connections.
 #[derive(Clone)]
@@ -19,6 +21,7 @@ pub struct Environment {
     dial: Arc<dyn Fn(&Endpoint) -> Channel + Send + Sync>,
     /// TLS settings for `https` endpoints.
     tls: Option<Arc<Tls>>,
+    local_ledger: Option<LocalLedger>,
 }
 
 /// Fills a buffer with random bytes.
@@ -32,6 +35,7 @@ impl Environment {
             fill: Arc::new(|bytes| rand::fill(bytes)),
             dial: Arc::new(dial::dial_plain),
             tls: None,
+            local_ledger: None,
         }
     }
 
@@ -65,6 +69,20 @@ impl Environment {
         Ok(Self { tls, ..self })
     }
 
+    /// Connects to the node of a local ledger, wherever it listens now, and starts it again if it
+    /// has ended.
+    #[must_use]
+    pub fn with_local_ledger(mut self, ledger: LocalLedger) -> Self {
+        self.local_ledger = Some(ledger);
+        self
+    }
+
+    /// Returns the environment for a server that is not a node.
+    pub(crate) fn without_local_ledger(mut self) -> Self {
+        self.local_ledger = None;
+        self
+    }
+
     pub(crate) fn has_tls(&self) -> bool {
         self.tls.is_some()
     }
@@ -88,7 +106,7 @@ impl Environment {
     pub(crate) fn dial(&self, endpoint: &Endpoint) -> Channel {
         match &self.tls {
             Some(tls) if endpoint.uri().scheme_str() == Some("https") => {
-                dial::dial_tls(tls, endpoint)
+                dial::dial_tls(tls, endpoint, self.local_ledger.clone())
             }
             _ => (self.dial)(endpoint),
         }
@@ -122,9 +140,4 @@ pub fn tls_from_environment() -> Result<Option<TlsFiles>, TlsError> {
         path(CERTIFICATE_VARIABLE),
         path(KEY_VARIABLE),
     )
-}
-
-/// Reads an environment variable, treating an empty value as unset.
-pub(crate) fn variable(name: &str) -> Option<std::ffi::OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
 }

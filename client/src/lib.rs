@@ -80,6 +80,7 @@ mod environment;
 mod error;
 mod follower;
 mod index;
+mod local;
 pub mod operator;
 mod point_in_time;
 mod proof;
@@ -108,6 +109,9 @@ pub use follower::{Diverged, Follower, Poller};
 pub use index::{IndexOptions, IndexQuery};
 #[doc(hidden)]
 pub use index::{IndexProofs, wire as index_wire};
+pub use local::LocalLedger;
+#[doc(hidden)]
+pub use local::directory::{DirectoryLock, LedgerDirectory, LockFile};
 pub use operator::Operator;
 pub use proof::checkpoint::{AsOf, VerifiedCheckpoint};
 pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};

@@ -111,7 +111,11 @@ impl Endpoints {
 
     /// Returns a channel with the same token and certificates to a server that is not a node.
     pub(crate) fn other(&self, uri: &str, timeout: Duration) -> Result<NodeChannel, ConfigError> {
-        let other = Self::new(&[uri.to_owned()], None, self.env.clone())?;
+        let other = Self::new(
+            &[uri.to_owned()],
+            None,
+            self.env.clone().without_local_ledger(),
+        )?;
         let token = self.token.clone();
         Ok(Self { token, ..other }.channel(0, timeout))
     }
