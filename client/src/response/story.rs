@@ -8,10 +8,9 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
 use candor_records::names;
-use candor_records::schema::field;
 use candor_records::timeline::Timeline;
 pub use candor_records::timeline::{Chapter, Step};
-use candor_records::view::{Record, seconds};
+use candor_records::view::{Record, Revision, seconds};
 
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::report::ComplianceReport;
@@ -34,12 +33,13 @@ pub struct Story {
 impl Story {
     /// Returns the names and versions of the models that the records refer to.
     pub(crate) fn referenced_models(trail: &AuditTrail) -> BTreeSet<(String, Option<String>)> {
-        let models = trail.entries.iter().filter_map(|event| {
-            let record = Record::of(&event.entry)?;
-            let version = record.get(field::MODEL_VERSION).map(str::to_owned);
-            Some((record.get(field::MODEL)?.to_owned(), version))
-        });
-        models.collect()
+        trail
+            .entries
+            .iter()
+            .filter_map(|event| Record::of(&event.entry))
+            .flat_map(|record| record.model_spellings(Revision::default()))
+            .map(|(name, version)| (name.to_owned(), version.map(str::to_owned)))
+            .collect()
     }
 
     /// Returns what the records amount to: the decision, its reviews, and how it ended.

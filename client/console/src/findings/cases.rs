@@ -6,7 +6,7 @@ use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::findings::{Kind, basis_of, violations};
 use candor_records::mandate::{Finding, Judgement, Question};
-use candor_records::schema::{Field, Text, field};
+use candor_records::view::Record;
 
 use super::Monitor;
 use super::store::{Facts, FindingStore};
@@ -183,18 +183,10 @@ fn case_facts(
 ) -> Option<Facts> {
     let seq = reasons.first()?.entry;
     let judged = case.records().find(|record| record.entry.seq == seq)?;
-    let model_record = std::iter::once(judged)
+    let model = std::iter::once(judged)
         .chain(case.records())
-        .find(|record| record.get(field::MODEL).is_some());
-    let text = |name: Field<Text>| {
-        Some(
-            model_record?
-                .get(name)?
-                .chars()
-                .take(MODEL_NAME_CHARS_MAX)
-                .collect::<String>(),
-        )
-    };
+        .find_map(Record::model);
+    let shorten = |name: &str| name.chars().take(MODEL_NAME_CHARS_MAX).collect::<String>();
 
     let mut details: Vec<String> = reasons
         .iter()
@@ -208,8 +200,8 @@ fn case_facts(
     let first_seq = case.entries().next()?.seq.to_string();
     Some(Facts {
         details,
-        model: text(field::MODEL),
-        version: text(field::MODEL_VERSION),
+        model: model.map(|model| shorten(model.name)),
+        version: model.and_then(|model| model.version).map(shorten),
         entry: Some((seq.0, judged.entry.actor.clone())),
         basis,
         ..Facts::new(kind, &[&first_seq], summary)

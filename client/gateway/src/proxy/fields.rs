@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Metadata;
+use candor_records::model_identity::ModelIdentity;
 use candor_records::persons;
 use candor_records::privacy::encode_name;
 use candor_records::schema::CaptureMethod;
@@ -117,6 +118,14 @@ impl Call {
         fields
     }
 
+    /// Returns the route's version, or else the one that answered. Reports select calls by it.
+    fn model_version<'a>(&'a self, observed: Option<&'a str>) -> Option<&'a str> {
+        if let Some(stated) = &self.route.settings.model_version {
+            return Some(stated);
+        }
+        ModelIdentity::of_call(self.parsed.model.as_deref()?, None, observed).version
+    }
+
     fn inference_fields(&self, outcome: &Outcome) -> Map<String, Value> {
         let parsed = &outcome.parsed;
         let cached = outcome.cached.as_ref();
@@ -148,6 +157,7 @@ impl Call {
             FINISH_REASONS: (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),
             FIRST_CHUNK_MS: outcome.first_byte.map(millis),
             MODEL_CHECKSUM: outcome.other_weights,
+            MODEL_VERSION: self.model_version(parsed.model.as_deref()),
             OBSERVED_MODEL: parsed.model,
             READ_SEQ: cached.map(|provenance| provenance.read_seq.0),
             REQUESTED_TOOL_COUNT: (parsed.tool_calls.len() > TOOLS_MAX).then_some(parsed.tool_calls.len()),

@@ -76,9 +76,8 @@ impl<'e> Case<'e> {
     pub fn models(&self) -> BTreeSet<(&'e str, Option<&'e str>)> {
         self.records()
             .filter(|record| record.is_model_use())
-            .filter_map(|record| {
-                Some((record.get(field::MODEL)?, record.get(field::MODEL_VERSION)))
-            })
+            .filter_map(Record::model)
+            .map(|model| (model.name, model.version))
             .collect()
     }
 

@@ -24,6 +24,8 @@ mod list;
 pub mod lookup;
 pub mod mandate;
 mod mapping;
+#[doc(hidden)]
+pub mod model_identity;
 pub mod names;
 mod number;
 mod personal;

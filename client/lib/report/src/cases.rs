@@ -76,11 +76,17 @@ pub(crate) struct Selection<'b> {
 }
 
 impl ModelName {
-    pub(crate) fn from_record(record: Record<'_>) -> Option<Self> {
-        Some(Self {
-            name: record.get(field::MODEL)?.to_owned(),
-            version: record.get(field::MODEL_VERSION).map(str::to_owned),
-        })
+    /// Returns each name of a record's model, starting with the one to show.
+    pub(crate) fn spellings(record: Record<'_>, revision: Revision) -> Vec<Self> {
+        let to_owned = |(name, version): (&str, Option<&str>)| Self {
+            name: name.to_owned(),
+            version: version.map(str::to_owned),
+        };
+        record
+            .model_spellings(revision)
+            .into_iter()
+            .map(to_owned)
+            .collect()
     }
 
     /// Returns whether the events of a model version bear on records with this name.
@@ -418,7 +424,8 @@ impl<'b> Case<'b> {
     }
 
     pub(crate) fn models(&self) -> impl Iterator<Item = ModelName> {
-        self.records().filter_map(ModelName::from_record)
+        self.records()
+            .flat_map(|record| ModelName::spellings(record, self.revision))
     }
 }
 

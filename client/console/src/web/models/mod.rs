@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::routing::{get, post};
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::escape::escaped;
+use candor_records::model_identity::ModelIdentity;
 use candor_records::names;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
@@ -115,11 +116,15 @@ async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Tabl
 
     let add = |row: [Option<&str>; 4]| {
         let [model, version, decisions, calls] = row.map(Option::unwrap_or_default);
-        let counts = UseCounts {
-            decisions: decisions.parse()?,
-            calls: calls.parse()?,
-        };
-        uses.insert((model.to_owned(), version.to_owned()), counts);
+        let calls: u64 = calls.parse()?;
+        let mut key = (model.to_owned(), version.to_owned());
+        if calls > 0 && !lifecycles.contains_key(&key) {
+            key = other_spelling(&lifecycles, model, version).unwrap_or(key);
+        }
+
+        let counts: &mut UseCounts = uses.entry(key).or_default();
+        counts.decisions += decisions.parse::<u64>()?;
+        counts.calls += calls;
         Ok(())
     };
     let bounds = Frame::current().range.bounds()?;
@@ -159,6 +164,20 @@ async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Tabl
         empty: "No record names a model yet.",
     };
     view.list(listing).await
+}
+
+/// Returns another name of a called version, if it has a lifecycle under that.
+fn other_spelling(lifecycles: &Lifecycles, model: &str, version: &str) -> Option<(String, String)> {
+    // The provider's name had the version as its end, or is the version.
+    let joined = format!("{model}-{version}");
+    [model, &joined, version]
+        .into_iter()
+        .map(|observed| ModelIdentity::of_call(model, None, Some(observed)))
+        .find(|identity| identity.version.unwrap_or_default() == version)?
+        .spellings()
+        .into_iter()
+        .filter_map(|(name, version)| Some((name.to_owned(), version?.to_owned())))
+        .find(|spelling| lifecycles.contains_key(spelling))
 }
 
 /// Reads the lifecycles of one model's versions, or of all if the name is empty.

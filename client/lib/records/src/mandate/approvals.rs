@@ -110,11 +110,8 @@ impl Approvals {
         category: Option<&str>,
         reading: Reading,
     ) -> Result<&Event, Objection> {
-        let approvals = || {
-            self.events(record)
-                .iter()
-                .filter(|event| event.kind == Some(ModelEvent::DeploymentApproved))
-        };
+        let events = self.events(record);
+        let approvals = || events.iter().copied().filter(|event| event.is_approval());
         let applicable = || approvals().filter(|event| event.covers(category));
         if reading == Reading::Recorded {
             let earlier = applicable().filter(|event| event.seq < record.entry.seq);
@@ -183,7 +180,7 @@ impl Approvals {
             objections.push(approval.objection(Answer::No, reason));
         }
 
-        let mut events: Vec<_> = self.events(record).iter().collect();
+        let mut events = self.events(record);
         if by_ledger {
             events.retain(|event| event.seq < record.entry.seq);
             events.sort_by_key(|event| event.seq);
@@ -237,7 +234,7 @@ impl Approvals {
     ) -> Option<Objection> {
         let mut documents = self
             .events(record)
-            .iter()
+            .into_iter()
             .filter(|event| event.document.as_deref() == Some(kind));
         let is_in_time = |event: &Event| match reading {
             _ if reading.believes(record) => event.precedes(record),
@@ -271,7 +268,10 @@ impl Approvals {
         };
 
         let is_model_known = record.get(field::MODEL).map(is_known);
-        let (answer, reason) = match (is_model_known, record.get(field::MODEL_VERSION)) {
+        let version = record
+            .model_under(self.revision)
+            .and_then(|model| model.version);
+        let (answer, reason) = match (is_model_known, version) {
             (None, _) => (Answer::NotEvidenced, "the record names no model".to_owned()),
             (Some(true), None) => (
                 Answer::NotEvidenced,
@@ -304,13 +304,54 @@ impl Approvals {
         }
     }
 
-    /// Returns the events of the model version that a record names.
-    fn events(&self, record: Record<'_>) -> &[Event] {
-        let events = || {
-            let versions = self.models.get(record.get(field::MODEL)?)?;
-            versions.get(record.get(field::MODEL_VERSION)?)
+    /// Returns the events of the model version that answered, in the order in which they occurred.
+    /// The first of its spellings that was approved in time has the mandate. A withdrawal or an
+    /// evaluation counts under any.
+    fn events(&self, record: Record<'_>) -> Vec<&Event> {
+        let mut events = Vec::new();
+        let mut is_approved = false;
+        for (name, version) in record.model_spellings(self.revision) {
+            let Some(lifecycle) = self
+                .models
+                .get(name)
+                .and_then(|versions| versions.get(version?))
+            else {
+                continue;
+            };
+
+            events.extend(
+                lifecycle
+                    .iter()
+                    .filter(|event| !is_approved || !event.is_approval()),
+            );
+            is_approved |= lifecycle
+                .iter()
+                .any(|event| event.is_approval() && event.is_recorded_before(record));
+        }
+
+        events.sort_by_key(|event| event.order());
+        events
+    }
+
+    /// For a use whose version is unknown, returns every earlier approval of its model.
+    pub(super) fn of_any_version(&self, record: Record<'_>) -> Vec<&Event> {
+        let Some(model) = record.model().filter(|model| model.version.is_none()) else {
+            return Vec::new();
         };
-        events().map_or(&[], Vec::as_slice)
+
+        let versions = self
+            .models
+            .get(model.name)
+            .into_iter()
+            .flat_map(BTreeMap::values);
+        versions
+            .flatten()
+            .filter(|event| event.is_approval() && event.is_recorded_before(record))
+            .collect()
+    }
+
+    pub(super) fn revision(&self) -> Revision {
+        self.revision
     }
 }
 
@@ -339,6 +380,10 @@ impl Event {
     /// Returns the mandate, if there is a valid one.
     pub(super) fn terms(&self) -> Option<&Mandate> {
         self.mandate.as_ref()?.as_ref().ok()
+    }
+
+    fn is_approval(&self) -> bool {
+        self.kind == Some(ModelEvent::DeploymentApproved)
     }
 
     fn order(&self) -> (Micros, Seq) {
@@ -378,7 +423,7 @@ impl Event {
 /// Names a record's model and version.
 pub(super) fn describe_model(record: Record<'_>, revision: Revision) -> String {
     let name = revision.display(record.get(field::MODEL).unwrap_or_default());
-    match record.get(field::MODEL_VERSION) {
+    match record.model_under(revision).and_then(|model| model.version) {
         Some(version) => format!("`{name}` version `{}`", revision.display(version)),
         None => format!("`{name}`"),
     }

@@ -270,7 +270,7 @@ impl<'a> Judge<'a> {
             self.check_stated_results(*record, &bounds);
         }
 
-        for finding in tools::objections(self.records, &uses, self.revision) {
+        for finding in tools::objections(self.records, &uses, approvals, self.revision) {
             self.push(finding);
         }
         for model_use in &uses {

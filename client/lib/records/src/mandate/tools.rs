@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use candor_ledger::canonical;
 use candor_ledger::ids::Seq;
+use candor_ledger::time::Micros;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::approvals::Approvals;
 use super::deadline;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::WithinBounds;
@@ -27,6 +29,49 @@ pub(super) struct Tools(Vec<AllowedTool>);
 struct AllowedTool {
     name: Option<String>,
     server: Option<String>,
+}
+
+/// When a case first recorded a tool call: of any tool, and under each name.
+struct CalledTools {
+    first: Option<Micros>,
+    by_name: BTreeMap<String, Micros>,
+}
+
+type UsesBySpan<'u, 'a> = BTreeMap<&'a str, Vec<&'u ModelUse<'a>>>;
+
+impl CalledTools {
+    fn new(calls: &[Record<'_>], revision: Revision) -> Self {
+        let mut by_name = BTreeMap::new();
+        for call in calls {
+            let Some(name) = call.get(field::TOOL) else {
+                continue;
+            };
+
+            let time = call.entry.time;
+            by_name.entry(name.to_owned()).or_insert(time);
+            if let Some(server) = call.get(field::MCP_SERVER)
+                && revision >= Revision::V3
+            {
+                by_name
+                    .entry(format!("mcp__{server}__{name}"))
+                    .or_insert(time);
+            }
+        }
+
+        let first = calls.iter().map(|call| call.entry.time).min();
+        Self { first, by_name }
+    }
+
+    /// Returns whether a tool that a model requested by this name had a record by `end`.
+    fn has(&self, requested: &str, end: Micros, revision: Revision) -> bool {
+        if revision < Revision::V3 {
+            return self
+                .by_name
+                .iter()
+                .any(|(name, time)| *time <= end && is_alias_of(requested, name));
+        }
+        self.by_name.get(requested).is_some_and(|time| *time <= end)
+    }
 }
 
 impl Tools {
@@ -98,7 +143,8 @@ impl AllowedTool {
 }
 
 /// Returns whether a model may know the tool `name` as `alias`. Agents put the server's name before
-/// it, as in `mcp__files__read`, and replace characters that providers reject.
+/// it, as in `mcp__files__read`, and replace characters that providers reject. This is a guess,
+/// on which only the verdicts of revisions 1 and 2 rest.
 pub fn is_alias_of(alias: &str, name: &str) -> bool {
     let plain = |text: &str| text.replace(|char: char| !char.is_ascii_alphanumeric(), "_");
     let alias = plain(alias);
@@ -110,20 +156,39 @@ pub fn is_alias_of(alias: &str, name: &str) -> bool {
 pub(super) fn objections(
     records: &[Record<'_>],
     uses: &[ModelUse<'_>],
+    approvals: &Approvals,
     revision: Revision,
 ) -> Vec<Finding> {
     let tools_by_approval: BTreeMap<_, _> = uses.iter().filter_map(allowed_tools).collect();
-    if tools_by_approval.is_empty() {
-        return Vec::new();
-    }
-
     let calls: Vec<_> = records
         .iter()
         .copied()
         .filter(|record| record.is_a(RecordKind::Tool))
         .collect();
-    let mut findings = Vec::new();
+    if tools_by_approval.is_empty() && calls.is_empty() {
+        return Vec::new();
+    }
 
+    let mut uses_by_span = UsesBySpan::new();
+    for model_use in uses {
+        if let Some(span) = model_use.record.get(field::SPAN_ID) {
+            uses_by_span.entry(span).or_default().push(model_use);
+        }
+    }
+
+    // By model, as of its first use whose version is unknown.
+    let mut possible_lists = BTreeMap::new();
+    if revision >= Revision::V3 {
+        for record in records.iter().filter(|record| record.is_model_use()) {
+            if let Some(lists) = lists_of_any_version(*record, approvals) {
+                possible_lists
+                    .entry(record.get(field::MODEL))
+                    .or_insert(lists);
+            }
+        }
+    }
+
+    let mut findings = Vec::new();
     for call in &calls {
         // A call that was refused did not run.
         if call.get(field::STATUS) == Some(Status::Refused) {
@@ -131,14 +196,28 @@ pub(super) fn objections(
         }
 
         // Without a known requester, every list of the case applies.
-        let requester_terms = requester(*call, uses).and_then(ModelUse::terms);
+        let requester_terms = requester(*call, &uses_by_span).and_then(ModelUse::terms);
         for (approval, tools) in &tools_by_approval {
             if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
                 findings.extend(judge_call(*call, *approval, tools, revision));
             }
         }
+
+        // What no version of a model may do is a violation, whichever one answered.
+        let forbids = |(_, tools): &(Seq, &Tools)| {
+            tools.allows(call.get(field::TOOL), call.get(field::MCP_SERVER)) == No
+        };
+        for lists in possible_lists.values() {
+            if requester_terms.is_none()
+                && let Some((approval, tools)) = lists.last()
+                && lists.iter().all(forbids)
+            {
+                findings.extend(judge_call(*call, *approval, tools, revision));
+            }
+        }
     }
 
+    let called = CalledTools::new(&calls, revision);
     for model_use in uses {
         if let Some((approval, tools)) = allowed_tools(model_use) {
             let not_evidenced = |reason| {
@@ -151,7 +230,7 @@ pub(super) fn objections(
                 )
             };
             findings.extend(
-                describe_gaps(model_use, tools, &calls, revision)
+                describe_gaps(model_use, tools, &called, revision)
                     .into_iter()
                     .map(not_evidenced),
             );
@@ -165,14 +244,31 @@ fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {
     Some((approval, mandate.tools.as_ref()?))
 }
 
+/// For a use whose version is unknown, returns the list of each approval of its model. Returns
+/// `None` if there is no approval, or if one allows any tool.
+fn lists_of_any_version<'a>(
+    record: Record<'_>,
+    approvals: &'a Approvals,
+) -> Option<Vec<(Seq, &'a Tools)>> {
+    let possible = approvals.of_any_version(record);
+    if possible.is_empty() {
+        return None;
+    }
+
+    possible
+        .into_iter()
+        .map(|approval| Some((approval.seq, approval.terms()?.tools.as_ref()?)))
+        .collect()
+}
+
 /// Returns the model call that requested a tool. One that was recorded after the tool does not
 /// count, because it could have been added to bring a laxer mandate.
-fn requester<'u, 'a>(call: Record<'_>, uses: &'u [ModelUse<'a>]) -> Option<&'u ModelUse<'a>> {
-    let parent = call.get(field::PARENT_SPAN_ID)?;
-    uses.iter().find(|model_use| {
-        model_use.record.entry.seq < call.entry.seq
-            && model_use.record.get(field::SPAN_ID) == Some(parent)
-    })
+fn requester<'u, 'a>(call: Record<'_>, uses: &UsesBySpan<'u, 'a>) -> Option<&'u ModelUse<'a>> {
+    let candidates = uses.get(call.get(field::PARENT_SPAN_ID)?)?;
+    candidates
+        .iter()
+        .copied()
+        .find(|model_use| model_use.record.entry.seq < call.entry.seq)
 }
 
 /// Returns a finding, unless the call is known to be allowed.
@@ -206,29 +302,23 @@ fn judge_call(
 fn describe_gaps(
     model_use: &ModelUse<'_>,
     tools: &Tools,
-    calls: &[Record<'_>],
+    called: &CalledTools,
     revision: Revision,
 ) -> Vec<String> {
     let record = model_use.record;
     let end = deadline(record.entry.time, LATE_HOURS);
-    let timely = || calls.iter().filter(|call| call.entry.time <= end);
-    if record.is_a(RecordKind::Decision) && model_use.calls.is_empty() && timely().next().is_none()
-    {
+    let has_tool_calls = called.first.is_some_and(|time| time <= end);
+    if record.is_a(RecordKind::Decision) && model_use.calls.is_empty() && !has_tool_calls {
         return vec!["neither model calls nor tool calls show which tools were used".to_owned()];
     }
-
-    let is_recorded = |alias: &str| {
-        let mut names = timely().filter_map(|call| call.get(field::TOOL));
-        names.any(|name| is_alias_of(alias, name))
-    };
 
     let requested = record.get(field::REQUESTED_TOOLS);
     let unrecorded = requested
         .unwrap_or_default()
         .iter()
         .filter_map(canonical::Value::as_str);
-    let unrecorded =
-        unrecorded.filter(|name| tools.allows(Some(name), None) != Yes && !is_recorded(name));
+    let unrecorded = unrecorded
+        .filter(|name| tools.allows(Some(name), None) != Yes && !called.has(name, end, revision));
     let describe = |name| format!("the model requested the tool `{name}`, and no call is recorded");
     let mut gaps: Vec<_> = unrecorded
         .map(|name| describe(revision.display(name)))

@@ -55,12 +55,23 @@ impl<'a> Window<'a> {
     }
 
     /// Returns whether the two are a decision and one of its calls, in either order.
-    fn is_linked(self, other: Self) -> bool {
-        let model = |window: Self| {
-            [field::MODEL, field::MODEL_VERSION].map(|field| window.record.get(field))
-        };
-        model(self) == model(other) && self.admits(other.record) && other.admits(self.record)
+    fn is_linked(self, other: Self, revision: Revision) -> bool {
+        self.admits(other.record)
+            && other.admits(self.record)
+            && is_same_model(self.record, other.record, revision)
     }
+}
+
+fn is_same_model(left: Record<'_>, right: Record<'_>, revision: Revision) -> bool {
+    if left.get(field::MODEL).is_none() && right.get(field::MODEL).is_none() {
+        return left.get(field::MODEL_VERSION) == right.get(field::MODEL_VERSION);
+    }
+
+    // Two deployments of one model share some spellings, but can have different mandates.
+    let left = left.model_spellings(revision);
+    let right = right.model_spellings(revision);
+    left.first().is_some_and(|name| right.contains(name))
+        || right.first().is_some_and(|name| left.contains(name))
 }
 
 /// Returns the decisions of a case and then its model calls, each with its approval.
@@ -82,7 +93,7 @@ pub(super) fn uses<'a>(
     let to_use = |&window: &Window<'a>| {
         let record = window.record;
         let is_call = window.record.is_a(RecordKind::Inference);
-        let is_linked = |other: &&Window<'a>| window.is_linked(**other);
+        let is_linked = |other: &&Window<'a>| window.is_linked(**other, approvals.revision());
         let mut category = record.get(field::CATEGORY);
         let mut own_calls = Vec::new();
         if is_call {

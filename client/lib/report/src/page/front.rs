@@ -145,9 +145,20 @@ fn write_headline(
 }
 
 fn write_models(page: &mut Html, selection: &Selection<'_>) {
+    // A model is shown under the name that has its lifecycle.
+    let has_lifecycle =
+        |name: &&ModelName| selection.lifecycles.keys().any(|model| name.covers(model));
+    let shown_name = |record: Record<'_>| {
+        let spellings = ModelName::spellings(record, selection.bundle.revision());
+        spellings
+            .iter()
+            .find(has_lifecycle)
+            .or(spellings.first())
+            .cloned()
+    };
     let case_models = |case: &Case<'_>| {
         case.unretracted_records()
-            .filter_map(ModelName::from_record)
+            .filter_map(shown_name)
             .collect::<BTreeSet<_>>()
     };
     let models = count_by_frequency(selection.unretracted_cases().flat_map(case_models));

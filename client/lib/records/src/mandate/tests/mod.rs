@@ -14,6 +14,7 @@ use crate::timeline::{Capture, Timeline, capture};
 use crate::view::Revision;
 
 mod added_records;
+mod answering_model;
 mod cases;
 mod documents;
 mod retractions;
