@@ -24,7 +24,7 @@ mod summaries;
 mod tests;
 
 pub(crate) use models::Models;
-pub(crate) use results::{RequiredReview, ResultChange, StoredReview};
+pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse};
 pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, Verdicts};
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::{Approvals, Requirement};
+use candor_records::mandate::{Approvals, Judgement, Question, Rating, Requirement};
 use candor_records::review::Review;
-use candor_records::schema::RecordKind;
+use candor_records::schema::{RecordKind, field};
 use candor_records::view::SHIPPING_ALLOWANCE;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 pub(super) struct CaseResults {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
+    unapproved: BTreeMap<u64, UnapprovedUse>,
     truth: Option<String>,
 }
 
@@ -26,6 +27,17 @@ pub(crate) enum ResultChange {
     Required(u64, Option<RequiredReview>),
     /// By the case's ID.
     Truth(String, Option<String>),
+    /// By the entry of the decision or call.
+    Unapproved(u64, Option<UnapprovedUse>),
+}
+
+/// A decision or call for which the ledger shows no approval in force.
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
+pub(crate) struct UnapprovedUse {
+    /// Whether it was approved according to what was stated afterwards.
+    pub(crate) is_stated: bool,
+    /// The version that answered, if the record states another or none.
+    pub(crate) answering_version: Option<String>,
 }
 
 /// A [`Review`], without its entries.
@@ -51,7 +63,11 @@ pub(crate) struct RequiredReview {
 }
 
 impl CaseResults {
-    pub(super) fn new(case: &Case<'_>, approvals: &Approvals) -> Self {
+    pub(super) fn new(
+        case: &Case<'_>,
+        approvals: &Approvals,
+        judgement: Option<&Judgement>,
+    ) -> Self {
         let reviews = case
             .reviews()
             .iter()
@@ -61,6 +77,9 @@ impl CaseResults {
         Self {
             reviews,
             required: required_reviews(case, approvals),
+            unapproved: judgement
+                .map(|judgement| unapproved_uses(case, judgement))
+                .unwrap_or_default(),
             truth: case.truth().map(|truth| truth.to_string()),
         }
     }
@@ -72,6 +91,11 @@ impl CaseResults {
             earlier.required,
             self.required,
             ResultChange::Required,
+        ));
+        changes.extend(differences(
+            earlier.unapproved,
+            self.unapproved,
+            ResultChange::Unapproved,
         ));
         if self.truth != earlier.truth {
             changes.push(ResultChange::Truth(id.to_owned(), self.truth));
@@ -105,6 +129,38 @@ fn required_reviews(case: &Case<'_>, approvals: &Approvals) -> BTreeMap<u64, Req
         required.insert(entry.seq.0, review);
     }
     required
+}
+
+fn unapproved_uses(case: &Case<'_>, judgement: &Judgement) -> BTreeMap<u64, UnapprovedUse> {
+    let mut ratings = BTreeMap::new();
+    for finding in &judgement.findings {
+        let rating = finding.rating();
+        // An open answer that cites the approval is about a detail of it, such as a checksum.
+        let has_approval =
+            rating == Rating::Yes || (rating == Rating::NotEvidenced && !finding.cites.is_empty());
+        if finding.question == Question::Approved && !has_approval {
+            let worst = ratings.entry(finding.entry).or_insert(rating);
+            *worst = rating.max(*worst);
+        }
+    }
+
+    let mut uses = BTreeMap::new();
+    for record in case.records() {
+        let Some(rating) = ratings.get(&record.entry.seq) else {
+            continue;
+        };
+
+        let answering_version = record
+            .model()
+            .and_then(|model| model.version)
+            .filter(|version| Some(*version) != record.get(field::MODEL_VERSION));
+        let unapproved = UnapprovedUse {
+            is_stated: *rating == Rating::AsStated,
+            answering_version: answering_version.map(str::to_owned),
+        };
+        uses.insert(record.entry.seq.0, unapproved);
+    }
+    uses
 }
 
 fn differences<T: PartialEq>(

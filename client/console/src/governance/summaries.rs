@@ -11,8 +11,7 @@ use std::ops::Range;
 
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::mandate::{Question, Rating};
-use candor_records::schema::field;
+use candor_records::mandate::{Judgement, Question, Rating};
 use candor_records::view::{Record, Revision};
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
@@ -289,15 +288,15 @@ impl SegmentHeader {
 
                 // Retract the answers that the case had before these entries.
                 let mut case = Case::new(earlier);
-                self.add_case_rows(judge, &case, true, &mut verdicts);
-                let earlier_results = CaseResults::new(&case, approvals);
+                let judgement = self.add_case_rows(judge, &case, true, &mut verdicts);
+                let earlier_results = CaseResults::new(&case, approvals, judgement.as_ref());
 
                 for entry in added {
                     case.push(entry);
                 }
-                self.add_case_rows(judge, &case, false, &mut verdicts);
-                changes
-                    .extend(CaseResults::new(&case, approvals).changes_since(earlier_results, id));
+                let judgement = self.add_case_rows(judge, &case, false, &mut verdicts);
+                let results = CaseResults::new(&case, approvals, judgement.as_ref());
+                changes.extend(results.changes_since(earlier_results, id));
             }
         }
 
@@ -312,17 +311,15 @@ impl SegmentHeader {
     }
 
     /// Adds the rows of a case: one for the time before each deadline, and one for ever after. With
-    /// `is_retracted`, they take these answers back.
+    /// `is_retracted`, they take these answers back. Returns the judgement of the last row.
     fn add_case_rows(
         &mut self,
         judge: &Judge,
         case: &Case<'_>,
         is_retracted: bool,
         rows: &mut Vec<VerdictRow>,
-    ) {
-        let Some(last_entry) = case.entries().next_back().map(|entry| entry.seq.0) else {
-            return;
-        };
+    ) -> Option<Judgement> {
+        let last_entry = case.entries().next_back()?.seq.0;
 
         let mut occurred = None;
         for record in case.records().filter(|record| record.is_model_use()) {
@@ -330,6 +327,7 @@ impl SegmentHeader {
         }
 
         let mut is_approved = true;
+        let mut last_judgement = None;
         let mut next_since = Some(0);
         while let Some(since) = next_since
             && let Some(judgement) = judge.judge_case(case, Micros(since))
@@ -348,24 +346,24 @@ impl SegmentHeader {
             next_since = row.deadline.map(|deadline| deadline.max(since) + 1);
             self.include_row(row);
             rows.push(row);
+            last_judgement = Some(judgement);
         }
 
         let records = case.entries().filter_map(Record::of);
         for record in records.filter(|record| record.is_model_use()) {
-            let Some(model) = record.get(field::MODEL) else {
-                continue;
-            };
-            let version = record.get(field::MODEL_VERSION).map(str::to_owned);
-            let latest = self.uses.entry((model.to_owned(), version)).or_default();
-
             // An approved use depends only on the events that occurred before it.
             let second = if is_approved && case.retracted().is_empty() {
                 record.occurred().as_seconds()
             } else {
                 u64::MAX
             };
-            *latest = second.max(*latest);
+            for (name, version) in record.model_spellings(Revision::default()) {
+                let key = (name.to_owned(), version.map(str::to_owned));
+                let latest = self.uses.entry(key).or_default();
+                *latest = second.max(*latest);
+            }
         }
+        last_judgement
     }
 
     /// Adds a row to the header's sums and bounds.

@@ -28,8 +28,8 @@ pub(crate) mod persons;
 mod planner;
 #[cfg(test)]
 mod reference;
+mod results;
 mod retracted;
-mod reviews;
 pub(crate) mod saved;
 mod segments;
 #[cfg(test)]
@@ -90,6 +90,7 @@ pub(crate) struct Tables {
     tenant: Option<String>,
     summaries: Arc<Mutex<Summaries>>,
     reviews_loaded: OnceCell<()>,
+    unapproved_loaded: OnceCell<()>,
     context: SessionContext,
     limits: Limits,
     permits: Arc<Semaphore>,
@@ -182,6 +183,7 @@ impl Engine {
             tenant: tenant.map(str::to_owned),
             summaries: Arc::clone(&self.summaries),
             reviews_loaded: OnceCell::new(),
+            unapproved_loaded: OnceCell::new(),
             context,
             limits: self.limits,
             permits: Arc::clone(&self.permits),
@@ -213,7 +215,7 @@ impl Tables {
         params: Vec<(String, String)>,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        self.load_reviews_for(sql).await?;
+        self.load_results_for(sql).await?;
         self.collect(self.statement(sql, params, max_rows)).await
     }
 
@@ -257,7 +259,7 @@ impl Tables {
         params: Vec<(String, String)>,
         mut visit: impl FnMut([Option<&str>; N]) -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<()> {
-        self.load_reviews_for(sql).await?;
+        self.load_results_for(sql).await?;
         let _permit = self.permits.acquire().await?;
         let mut result = planner::start(self.statement(sql, params, None)).await?;
         while let Some(batch) = result.try_next().await? {

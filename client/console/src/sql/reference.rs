@@ -20,8 +20,9 @@ tenant, unless you pass `--all-tenants`.
 | --- | --- |
 | `entries` | One per ledger entry. Unlike the views, it includes [retracted](../guides/import.md#retract-an-import) records. |
 {views}
-| `case_reviews` | One per [review](#reviews), including those that only a decision states. |
-| `required_reviews` | One per decision or call that [needs a review](#reviews), by its mandate or its own `review_required`. |
+| `case_reviews` | One per [review](#results-of-cases), including those that only a decision states. |
+| `required_reviews` | One per decision or call that [needs a review](#results-of-cases), by its mandate or its own `review_required`. |
+| `unapproved_uses` | One per decision or call [without an approval in force](#results-of-cases). |
 | `ledger` | All entries of the tenant. In the queries of a report, `entries` and every view except `lifecycle` are restricted to the report's cases, and `ledger` is not. |
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
@@ -39,9 +40,9 @@ Columns have the ledger's spelling. `as_stored('Tuned Tree')` gives `Tuned%20Tre
 | --- | --- | --- |
 {columns}
 
-## Reviews
+## Results of cases
 
-These two tables have the results that a case's page shows, without retracted records. Join them with `entries` on `seq`. A query that names one waits until the console has judged every case. They are not in the Parquet files, nor in `SHOW TABLES`.
+These tables have the results that a case's page shows, without retracted records. Join them with `entries` on `seq`. A query that names one waits until the console has judged every case. They are not in the Parquet files, nor in `SHOW TABLES`.
 
 | Table | Column | Description |
 | --- | --- | --- |
@@ -55,6 +56,9 @@ These two tables have the results that a case's page shows, without retracted re
 | | `is_waiting` | The review is missing. |
 | | `is_overdue` | It is missing, and can no longer arrive in time. |
 | | `is_self_reviewed` | Only the actor that decided vouches for the review. |
+| `unapproved_uses` | `seq` | The decision or call. |
+| | `is_stated` | It was approved only as stated afterwards. |
+| | `answering_version` | The [version that answered](../guides/mandates.md#which-model-answered), if it is not the record's `model_version`. |
 
 ## Saved queries
 

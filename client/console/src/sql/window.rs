@@ -43,7 +43,7 @@ impl Tables {
     ) -> anyhow::Result<(Vec<RecordBatch>, Option<usize>)> {
         if let Source::Sql(sql, _) = &source {
             guard::check_complexity(sql)?;
-            self.load_reviews_for(sql).await?;
+            self.load_results_for(sql).await?;
         }
 
         let Window {
@@ -89,7 +89,7 @@ impl Tables {
         window: &Window<'_>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
         if let Source::Sql(sql, _) = &source {
-            self.load_reviews_for(sql).await?;
+            self.load_results_for(sql).await?;
         }
 
         let plan = self.plan(&source);

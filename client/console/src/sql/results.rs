@@ -1,4 +1,4 @@
-//! The tables `case_reviews` and `required_reviews`, which have the stored results of the cases.
+//! The tables that have the stored results of the cases.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use datafusion::arrow::array::{
 use datafusion::common::JoinType;
 
 use super::{SCOPE_TABLE, Tables};
-use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries};
+use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
 use crate::replica::rows::times;
 
 const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
+const UNAPPROVED: &str = "unapproved_uses";
 
-/// The rows of both tables, by `seq`.
+/// The rows of the two tables of reviews, by `seq`.
 #[derive(Default)]
 struct ReviewRows {
     reviews: BTreeMap<u64, StoredReview>,
@@ -26,11 +27,16 @@ struct ReviewRows {
 impl Tables {
     /// Registers the tables if a statement names one. Other statements need not wait until every
     /// case is judged, and that wait does not count towards a time limit.
-    pub(super) async fn load_reviews_for(&self, sql: &str) -> anyhow::Result<()> {
+    pub(super) async fn load_results_for(&self, sql: &str) -> anyhow::Result<()> {
         let sql = sql.to_ascii_lowercase();
         if sql.contains(REVIEWS) || sql.contains(REQUIRED) {
             self.reviews_loaded
                 .get_or_try_init(|| Box::pin(self.load_reviews()))
+                .await?;
+        }
+        if sql.contains(UNAPPROVED) {
+            self.unapproved_loaded
+                .get_or_try_init(|| Box::pin(self.load_unapproved()))
                 .await?;
         }
         Ok(())
@@ -47,34 +53,52 @@ impl Tables {
 
     async fn load_reviews(&self) -> anyhow::Result<()> {
         let mut rows = ReviewRows::default();
+        self.replay_all_tenants(|change| rows.apply(change)).await?;
+
+        let as_of = self.snapshot.checkpoint.sealed();
+        self.register_in_scope(REVIEWS, rows.reviews_table()?)
+            .await?;
+        self.register_in_scope(REQUIRED, rows.required_table(as_of)?)
+            .await
+    }
+
+    async fn load_unapproved(&self) -> anyhow::Result<()> {
+        let mut rows = BTreeMap::new();
+        let apply = |change| {
+            if let ResultChange::Unapproved(seq, row) = change {
+                set(&mut rows, seq, row);
+            }
+        };
+        self.replay_all_tenants(apply).await?;
+        self.register_in_scope(UNAPPROVED, unapproved_table(&rows)?)
+            .await
+    }
+
+    async fn replay_all_tenants(
+        &self,
+        mut apply: impl FnMut(ResultChange) + Send,
+    ) -> anyhow::Result<()> {
         for tenant in self.tenants().await? {
-            let apply = |change| rows.apply(change);
             if tenant == self.snapshot.tenant() {
-                self.replay_results(apply).await?;
+                self.replay_results(&mut apply).await?;
             } else {
                 let snapshot = self.snapshot.for_tenant(&tenant);
                 Summaries::default()
-                    .replay_results(&snapshot, apply)
+                    .replay_results(&snapshot, &mut apply)
                     .await?;
             }
         }
+        Ok(())
+    }
 
-        let scope = if self.context.table_exist(SCOPE_TABLE)? {
-            Some(self.context.table(SCOPE_TABLE).await?)
-        } else {
-            None
-        };
-        let as_of = self.snapshot.checkpoint.sealed();
-        for (name, batch) in [
-            (REVIEWS, rows.reviews_table()?),
-            (REQUIRED, rows.required_table(as_of)?),
-        ] {
-            let mut table = self.context.read_batch(batch)?;
-            if let Some(scope) = &scope {
-                table = table.join(scope.clone(), JoinType::LeftSemi, &["seq"], &["seq"], None)?;
-            }
-            self.context.register_table(name, table.into_view())?;
+    /// Registers a table, without the rows that are outside a report's scope.
+    async fn register_in_scope(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
+        let mut table = self.context.read_batch(rows)?;
+        if self.context.table_exist(SCOPE_TABLE)? {
+            let scope = self.context.table(SCOPE_TABLE).await?;
+            table = table.join(scope, JoinType::LeftSemi, &["seq"], &["seq"], None)?;
         }
+        self.context.register_table(name, table.into_view())?;
         Ok(())
     }
 
@@ -99,7 +123,7 @@ impl ReviewRows {
         match change {
             ResultChange::Review(seq, review) => set(&mut self.reviews, seq, review),
             ResultChange::Required(seq, required) => set(&mut self.required, seq, required),
-            ResultChange::Truth(..) => {}
+            ResultChange::Truth(..) | ResultChange::Unapproved(..) => {}
         }
     }
 
@@ -140,6 +164,15 @@ impl ReviewRows {
             ),
         ])?)
     }
+}
+
+fn unapproved_table(rows: &BTreeMap<u64, UnapprovedUse>) -> anyhow::Result<RecordBatch> {
+    let versions = rows.values().map(|row| row.answering_version.as_deref());
+    Ok(RecordBatch::try_from_iter([
+        ("seq", seqs(rows.keys().copied().map(Some))),
+        ("is_stated", flags(rows.values().map(|row| row.is_stated))),
+        ("answering_version", texts(versions)),
+    ])?)
 }
 
 fn set<T>(rows: &mut BTreeMap<u64, T>, seq: u64, row: Option<T>) {
