@@ -79,7 +79,10 @@ pub async fn serve(
     }
 
     ready(address);
-    let app = mcp.add_to(build_router(&gateway));
+    let mut app = mcp.add_to(build_router(&gateway));
+    if gateway.config.check_host && gateway.config.auth.is_none() {
+        app = app.layer(from_fn_with_state(Arc::clone(&gateway), check_host));
+    }
     let stop = mcp.end_streams_after(stop);
 
     // The next start records the calls that are still open after this.
@@ -156,6 +159,14 @@ async fn forward(State(gateway): State<Arc<Gateway>>, request: Request) -> Respo
         return json_api::unknown_path(request).await;
     }
     handle(State(gateway), request).await
+}
+
+async fn check_host(State(gateway): State<Arc<Gateway>>, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    match web_page::refuse_remote_host(&parts) {
+        Ok(()) => next.run(Request::from_parts(parts, body)).await,
+        Err(api_error) => reject(&gateway, &parts.headers, body, api_error).await,
+    }
 }
 
 /// Guards the gateway's own endpoints.

@@ -3,6 +3,7 @@
 //! A browser lets any page send a request to loopback. Servers check `Host` against DNS rebinding,
 //! but behind the gateway they get their own.
 
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use candor_runtime::client::is_loopback;
 use reqwest::Url;
@@ -27,6 +28,21 @@ pub(crate) fn refuse_remote_origin(
 
     let message = format!("a web page cannot {action} through a gateway without `[auth]`");
     Err(ApiError::new(api, ErrorCode::Forbidden, message))
+}
+
+/// Fails unless the request is addressed to loopback. A page whose name resolves there sends that
+/// name.
+pub(crate) fn refuse_remote_host(request: &Parts) -> Result<(), ApiError> {
+    // HTTP/2 has the host in the URI.
+    let header = request.headers.get(header::HOST);
+    let host = request.uri.host().or_else(|| header?.to_str().ok());
+    let url = host.and_then(|host| Url::parse(&format!("http://{host}")).ok());
+    if url.is_some_and(|url| is_loopback(&url)) {
+        return Ok(());
+    }
+
+    let message = "the `Host` header must be `localhost` or a loopback address (`check_host`)";
+    Err(ApiError::new(Api::Other, ErrorCode::Forbidden, message))
 }
 
 /// Desktop programs and browser extensions have schemes of their own. Any page can send `null`.

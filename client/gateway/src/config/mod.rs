@@ -52,6 +52,9 @@ pub struct Settings {
     /// Whether to store ingested prompts and responses as encrypted contents.
     #[serde(default, alias = "keep_told")]
     pub store_ingested_content: bool,
+    /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
+    #[serde(default)]
+    pub(crate) check_host: bool,
     /// The server certificate. Without one, the gateway speaks plain HTTP.
     pub tls: Option<TlsSettings>,
     /// The actors that may use the gateway. Without this table, callers are not authenticated.
