@@ -102,6 +102,9 @@ pub(crate) enum Command {
         /// Print a link that signs in with the token from `client.toml`.
         #[arg(long)]
         link: bool,
+        /// Exit when standard input closes, so that the console cannot outlive `candor serve`.
+        #[arg(long, hide = true)]
+        exit_with_stdin: bool,
         /// Enable single sign-on with OIDC, configured by this TOML file. Its keys are `issuer`,
         /// `client_id`, `client_secret_file` (optional), `address` (the console's public URL),
         /// `tokens` (a directory with one cluster token per user, such as `anna@example.com.token`),

@@ -191,10 +191,15 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Serve {
             listen,
             link,
+            exit_with_stdin,
             oidc,
             base_path,
             outside,
         } => {
+            if exit_with_stdin {
+                std::thread::spawn(exit_at_end_of_stdin);
+            }
+
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
             let folder = folder.clone();
             let listener = listen.bind().await?;
@@ -210,6 +215,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             web::serve(options, listener, link).await
         }
     }
+}
+
+/// Files are written atomically, so exiting at any point is safe.
+fn exit_at_end_of_stdin() {
+    drop(std::io::copy(&mut std::io::stdin(), &mut std::io::sink()));
+    std::process::exit(0);
 }
 
 async fn follow_once(replica: &Replica, bucket: Option<&mut Uploader>) -> anyhow::Result<()> {
