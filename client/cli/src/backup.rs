@@ -54,13 +54,13 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "LOCATION")]
     archive: Option<String>,
     /// Keep this many of the newest generations.
-    #[arg(long, value_name = "N", default_value_t = 24)]
+    #[arg(long, value_name = "N", default_value_t = Retention::DEFAULT.last)]
     keep_last: usize,
     /// Keep the last generation of each of this many days.
-    #[arg(long, value_name = "N", default_value_t = 7)]
+    #[arg(long, value_name = "N", default_value_t = Retention::DEFAULT.daily)]
     keep_daily: usize,
     /// Keep the last generation of each of this many months.
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(long, value_name = "N", default_value_t = Retention::DEFAULT.monthly)]
     keep_monthly: usize,
     /// Also verify all of the backup, if no run has for this long, such as `7d`.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]

@@ -7,10 +7,11 @@ use std::process::ExitCode;
 use candor_gateway::Price;
 use candor_local::dev::{Dev, Interrupted, Options, Reporter};
 use clap::Args;
-use tracing_subscriber::EnvFilter;
 
+use crate::common::log::start_file_log;
 use crate::common::output::{progress_bar, write_line};
 use crate::common::{error, session};
+use crate::gateway::Cache;
 
 /// Exit status after Ctrl-C during the demo: 128 + SIGINT, as in shells.
 const INTERRUPTED: u8 = 130;
@@ -61,6 +62,12 @@ pub(crate) struct Arguments {
     /// Use this upstream instead of the mock model, such as `http://127.0.0.1:11434/v1`.
     #[arg(long, value_name = "URL", requires = "gateway")]
     upstream: Option<String>,
+    /// Which calls the gateway may serve from the cache. Default: all.
+    #[arg(long, value_enum, value_name = "MODE", requires = "gateway")]
+    cache: Option<Cache>,
+    /// Store the gateway's requests and responses as encrypted, erasable contents.
+    #[arg(long, alias = "keep-contents", requires = "gateway")]
+    store_content: bool,
     /// Also run `candor-console`, the web interface for browsing records and running SQL queries.
     #[arg(long, conflicts_with = "exit")]
     console: bool,
@@ -106,6 +113,8 @@ impl Arguments {
         options.console = self.console;
         options.gateway = self.gateway;
         options.upstream.clone_from(&self.upstream);
+        options.cache = self.cache.map(Into::into);
+        options.store_content = self.store_content;
         options
     }
 }
@@ -145,11 +154,6 @@ impl Reporter for Terminal {
     }
 
     fn log_anchor_to(&self, file: File) {
-        tracing_subscriber::fmt()
-            .with_env_filter(EnvFilter::new("candor_services=info"))
-            .with_ansi(false)
-            .with_writer(file)
-            .log_internal_errors(false)
-            .init();
+        start_file_log(file, "candor_services=info");
     }
 }

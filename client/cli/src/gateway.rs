@@ -62,13 +62,23 @@ enum Command {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Cache {
+pub(crate) enum Cache {
     /// No calls.
     Off,
     /// Calls with temperature 0 or a seed, and embeddings.
     Deterministic,
     /// All calls that depend only on the request.
     All,
+}
+
+impl From<Cache> for CacheMode {
+    fn from(cache: Cache) -> Self {
+        match cache {
+            Cache::Off => Self::Off,
+            Cache::Deterministic => Self::Deterministic,
+            Cache::All => Self::All,
+        }
+    }
 }
 
 pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
@@ -84,14 +94,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
 
     let mut config = match (args.config, args.upstream) {
         (Some(file), _) => Settings::read(&file)?,
-        (None, Some(upstream)) => {
-            let cache = match args.cache {
-                Cache::Off => CacheMode::Off,
-                Cache::Deterministic => CacheMode::Deterministic,
-                Cache::All => CacheMode::All,
-            };
-            Settings::for_upstream(upstream, cache)
-        }
+        (None, Some(upstream)) => Settings::for_upstream(upstream, args.cache.into()),
         (None, None) => {
             let message =
                 "no upstream given: pass `--upstream https://api.openai.com/v1` or `--config FILE`";

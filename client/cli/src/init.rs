@@ -6,10 +6,12 @@ use std::process::ExitCode;
 use candor_admin::init::{
     self, Change, ChartChanges, Host, HostChanges, Options, Report, Role, names,
 };
+use candor_local::serve::Handover;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::common::output::{Lines, Output};
+use crate::common::session::block_on;
 
 /// Write the certificates, keys, tokens, configurations and units of a deployment.
 ///
@@ -30,6 +32,9 @@ pub(crate) struct Arguments {
     /// Directory of the deployment.
     #[arg(long, value_name = "DIR", default_value = "deployment")]
     folder: PathBuf,
+    /// Continue the ledger of `candor serve` in this directory. Its node moves to the first NODE.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["origin", "tenant", "platform"])]
+    from: Option<PathBuf>,
     /// Issue all certificates again, for the same keys. They are valid for a year.
     #[arg(long)]
     renew: bool,
@@ -191,13 +196,23 @@ impl From<Platform> for init::Platform {
 
 /// Runs `candor init`.
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    let (handover, existing) = arguments
+        .from
+        .map(|directory| block_on(Handover::begin(&directory)))
+        .transpose()?
+        .unzip();
+
     let options = Options {
+        existing,
         folder: arguments.folder,
         renew: arguments.renew,
         upstream_key_file: arguments.upstream_key_file,
         change: arguments.change.into(),
     };
     init::run(&options, |report| {
+        if let Some(handover) = handover {
+            handover.finish(&options.folder)?;
+        }
         output.print(report_json(report), || report_text(report, &options.folder))
     })
 }

@@ -37,6 +37,8 @@ mod node;
 mod record;
 mod replay;
 #[cfg(feature = "server")]
+mod serve;
+#[cfg(feature = "server")]
 mod spool;
 mod tenant;
 mod token;
@@ -50,7 +52,10 @@ fn main() -> ExitCode {
     let arguments = cli::parse();
     let output = arguments.output;
     let reports_misses = arguments.reports_misses();
-    match cli::run(arguments) {
+    let outcome = cli::run(arguments);
+    common::local_ledger::close();
+
+    match outcome {
         Ok(code) => code,
         Err(error) => common::error::report(&error, output, reports_misses),
     }

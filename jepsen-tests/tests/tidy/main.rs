@@ -108,6 +108,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
     (
         "candor-local",
         &[
+            "candor-admin",
             "candor-client",
             "candor-gateway",
             "candor-ledger",

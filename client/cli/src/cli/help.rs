@@ -38,6 +38,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Operate",
         &[
+            "serve",
             "dev",
             "init",
             "node",

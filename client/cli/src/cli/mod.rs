@@ -12,7 +12,7 @@ use clap_complete::Shell;
 use crate::common::output::{Output, write_data};
 use crate::model;
 #[cfg(feature = "server")]
-use crate::{anchor, config, dev, doctor, feed, gateway, init, mcp, node};
+use crate::{anchor, config, dev, doctor, feed, gateway, init, mcp, node, serve};
 use crate::{audit, backup, cache, certs, cluster, keys, record, replay, tenant, token, verify};
 
 mod help;
@@ -24,8 +24,7 @@ mod help;
 /// evidence and reports offline, with public keys alone. Repeated calls can be served from a cache
 /// whose every write, hit and miss is recorded too.
 ///
-/// To get started, run `candor dev`. It starts three local nodes, and demonstrates what happens
-/// when a node crashes or someone edits the ledger.
+/// To get started, run `candor serve ledger`. For a demo on three local nodes, run `candor dev`.
 #[derive(Parser)]
 #[command(name = "candor", version, propagate_version = true, after_long_help = NOTES)]
 #[command(help_template = help::template(&Command::augment_subcommands(clap::Command::new("candor"))))]
@@ -103,6 +102,8 @@ enum Command {
     Reinstate(cache::ReinstateArgs),
     Replay(replay::Arguments),
     Revoke(cache::RevokeArgs),
+    #[cfg(feature = "server")]
+    Serve(serve::Arguments),
     Set(cache::SetArgs),
     /// Show or send the records that wait in a spool of Python's buffered mode.
     #[cfg(feature = "server")]
@@ -238,6 +239,8 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Reinstate(args) => cache::reinstate(&args, output),
         Command::Replay(args) => replay::run(&args, output),
         Command::Revoke(args) => cache::revoke(&args, output),
+        #[cfg(feature = "server")]
+        Command::Serve(args) => serve::run(args, output),
         Command::Set(args) => cache::set(&args, output),
         #[cfg(feature = "server")]
         Command::Spool(command) => crate::spool::run(&command, output),

@@ -5,6 +5,7 @@ pub(crate) mod anchors;
 pub(crate) mod entry_status;
 pub(crate) mod error;
 pub(crate) mod later_changes;
+pub(crate) mod local_ledger;
 #[cfg(feature = "server")]
 pub(crate) mod log;
 pub(crate) mod output;

@@ -11,13 +11,13 @@ use candor_ledger::fingerprint::Fingerprint;
 pub(crate) use candor_services::files::read_text;
 use clap::Args;
 
-use crate::common::duration;
+use crate::common::{duration, local_ledger};
 
 /// The flags that select the cluster and the trust policy.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Client configuration file (endpoints, tenant, token, trust policy). Default:
+    /// Client configuration file (endpoints, tenant, token, trust policy), or a ledger's directory. Default:
     /// `$CANDOR_CONFIG`, then `./.candor-dev/client.toml`.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -93,14 +93,16 @@ impl Connection {
         Ok(config)
     }
 
-    /// Returns the path of the client configuration.
+    /// Returns the path of the client configuration. If it is a local ledger's, that is served from now on.
     pub(crate) fn file(&self) -> anyhow::Result<PathBuf> {
-        Ok(find_config(self.config.as_deref())?)
+        let file = find_config(self.config.as_deref())?;
+        local_ledger::open_beside(&file)?;
+        Ok(file)
     }
 
     /// Whether there is a client configuration.
     pub(crate) fn is_configured(&self) -> bool {
-        self.file().is_ok()
+        find_config(self.config.as_deref()).is_ok()
     }
 
     /// Builds a client from the configuration.
@@ -111,7 +113,9 @@ impl Connection {
     /// Returns a client builder for `settings`, with the TLS flags applied.
     pub(crate) fn builder(&self, settings: Config) -> anyhow::Result<ClientBuilder> {
         let policy = candor_client::read_privacy_policy(&self.file()?)?;
-        let builder = ClientBuilder::from(settings).privacy_policy(policy);
+        let builder = ClientBuilder::from(settings)
+            .privacy_policy(policy)
+            .environment(local_ledger::environment());
         Ok(match self.tls.files(Some(&self.file()?))? {
             Some(files) => builder.tls(files),
             None => builder,

@@ -32,6 +32,8 @@ mod saved_files;
 // Each node has a loopback address of its own, and other systems configure only 127.0.0.1.
 #[cfg(target_os = "linux")]
 mod secured;
+#[cfg(feature = "server")]
+mod serve;
 mod usage;
 #[cfg(feature = "server")]
 mod verify;

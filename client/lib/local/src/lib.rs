@@ -36,8 +36,13 @@ pub mod dev;
 pub mod load;
 #[cfg(feature = "cluster")]
 mod nodes;
+#[cfg(feature = "dev")]
+mod provision;
 #[cfg(feature = "replay")]
 pub mod replay;
+#[cfg(feature = "dev")]
+#[doc(hidden)]
+pub mod serve;
 
 #[doc(hidden)]
 pub use aliases::*;

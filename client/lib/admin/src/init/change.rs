@@ -137,10 +137,14 @@ impl Change {
                            one, pass its directory as `--folder`";
             return Err(Usage(problem.to_owned()));
         };
+        Ok(self.empty_plan(origin, tenant))
+    }
 
+    /// Returns a plan without hosts.
+    pub(super) fn empty_plan(&self, origin: String, tenant: String) -> Plan {
         let mut id = [0; 16];
         fill_random(&mut id);
-        Ok(Plan {
+        Plan {
             id: hex::encode(id),
             platform: self.platform.unwrap_or_default(),
             origin,
@@ -149,7 +153,7 @@ impl Change {
             release: self.chart.prefix().unwrap_or("candor".to_owned()),
             namespace: self.chart.namespace.clone().unwrap_or("default".to_owned()),
             ..Plan::default()
-        })
+        }
     }
 
     /// Refuses another value for a setting that the first run has fixed.

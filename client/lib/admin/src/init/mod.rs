@@ -12,16 +12,19 @@
 use std::path::PathBuf;
 
 use anyhow::Context as _;
+use candor_services::Usage;
 use candor_storage::file;
 
 pub use self::change::{Change, ChartChanges, HostChanges};
+pub use self::existing::ExistingLedger;
 pub use self::plan::{Host, Plan, Platform, Role};
-pub use self::report::Report;
+pub use self::report::{Report, quoted};
 use self::tree::FileTree;
 
 mod change;
 mod configs;
 mod credentials;
+mod existing;
 mod hosts;
 mod kubernetes;
 pub mod names;
@@ -37,7 +40,18 @@ pub struct Options {
     pub renew: bool,
     /// The file with the provider's API key, for the gateways.
     pub upstream_key_file: Option<PathBuf>,
+    /// The ledger that the deployment continues, in place of a new one.
+    pub existing: Option<ExistingLedger>,
     pub change: Change,
+}
+
+impl Options {
+    fn plan(&self, before: Option<&Plan>) -> Result<Plan, Usage> {
+        match &self.existing {
+            Some(ledger) => ledger.plan(&self.change, before),
+            None => self.change.apply(before),
+        }
+    }
 }
 
 /// Creates or updates a deployment, and passes the result to `on_report`.
@@ -51,7 +65,7 @@ pub fn run<T>(
     let folder = &options.folder;
     // A first run with invalid arguments creates nothing.
     if Plan::read(folder)?.is_none() {
-        options.change.apply(None)?;
+        options.plan(None)?;
     }
 
     let cannot_write = || format!("cannot write to `{}`", folder.display());
@@ -61,8 +75,11 @@ pub fn run<T>(
         .context("another `candor init` is running there")?;
 
     let before = Plan::read(folder)?;
-    let mut plan = options.change.apply(before.as_ref())?;
+    let mut plan = options.plan(before.as_ref())?;
     let mut tree = FileTree::open(folder, std::mem::take(&mut plan.written))?;
+    if let Some(ledger) = &options.existing {
+        ledger.copy_files(&mut tree)?;
+    }
     let policy = configs::read_policy(&tree, &plan)?;
 
     let upstream_key = options.upstream_key_file.as_deref();
@@ -80,6 +97,7 @@ pub fn run<T>(
     let report = Report {
         plan: &plan,
         tree: &tree,
+        existing: options.existing.as_ref(),
         has_policy: policy.is_some(),
     };
     let reported = on_report(&report)?;

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::configs::{CLIENT_PORT, POLICY};
 use super::credentials::{CA_KEY, CLIENT_CA_KEY, LOG_KEY, TENANT_KEY};
+use super::existing::ExistingLedger;
 use super::plan::{Host, Plan, Platform, Role};
 use super::tree::FileTree;
 
@@ -24,6 +25,7 @@ const OFFLINE: [(&str, &str); 5] = [
 pub struct Report<'a> {
     pub plan: &'a Plan,
     pub(super) tree: &'a FileTree<'a>,
+    pub(super) existing: Option<&'a ExistingLedger>,
     /// Whether the trust policy exists, which means that the cluster is initialized.
     pub has_policy: bool,
 }
@@ -62,12 +64,20 @@ impl Report<'_> {
         let config = self.quoted_path("operator/client.toml");
         let policy = self.quoted_path(POLICY);
         let mut steps = Vec::new();
+        let folder = quoted(&self.tree.root.display().to_string());
+        let moving_node = self.moving_node();
+        if let Some((ledger, host)) = moving_node {
+            let data = ledger.data.display();
+            steps.push(format!(
+                "move `{data}` to {}, as `/var/lib/candor`",
+                host.name
+            ));
+        }
         if let Some(step) = self.distribution_step() {
             steps.push(step);
         }
 
         if !self.has_policy {
-            let folder = quoted(&self.tree.root.display().to_string());
             steps.extend([
                 match self.plan.platform {
                     // The pods' names resolve only inside Kubernetes.
@@ -80,17 +90,40 @@ impl Report<'_> {
                 "follow the steps that it prints, which start the other services".to_owned(),
             ]);
         } else if self.plan.platform != Platform::Kubernetes {
+            if let Some((_, host)) = moving_node {
+                let address = quoted(&host.address(CLIENT_PORT));
+                steps.push(format!("candor cluster move {address} --config {config}"));
+            }
+
             let removed = self.plan.leaving.iter();
             steps.extend(removed.map(|id| format!("candor cluster remove {id} --config {config}")));
             for host in self.plan.hosts.iter().filter(|host| self.is_joining(host)) {
                 let address = quoted(&host.address(CLIENT_PORT));
                 steps.push(format!("candor cluster add {address} --config {config}"));
             }
-            if !steps.is_empty() {
+
+            // The policy of a single node would go on accepting that node's word alone.
+            if moving_node.is_some() {
+                steps.extend([
+                    format!(
+                        "candor cluster policy --trust {policy} --out {policy} --config {config}"
+                    ),
+                    format!("candor init --folder {folder}"),
+                    "follow the steps that it prints, which hand out the new policy".to_owned(),
+                ]);
+            } else if !steps.is_empty() {
                 steps.push(format!("candor doctor --config {config}"));
             }
         }
         steps
+    }
+
+    /// Returns the ledger that the deployment continues, and the host to which its node moves.
+    fn moving_node(&self) -> Option<(&ExistingLedger, &Host)> {
+        let ledger = self.existing?;
+        let mut hosts = self.plan.hosts.iter();
+        let host = hosts.find(|host| host.node_id == Some(ledger.node_id))?;
+        Some((ledger, host))
     }
 
     /// Returns the step that brings the files to where they are used.
@@ -112,7 +145,7 @@ impl Report<'_> {
         // Only the nodes can start before there is a policy.
         let is_due = |host: &&Host| {
             if self.has_policy {
-                self.is_changed(host)
+                self.is_changed(host) || self.existing.is_some()
             } else {
                 host.node_id.is_some()
             }
@@ -230,7 +263,7 @@ impl Report<'_> {
 }
 
 /// Quotes a word of a command that the operator will paste into a shell.
-fn quoted(word: &str) -> String {
+pub fn quoted(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "/._-:".contains(c);
     if word.chars().all(is_plain) {
         return word.to_owned();

@@ -2,20 +2,18 @@
 //! to the local [`Cluster`].
 
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::{Client, Config};
-use candor_ledger::entry::tenant::{Change, RegisteredKey};
-use candor_node::principal::{Right, new_token, token_line};
+use candor_node::principal::Right;
 use candor_services::files::read_text;
 use candor_services::secrets::{fill_random, write_secret};
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
-use crate::{Cluster, Setup};
+use crate::{Cluster, Setup, provision};
 
 const MARKER: &str = "dev.json";
 const FORMAT: &str = "candor.dev.v1";
@@ -148,22 +146,7 @@ impl DevDirectory {
     /// Registers the tenant key, unless the tenant has a register or the ledger cannot have one.
     pub(crate) async fn register_key(&self) -> anyhow::Result<()> {
         let client = Client::from_config(&self.path("client.toml"))?;
-        let key = client.key_ring().and_then(|ring| {
-            let id = ring.current()?.id();
-            Some(RegisteredKey::new(&id, ring.check(&id)?))
-        });
-
-        if key.is_some()
-            && client
-                .register()
-                .await?
-                .is_some_and(|register| !register.exists())
-        {
-            let mut change = Change::default();
-            change.key = key;
-            client.change_register(change).await?;
-        }
-        Ok(())
+        provision::register_key(&client).await
     }
 
     /// Adds an actor's token, unless it exists. Call this before the nodes start.
@@ -174,18 +157,7 @@ impl DevDirectory {
         rights: &[Right],
     ) -> anyhow::Result<()> {
         let file = self.token_path(actor);
-        if file.exists() {
-            return Ok(());
-        }
-
-        let mut random = [0; 32];
-        fill_random(&mut random);
-        let token = new_token(random);
-
-        // In this order, an interruption leaves at worst a line that no token matches.
-        let mut tokens = fs::File::options().append(true).open(self.path("tokens"))?;
-        tokens.write_all(token_line(&token, tenant, actor, rights).as_bytes())?;
-        write_secret(&file, &token)
+        provision::add_token(&self.path("tokens"), &file, tenant, actor, rights)
     }
 
     /// Returns the path of an actor's token.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use candor_gateway::{CacheMode, Settings, serve};
 use candor_mock_upstream::MockResponse;
 
-use super::Reporter;
 use super::directory::DevDirectory;
+use super::{Options, Reporter};
 use crate::replay::trace;
 
 /// Offset of the gateway's port from the cluster's base port. The mock model uses the next port.
@@ -17,19 +17,26 @@ const PORT_OFFSET: u16 = 80;
 /// Serves until `stop` resolves.
 pub(super) async fn run(
     folder: &DevDirectory,
-    upstream: Option<&str>,
+    options: &Options,
     stop: impl Future<Output = ()> + Send + 'static,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<()> {
     let localhost = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let port = folder.base_port().saturating_add(PORT_OFFSET);
     let mock_address = localhost(port.saturating_add(1));
-    let upstream = upstream.map_or_else(|| format!("http://{mock_address}/v1"), str::to_owned);
+    let upstream = options
+        .upstream
+        .clone()
+        .unwrap_or_else(|| format!("http://{mock_address}/v1"));
+    let cache = options.cache.unwrap_or(CacheMode::All);
 
-    let mut config = Settings::for_upstream(upstream.clone(), CacheMode::All);
+    let mut config = Settings::for_upstream(upstream.clone(), cache);
     config.listen = localhost(port);
     config.folder = folder.path("gateway");
     config.client = Some(folder.path("client.toml"));
+    for route in &mut config.routes {
+        route.store_content = options.store_content;
+    }
 
     let is_mock = upstream.contains(&mock_address.to_string());
     let on_ready = move |address| {
@@ -41,6 +48,15 @@ pub(super) async fn run(
         reporter.notice(&format!(
             "gateway     set `base_url` to http://{address}/v1; the upstream is {description}"
         ));
+
+        if !is_mock && cache == CacheMode::All {
+            reporter.notice("            a repeated call gets the cached response, at any temperature: `--cache off` forwards all");
+        }
+        if !is_mock && !options.store_content {
+            reporter.notice(
+                "            prompts are not stored: `--store-content` stores them, encrypted",
+            );
+        }
     };
     let gateway = serve(config, stop, on_ready);
     if !is_mock {

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use candor_gateway::Price;
+use candor_gateway::{CacheMode, Price};
 use tokio::sync::oneshot;
 
 use crate::Cluster;
@@ -21,7 +21,7 @@ mod demo;
 mod directory;
 mod gateway;
 mod load;
-mod programs;
+pub(crate) mod programs;
 mod rewrite;
 mod sample;
 mod summary;
@@ -68,6 +68,12 @@ pub struct Options {
     pub gateway: bool,
     /// The gateway's upstream. Default: a mock model.
     pub upstream: Option<String>,
+    /// The calls that the gateway serves from the cache. Default: all.
+    #[doc(hidden)]
+    pub cache: Option<CacheMode>,
+    /// Makes the gateway store requests and responses.
+    #[doc(hidden)]
+    pub store_content: bool,
     /// Runs the console while serving.
     pub console: bool,
 }
@@ -242,7 +248,7 @@ impl<'a> Dev<'a> {
         };
         let mut gateway = pin!(async {
             if options.gateway {
-                gateway::run(folder, options.upstream.as_deref(), stopped, reporter).await
+                gateway::run(folder, options, stopped, reporter).await
             } else {
                 stopped.await;
                 Ok(())

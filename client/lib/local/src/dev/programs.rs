@@ -33,18 +33,22 @@ pub(super) fn find(name: &str, reporter: &dyn Reporter) -> anyhow::Result<PathBu
         return Ok(sibling);
     }
 
-    if let Some(program) = find_on_path(name) {
-        return Ok(program);
-    }
-    if sibling.is_file() {
-        return Ok(sibling);
-    }
+    find_installed(name)?.with_context(|| {
+        format!(
+            "`{name}` is neither on the PATH nor next to `{}`: take it from the release \
+             archive, or install it with `cargo install --locked --git URL {name}`",
+            program.display()
+        )
+    })
+}
 
-    bail!(
-        "`{name}` is neither on the PATH nor next to `{}`: take it from the release \
-         archive, or install it with `cargo install --locked --git URL {name}`",
-        program.display()
-    )
+/// Finds another Candor executable next to this one, where it has the same version, or on the `PATH`.
+pub(crate) fn find_installed(name: &str) -> anyhow::Result<Option<PathBuf>> {
+    let sibling = current_exe()?.with_file_name(name);
+    if sibling.is_file() {
+        return Ok(Some(sibling));
+    }
+    Ok(find_on_path(name))
 }
 
 fn current_exe() -> anyhow::Result<PathBuf> {

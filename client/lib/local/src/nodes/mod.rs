@@ -6,7 +6,7 @@ pub mod http;
 mod ledgers;
 mod node;
 mod operate;
-mod ports;
+pub(crate) mod ports;
 mod process;
 mod random;
 mod setup;

@@ -44,7 +44,7 @@ impl Ports {
 }
 
 /// Reserves a free port on the loopback address.
-fn claim(claims: &mut Vec<UdpSocket>) -> anyhow::Result<u16> {
+pub(crate) fn claim(claims: &mut Vec<UdpSocket>) -> anyhow::Result<u16> {
     let start = rand::random_range(0..COUNT);
     for step in 0..COUNT {
         let port = FIRST + (start + step) % COUNT;

@@ -52,6 +52,14 @@ pub struct Retention {
 }
 
 impl Retention {
+    /// For hourly backups: a day of them, a week of days, and three months.
+    #[doc(hidden)]
+    pub const DEFAULT: Self = Self {
+        last: 24,
+        daily: 7,
+        monthly: 3,
+    };
+
     pub(super) fn apply(self, generations: &mut Vec<Generation>) {
         let newest = generations.iter().rev().take(self.last.max(1));
         let mut retained: BTreeSet<_> = newest.map(|generation| generation.number).collect();

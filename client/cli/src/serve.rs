@@ -1,0 +1,144 @@
+//! `candor serve`: Candor on one machine, in one process.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Context as _;
+use candor_admin::init::quoted;
+use candor_gateway::CacheMode;
+use candor_local::serve::{self, Options, Started};
+use clap::Args;
+use serde_json::json;
+
+use crate::common::error;
+use crate::common::log::{start_file_log, start_log_at};
+use crate::common::output::{Lines, Output};
+use crate::common::session::block_on;
+
+/// Keeps the start's one screen in view.
+const LOG_LEVEL: &str = "warn";
+
+/// Run Candor on this machine: a ledger in a directory, the gateway and the console.
+///
+/// The first start creates the directory and its keys. Prompts and responses are stored encrypted,
+/// and the cache is off. The console runs if `candor-console` is installed. Programs that open the
+/// same directory share the ledger, and `candor init --from` grows it into a cluster.
+#[derive(Args)]
+#[command(after_help = "\
+Examples:
+  candor serve ledger
+  candor serve ledger --upstream https://api.openai.com/v1 --backup /mnt/backups/candor")]
+pub(crate) struct Arguments {
+    /// Directory of the ledger. Created if missing.
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Base URL of the model provider whose calls are recorded, such as `http://127.0.0.1:8080/v1`.
+    #[arg(long, value_name = "URL")]
+    upstream: Option<String>,
+    /// Address of the gateway. Any address but loopback needs `[tls]` and `[auth]` in
+    /// `DIR/gateway.toml`. Default: 127.0.0.1:7480.
+    #[arg(long, value_name = "IP:PORT")]
+    listen: Option<SocketAddr>,
+    /// Back up the records to this directory or bucket, at the start and every hour.
+    #[arg(long, value_name = "LOCATION")]
+    backup: Option<String>,
+    /// Serve only the programs that have the directory open, and exit after the last. SDKs pass this.
+    #[arg(long, hide = true, conflicts_with_all = ["upstream", "listen", "backup"])]
+    on_demand: bool,
+}
+
+pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
+    if arguments.on_demand {
+        let log_to = |file| start_file_log(file, LOG_LEVEL);
+        block_on(serve::run_on_demand(&arguments.directory, log_to))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+
+    let mut options = Options::default();
+    options.directory = arguments.directory;
+    options.upstream = arguments.upstream;
+    options.listen = arguments.listen;
+    options.backup = arguments.backup;
+
+    start_log_at(LOG_LEVEL);
+    let on_start = |started| {
+        let url = gateway_url(&started);
+        let printed = output.print(json!({ "gateway": url }), || describe(&options, &started));
+        if let Err(problem) = printed {
+            error::print(&problem);
+        }
+    };
+    block_on(serve::run(&options, on_start))
+        .with_context(|| format!("cannot serve `{}`", options.directory.display()))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn gateway_url(started: &Started) -> String {
+    match started.gateway.tls {
+        Some(_) => format!("https://{}", started.address),
+        None => format!("http://{}", started.address),
+    }
+}
+
+fn describe(options: &Options, started: &Started) -> String {
+    let directory = options.directory.display().to_string();
+    let path = |name| options.directory.join(name).display().to_string();
+    let url = gateway_url(started);
+
+    let mut text = Lines::default();
+    text.push(format_args!(
+        "Candor is serving `{directory}` on one node. Press Ctrl-C to stop.\n"
+    ));
+    let mut row = |label: &str, value: &str| text.push(format_args!("{label:12}{value}"));
+
+    if let Some(route) = started.gateway.routes.first() {
+        let prompts = if route.store_content {
+            "stored encrypted"
+        } else {
+            "not stored"
+        };
+        let cache = if route.cache == CacheMode::Off {
+            "off"
+        } else {
+            "on"
+        };
+        row("models", &format!("export OPENAI_BASE_URL={url}/v1"));
+        row(
+            "",
+            &format!("prompts are {prompts}, and the cache is {cache}"),
+        );
+    } else {
+        row("models", "to record model calls, add `--upstream URL`");
+    }
+
+    row("Python", &format!("candor.open({})", json!(directory)));
+    row(
+        "JSON API",
+        &format!(
+            "{url}/candor/v1, with the bearer token in {}",
+            path("token")
+        ),
+    );
+    row(
+        "search",
+        &format!("candor record find --config {}", quoted(&directory)),
+    );
+    row(
+        "keys",
+        &format!("copy `{directory}` without `data` to a safe place, once: backups have no keys"),
+    );
+    match &options.backup {
+        Some(location) => row("backups", &format!("every hour, to {location}")),
+        None => row("backups", "none: add `--backup LOCATION`"),
+    }
+
+    // An installed console prints this row itself, with its link.
+    if !started.has_console {
+        row(
+            "console",
+            "to read records in a browser, install `candor-console`",
+        );
+    }
+    text.into_text()
+}

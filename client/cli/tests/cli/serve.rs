@@ -1,0 +1,285 @@
+//! `candor serve`, and the clients that open its directory.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use candor_client::schema::{RecordFields, RecordKind, field};
+use candor_client::{
+    ChangeOptions, Client, Connection, DirectoryLock, LedgerDirectory, LocalLedger, NewRecord,
+};
+use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
+use candor_local::WAIT_TIMEOUT;
+use futures::future::join_all;
+use rustix::process::Signal;
+
+use crate::common::{KillOnDrop, candor, output_text};
+
+const PROGRAM: &str = env!("CARGO_BIN_EXE_candor");
+
+async fn open(directory: &Path) -> (LocalLedger, Client) {
+    let ledger = LocalLedger::open_with(directory, PROGRAM.as_ref())
+        .await
+        .unwrap();
+    let client = Client::from_local_ledger(&ledger).unwrap();
+    (ledger, client)
+}
+
+async fn open_error(directory: &Path) -> String {
+    let opened = LocalLedger::open_with(directory, PROGRAM.as_ref()).await;
+    opened.unwrap_err().to_string()
+}
+
+/// Records a decision whose prompt is its ID.
+async fn record(client: &Client, id: &str) -> Result<Seq, candor_client::Error> {
+    let fields = RecordFields::new(RecordKind::Decision).with(field::MODEL, "credit-risk");
+    let record = NewRecord::typed(Subject::Decision(id.to_owned()), fields)?.with(
+        "prompt",
+        "text/plain",
+        id.to_owned(),
+    );
+    let recorded = client.add_record(record, ChangeOptions::default()).await?;
+    Ok(recorded.entry.seq)
+}
+
+async fn assert_stored(client: &Client, seq: Seq, id: &str) {
+    assert_eq!(client.read_content(seq, "prompt").await.unwrap().value, id);
+}
+
+fn spawn(folder: &Path, flags: &[&str]) -> KillOnDrop {
+    let mut command = candor(folder);
+    command.args(["serve", "ledger", "--listen=127.0.0.1:0", "--output=json"]);
+    KillOnDrop(command.args(flags).stdout(Stdio::piped()).spawn().unwrap())
+}
+
+/// Returns the running server, and the URL of its gateway.
+async fn serve(folder: &Path, flags: &[&str]) -> (KillOnDrop, String) {
+    let mut server = spawn(folder, flags);
+    let mut lines = BufReader::new(server.0.stdout.take().unwrap()).lines();
+    let line = tokio::task::spawn_blocking(move || lines.next().unwrap().unwrap());
+    let started: serde_json::Value = serde_json::from_str(&line.await.unwrap()).unwrap();
+    (server, started["gateway"].as_str().unwrap().to_owned())
+}
+
+fn is_served(directory: &Path) -> bool {
+    let directory = LedgerDirectory::open(directory).unwrap();
+    directory.is_held(DirectoryLock::Server).unwrap()
+}
+
+async fn wait_until(condition: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < WAIT_TIMEOUT, "timed out");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn succeed(folder: &Path, line: &str) -> String {
+    let output = candor(folder).args(line.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{line}: {}", output_text(&output));
+    output_text(&output)
+}
+
+fn fail(folder: &Path, line: &str) -> String {
+    let output = candor(folder).args(line.split(' ')).output().unwrap();
+    assert!(!output.status.success(), "{line}: {}", output_text(&output));
+    output_text(&output)
+}
+
+#[tokio::test]
+async fn clients_share_a_ledger_and_lose_nothing_when_its_server_is_replaced_or_killed() {
+    let folder = tempfile::tempdir().unwrap();
+    let directory = folder.path().join("ledger");
+    let opened = join_all((0..4).map(|_| open(&directory))).await;
+
+    let count = AtomicUsize::new(0);
+    let is_done = AtomicBool::new(false);
+    let write = async |client| {
+        let mut acknowledged = Vec::new();
+        while !is_done.load(Ordering::SeqCst) {
+            let id = candor_local::random_name();
+            // On a slow machine, a call can time out during a restart.
+            if let Ok(seq) = record(client, &id).await {
+                acknowledged.push((seq, id));
+                count.fetch_add(1, Ordering::SeqCst);
+            }
+        }
+        acknowledged
+    };
+    let wait_for_writes = async || {
+        let target = count.load(Ordering::SeqCst) + 12;
+        wait_until(|| count.load(Ordering::SeqCst) >= target).await;
+    };
+    let faults = async {
+        wait_for_writes().await;
+        let (server, _) = serve(folder.path(), &[]).await;
+        wait_for_writes().await;
+        server.signal(Signal::KILL);
+        wait_for_writes().await;
+        is_done.store(true, Ordering::SeqCst);
+    };
+    let writers = join_all(opened.iter().map(|(_, client)| write(client)));
+    let (acknowledged, ()) = tokio::join!(writers, faults);
+
+    for (seq, id) in acknowledged.concat() {
+        assert_stored(&opened[0].1, seq, &id).await;
+    }
+    for (ledger, _) in &opened {
+        assert!(is_served(&directory));
+        ledger.close().await;
+    }
+    wait_until(|| !is_served(&directory)).await;
+}
+
+#[tokio::test]
+async fn a_ledger_survives_interrupted_first_starts_a_move_and_the_loss_of_its_port() {
+    let folder = tempfile::tempdir().unwrap();
+    let directory = folder.path().join("ledger");
+    for file in [
+        "log.key",
+        "tokens",
+        "node.toml",
+        "data/node",
+        "data/node/genesis.json",
+    ] {
+        let _killed = spawn(folder.path(), &[]);
+        wait_until(|| directory.join(file).exists()).await;
+    }
+
+    let (ledger, client) = open(&directory).await;
+    let seq = record(&client, "loan-17").await.unwrap();
+    assert_eq!(fs::metadata(&directory).unwrap().mode() & 0o777, 0o700);
+
+    let config = ledger.config_file();
+    let endpoint = Connection::read(&config).unwrap().endpoints.remove(0);
+    let edit = "# Mine.\ntimeout_ms = 60000\n";
+    fs::write(&config, fs::read_to_string(&config).unwrap() + edit).unwrap();
+
+    let moved = folder.path().join("moved");
+    fs::rename(&directory, &moved).unwrap();
+    let address = endpoint.strip_prefix("https://").unwrap();
+    wait_until(|| !is_served(&moved) && TcpListener::bind(address).is_ok()).await;
+    let _taken = TcpListener::bind(address);
+
+    let (ledger, client) = open(&moved).await;
+    assert_stored(&client, seq, "loan-17").await;
+    assert!(
+        fs::read_to_string(ledger.config_file())
+            .unwrap()
+            .ends_with(edit)
+    );
+    assert!(!succeed(folder.path(), "cluster status --config moved").contains(address));
+    ledger.close().await;
+
+    fs::remove_dir_all(moved.join("data")).unwrap();
+    assert!(open_error(&moved).await.contains("restore a backup"));
+    assert!(open_error(folder.path()).await.contains("other files"));
+}
+
+#[tokio::test]
+async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let directory = folder.join("ledger");
+    let (ledger, client) = open(&directory).await;
+    let seq = record(&client, "loan-17").await.unwrap();
+    ledger.close().await;
+
+    let (mut server, url) = serve(folder, &["--backup", "backup"]).await;
+    assert!(fail(folder, "serve ledger").contains("another `candor serve`"));
+    let http = candor_runtime::client::builder().build().unwrap();
+    for (host, status) in [("localhost:1", 200), ("localhost.example.com", 403)] {
+        let request = http.get(format!("{url}/livez")).header("host", host);
+        assert_eq!(request.send().await.unwrap().status(), status);
+    }
+
+    wait_until(|| folder.join("backup/manifest").exists()).await;
+    server.signal(Signal::TERM);
+    assert!(server.0.wait().unwrap().success());
+
+    // The steps of docs/guides/serve.md.
+    fs::remove_dir_all(directory.join("data")).unwrap();
+    let config = directory.join("node.toml");
+    let text = fs::read_to_string(&config).unwrap();
+    fs::write(&config, text.replace("id = 1", "id = 2")).unwrap();
+    succeed(
+        folder,
+        "backup restore --from backup --trust ledger/policy --folder ledger/data/node",
+    );
+    succeed(
+        folder,
+        "node recover --config ledger/node.toml --force-new-cluster",
+    );
+
+    let update = "cluster policy --config ledger --trust ledger/policy --out ledger/policy";
+    let refusal = fail(folder, update);
+    let flag = refusal
+        .split('`')
+        .find(|part| part.starts_with("--accept"))
+        .expect(&refusal);
+    succeed(folder, &format!("{update} {flag}"));
+
+    let (ledger, client) = open(&directory).await;
+    assert_stored(&client, seq, "loan-17").await;
+    record(&client, "loan-18").await.unwrap();
+    ledger.close().await;
+}
+
+// Each node has a loopback address of its own, and other systems configure only 127.0.0.1.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_evidence() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let directory = folder.join("ledger");
+    let [.., high, low] = std::process::id().to_be_bytes();
+    let hosts = [71, 72, 73].map(|last| format!("127.{high}.{low}.{last}"));
+    let init = format!("init --from ledger {}", hosts.join(" "));
+
+    let (ledger, client) = open(&directory).await;
+    let seq = record(&client, "loan-17").await.unwrap();
+    succeed(
+        folder,
+        "evidence decision:loan-17 --config ledger --out first.json",
+    );
+    let verdict = succeed(folder, "verify first.json --trust ledger/policy");
+    assert!(verdict.contains("one machine"), "{verdict}");
+    assert!(fail(folder, &init).contains("is in use"));
+    ledger.close().await;
+
+    let steps = succeed(folder, &init);
+    assert!(open_error(&directory).await.contains("moved to a cluster"));
+    fs::rename(directory.join("data/node"), folder.join(&hosts[0])).unwrap();
+    let [first, _second, _third] = hosts.map(|host| {
+        let config = format!("deployment/hosts/{host}/node/node.toml");
+        let mut node = candor(folder);
+        node.args(["node", "--config", &config])
+            .env("CANDOR_NODE_FOLDER", folder.join(&host))
+            .env("CANDOR_LISTEN_CLIENT", format!("{host}:7401"))
+            .env("CANDOR_LISTEN_PEER", format!("{host}:7402"))
+            .env("CANDOR_LISTEN_HTTP", format!("{host}:7403"))
+            .stderr(crate::common::log(folder, &format!("{host}.log")));
+        KillOnDrop(node.spawn().unwrap())
+    });
+    for (_, command) in steps
+        .lines()
+        .filter_map(|step| step.split_once(". candor "))
+    {
+        succeed(folder, command);
+    }
+
+    drop(first);
+    let client = Client::from_config(&folder.join("deployment/tenant/client.toml")).unwrap();
+    assert_eq!(client.policy().required_nodes(), 2);
+    record(&client, "loan-18").await.unwrap();
+    assert_stored(&client, seq, "loan-17").await;
+    for policy in ["ledger/policy", "deployment/tenant/policy"] {
+        succeed(folder, &format!("verify first.json --trust {policy}"));
+    }
+}

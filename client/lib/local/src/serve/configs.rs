@@ -1,0 +1,205 @@
+//! Writes the configurations of a ledger's directory. They are those of a cluster, and the owner's
+//! edits stay: a start changes only the addresses, and only if one of them is taken.
+
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
+
+use anyhow::Context as _;
+use candor_client::Connection;
+use candor_ledger::entry::reserved;
+use candor_services::files::read_text;
+use candor_storage::file;
+
+use super::layout::{
+    ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA, CERTIFICATE, CERTIFICATE_KEY, CLIENT_CONFIG,
+    CLIENT_TOKEN, DATA, GATEWAY_CLIENT, GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG,
+    OPERATOR_CLIENT, OPERATOR_TOKEN, OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
+};
+use crate::nodes::ports;
+
+/// The node's client, peer and HTTP addresses, and that of the index.
+type Addresses = [SocketAddr; 4];
+
+pub(super) fn write() -> anyhow::Result<()> {
+    let [client, peer, http, index] = match previous_addresses() {
+        Some(addresses) if are_free(addresses) => addresses,
+        _ => new_addresses()?,
+    };
+    let endpoints = format!("[\"https://{client}\"]");
+
+    let mut node = ConfigText::read_or(NODE_CONFIG, node_template())?;
+    for (key, address) in [("client", client), ("peer", peer), ("http", http)] {
+        node.set("[listen]", key, &format!("\"{address}\""));
+    }
+    node.save(NODE_CONFIG)?;
+
+    let mut anchor = ConfigText::read_or(ANCHOR_CONFIG, anchor_template())?;
+    anchor.set("[index]", "listen", &format!("\"{index}\""));
+    anchor.save(ANCHOR_CONFIG)?;
+    ConfigText::read_or(GATEWAY_CONFIG, gateway_template())?.save(GATEWAY_CONFIG)?;
+
+    let mut owner = ConfigText::read_or(CLIENT_CONFIG, owner_template())?;
+    owner.set("", "endpoints", &endpoints);
+    owner.set("", "index", &format!("\"https://{index}\""));
+    owner.save(CLIENT_CONFIG)?;
+
+    // The gateway has the owner's keys and privacy settings, but writes under its own name.
+    let mut gateway = owner;
+    gateway.set("", "token_file", &format!("\"{GATEWAY_TOKEN}\""));
+    gateway.save(GATEWAY_CLIENT)?;
+
+    for (name, tenant, token) in [
+        (OPERATOR_CLIENT, OPERATORS, OPERATOR_TOKEN),
+        (ANCHOR_CLIENT, reserved::TENANT, ANCHOR_TOKEN),
+    ] {
+        let mut config = ConfigText(client_template(tenant, token));
+        config.set("", "endpoints", &endpoints);
+        config.save(name)?;
+    }
+    Ok(())
+}
+
+/// Returns `None` for an invalid file too, which its own reader then reports.
+fn previous_addresses() -> Option<Addresses> {
+    let node = read_text(Path::new(NODE_CONFIG)).ok()?;
+    let listen = candor_node::config::Config::parse(&node).ok()?.listen;
+    let index = Connection::read(Path::new(CLIENT_CONFIG)).ok()?.index?;
+    let index = index.strip_prefix("https://")?.parse().ok()?;
+    Some([listen.client, listen.peer, listen.http, index])
+}
+
+fn are_free(addresses: Addresses) -> bool {
+    addresses.map(TcpListener::bind).iter().all(Result::is_ok)
+}
+
+fn new_addresses() -> anyhow::Result<Addresses> {
+    let mut claims = Vec::new();
+    let mut addresses = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); 4];
+    for address in &mut addresses {
+        address.set_port(ports::claim(&mut claims)?);
+    }
+    Ok(addresses)
+}
+
+/// A TOML file as text, so that comments survive a change.
+struct ConfigText(String);
+
+impl ConfigText {
+    fn read_or(name: &str, template: String) -> anyhow::Result<Self> {
+        let path = Path::new(name);
+        if path.exists() {
+            return read_text(path).map(Self);
+        }
+        Ok(Self(template))
+    }
+
+    /// Replaces the value of a key, if the table has that key. The top level's header is empty.
+    fn set(&mut self, header: &str, key: &str, value: &str) {
+        let mut changed = Vec::new();
+        let mut is_in_table = header.is_empty();
+        let mut lines = self.0.lines();
+        while let Some(line) = lines.next() {
+            if line.trim_start().starts_with('[') {
+                is_in_table = !header.is_empty() && line.trim_start().starts_with(header);
+            }
+
+            match line.split_once('=') {
+                Some((name, old)) if is_in_table && name.trim() == key => {
+                    changed.push(format!("{key} = {value}\n"));
+                    // A formatter may have spread a list over several lines.
+                    if old.trim_start().starts_with('[') && !old.contains(']') {
+                        lines.find(|line| line.contains(']'));
+                    }
+                }
+                _ => changed.push(format!("{line}\n")),
+            }
+        }
+        self.0 = changed.concat();
+    }
+
+    fn save(&self, name: &str) -> anyhow::Result<()> {
+        let path = Path::new(name);
+        if read_text(path).is_ok_and(|text| text == self.0) {
+            return Ok(());
+        }
+        file::replace(path, &self.0).with_context(|| format!("cannot write `{name}`"))
+    }
+}
+
+fn client_template(tenant: &str, token: &str) -> String {
+    format!(
+        r#"endpoints = []
+tenant = "{tenant}"
+token_file = "{token}"
+policy_file = "{POLICY}"
+ca_file = "{CA}"
+misbehaviour_dir = "."
+"#
+    )
+}
+
+fn owner_template() -> String {
+    let connection = client_template(TENANT, CLIENT_TOKEN);
+    format!(
+        r#"{connection}# Serves proofs of completeness.
+index = ""
+# Encrypts outputs and contents, and keys pseudonyms and hashes of prompts.
+tenant_key_file = "{TENANT_KEY}"
+# Custom record fields that are permanent. All others are erasable.
+permanent_fields = []
+"#
+    )
+}
+
+fn node_template() -> String {
+    format!(
+        r#"# `candor config example` explains every key.
+[node]
+id = 1
+folder = "{DATA}/node"
+
+# If one of these ports is taken, a start chooses others, and updates the other files.
+[listen]
+client = ""
+peer = ""
+http = ""
+
+[tls]
+certificate = "{CERTIFICATE}"
+key = "{CERTIFICATE_KEY}"
+ca = "{CA}"
+
+[keys]
+tokens = "{TOKENS}"
+log = "{LOG_KEY}"
+copy = false
+"#
+    )
+}
+
+fn gateway_template() -> String {
+    format!(
+        r#"# `candor gateway example` explains every key. The route of `--upstream` comes before any here.
+client = "{GATEWAY_CLIENT}"
+folder = "{DATA}/gateway"
+check_host = true
+store_ingested_content = true
+"#
+    )
+}
+
+fn anchor_template() -> String {
+    format!(
+        r#"# `candor anchor example` shows how to add witnesses and time stamps.
+client = "{ANCHOR_CLIENT}"
+state = "{DATA}/anchor"
+
+[index]
+listen = ""
+host = "127.0.0.1"
+ca_file = "{CA}"
+certificate_file = "{CERTIFICATE}"
+key_file = "{CERTIFICATE_KEY}"
+"#
+    )
+}

@@ -1,0 +1,94 @@
+//! Hands a directory's ledger over to a deployment of `candor init`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use candor_admin::init::ExistingLedger;
+use candor_client::{Client, Connection, DirectoryLock, LedgerDirectory};
+use candor_gateway::Journal;
+use candor_services::files::read_text;
+use candor_storage::file;
+
+use super::{layout, locks};
+
+/// A ledger that nobody can serve for as long as this process runs.
+pub struct Handover {
+    root: PathBuf,
+}
+
+impl Handover {
+    /// Locks the directory, and describes its ledger.
+    pub async fn begin(root: &Path) -> anyhow::Result<(Self, ExistingLedger)> {
+        let name = root.display();
+        ensure!(
+            root.join(layout::POLICY).exists(),
+            "`{name}` is not a directory of `candor serve`"
+        );
+        let directory =
+            LedgerDirectory::open(root).with_context(|| format!("cannot use `{name}`"))?;
+        ensure!(
+            locks::hold_until_exit(&directory, DirectoryLock::Server, locks::BRIEFLY).await?,
+            "`{name}` is in use: stop `candor serve`, and the programs that have it open"
+        );
+
+        let journal = candor_gateway::Settings::read(&root.join(layout::GATEWAY_CONFIG))?.folder;
+        if journal.exists() {
+            let backlog = Journal::read_backlog(&journal)?;
+            ensure!(
+                backlog.waiting == 0 && backlog.open.is_empty(),
+                "the gateway has calls that are not in the ledger yet: run `candor serve {name}` \
+                 once more, and stop it with Ctrl-C"
+            );
+        }
+
+        let ledger = describe(root)?;
+        let root = root.to_owned();
+        Ok((Self { root }, ledger))
+    }
+
+    /// Keeps the directory from being served again, which would fork the ledger.
+    pub fn finish(&self, deployment: &Path) -> anyhow::Result<()> {
+        let deployment = std::path::absolute(deployment)?.display().to_string();
+        Ok(file::replace(&self.root.join(layout::MOVED), deployment)?)
+    }
+}
+
+#[derive(serde::Deserialize)]
+struct PrivacySettings {
+    #[serde(default)]
+    permanent_fields: Vec<String>,
+}
+
+fn describe(root: &Path) -> anyhow::Result<ExistingLedger> {
+    let config = root.join(layout::CLIENT_CONFIG);
+    let client = Client::from_config(&config)?;
+    let privacy: PrivacySettings = toml::from_str(&read_text(&config)?)?;
+    let tenant_key = Connection::read(&config)?.tenant_key_file;
+    let node = candor_node::config::Config::parse(&read_text(&root.join(layout::NODE_CONFIG))?)?;
+
+    Ok(ExistingLedger {
+        origin: client.origin().to_owned(),
+        tenant: client.tenant().to_owned(),
+        permanent_fields: privacy.permanent_fields,
+        node_id: node.node.id,
+        data: root.join(node.node.folder),
+        log_key: root.join(node.keys.log.context("`node.toml` lacks `keys.log`")?),
+        tenant_key: tenant_key.context("`client.toml` lacks `tenant_key_file`")?,
+        tokens: root.join(node.keys.tokens),
+        policy: root.join(layout::POLICY),
+    })
+}
+
+/// Fails if the ledger in the working directory was handed over.
+pub(super) fn refuse_if_moved() -> anyhow::Result<()> {
+    let marker = Path::new(layout::MOVED);
+    if marker.exists() {
+        bail!(
+            "the ledger has moved to a cluster: connect with `{}/tenant/client.toml`. Only if no \
+             node of that cluster has ever started, delete `{}` to go back",
+            read_text(marker)?.trim(),
+            layout::MOVED
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,37 @@
+//! The names of the files in a ledger's directory. The server works in that directory.
+
+pub(super) const TENANT: &str = "default";
+/// The tenant of the token that is about the whole ledger.
+pub(super) const OPERATORS: &str = "ops";
+
+pub(super) const LOG_KEY: &str = "log.key";
+pub(super) const TENANT_KEY: &str = "tenant.key";
+/// Written last in a first start, so it marks the ledger as initialized.
+pub(super) const POLICY: &str = "policy";
+
+pub(super) const TOKENS: &str = "tokens";
+pub(super) const CLIENT_TOKEN: &str = "token";
+pub(super) const OPERATOR_TOKEN: &str = "operator.token";
+pub(super) const GATEWAY_TOKEN: &str = "services/gateway.token";
+pub(super) const ANCHOR_TOKEN: &str = "services/anchor.token";
+
+pub(super) const CA: &str = "services/ca.crt";
+pub(super) const CA_KEY: &str = "services/ca.key";
+pub(super) const CERTIFICATE: &str = "services/node.crt";
+pub(super) const CERTIFICATE_KEY: &str = "services/node.key";
+
+pub(super) const CLIENT_CONFIG: &str = "client.toml";
+pub(super) const NODE_CONFIG: &str = "node.toml";
+pub(super) const GATEWAY_CONFIG: &str = "gateway.toml";
+pub(super) const ANCHOR_CONFIG: &str = "anchor.toml";
+
+// These are written anew at each start.
+pub(super) const OPERATOR_CLIENT: &str = "operator.toml";
+pub(super) const GATEWAY_CLIENT: &str = ".gateway-client.toml";
+pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
+
+pub(super) const DATA: &str = "data";
+pub(super) const CONSOLE_DATA: &str = "data/console";
+pub(super) const LOG: &str = "serve.log";
+/// Names the deployment that has taken the ledger over.
+pub(super) const MOVED: &str = "moved-to-cluster";

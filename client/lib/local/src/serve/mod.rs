@@ -1,0 +1,195 @@
+//! `candor serve`: one node, the anchor and the gateway in one process, with their files in one
+//! directory.
+//!
+//! A server takes over its process: it changes the working directory, and keeps its locks until
+//! the process ends. [`candor_client::LocalLedger`] is the clients' side.
+
+use std::fs::File;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use candor_client::{DirectoryLock, LedgerDirectory};
+use candor_gateway::{CacheMode, Settings};
+use candor_runtime::stop_signal;
+use candor_services::backup::Location;
+use tokio::task::JoinSet;
+
+pub use self::handover::Handover;
+use crate::dev::programs;
+
+mod backups;
+mod configs;
+mod console;
+mod credentials;
+mod handover;
+mod layout;
+mod locks;
+mod node;
+
+/// A start empties a log that has grown beyond this.
+const LOG_LEN_MAX: u64 = 1 << 20;
+
+/// The flags of `candor serve`.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    pub directory: PathBuf,
+    pub upstream: Option<String>,
+    pub listen: Option<SocketAddr>,
+    pub backup: Option<String>,
+}
+
+/// The state of a server that has started.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Started {
+    pub address: SocketAddr,
+    pub gateway: Settings,
+    pub has_console: bool,
+}
+
+/// Serves until SIGTERM or Ctrl-C.
+pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::Result<()> {
+    let mut routes = Vec::new();
+    if let Some(upstream) = &options.upstream {
+        let settings = Settings::for_upstream(upstream.clone(), CacheMode::Off);
+        settings.validate().map_err(anyhow::Error::msg)?;
+        routes = settings.routes;
+    }
+    for route in &mut routes {
+        route.store_content = true;
+    }
+
+    // These may be relative to the working directory, which is about to change.
+    let directory = Arc::new(LedgerDirectory::open(&options.directory)?);
+    let console = programs::find_installed("candor-console")?;
+    let backup = options.backup.as_deref().map(open_backup).transpose()?;
+
+    locks::take_over(&directory).await?;
+    prepare(&directory)?;
+
+    let mut gateway = Settings::read(Path::new(layout::GATEWAY_CONFIG))?;
+    gateway.routes.splice(..0, routes);
+    gateway.listen = options.listen.unwrap_or(gateway.listen);
+    check_gateway(&gateway)?;
+
+    let services = async {
+        let _ready = locks::announce_ready(&directory).await?;
+        if let Some(location) = backup {
+            backups::start(location)?;
+        }
+
+        // Dropping the set ends the console.
+        let mut background = JoinSet::new();
+        let console = console.map(|program| console::command(program, &gateway));
+        let serving = candor_gateway::serve(gateway.clone(), stop_signal()?, |address| {
+            on_start(Started {
+                address,
+                gateway,
+                has_console: console.is_some(),
+            });
+            if let Some(command) = console {
+                background.spawn(console::run(command));
+            }
+        });
+        tokio::select! {
+            biased;
+            failed = run_anchor() => failed,
+            stopped = serving => Ok(stopped?),
+        }
+    };
+    node::run_during(Box::pin(services)).await
+}
+
+/// Runs the node and the anchor for as long as some client has the ledger open. Returns at once if
+/// another process serves it. `log_to` gets the file for this process's log.
+pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyhow::Result<()> {
+    // The client has created it. If it is gone again, nobody wants a new ledger there.
+    if !LedgerDirectory::exists(directory) {
+        return Ok(());
+    }
+
+    let directory = Arc::new(LedgerDirectory::open(directory)?);
+    if !locks::hold_until_exit(&directory, DirectoryLock::Server, Duration::ZERO).await? {
+        return Ok(());
+    }
+
+    prepare(&directory)?;
+    log_to(open_log()?);
+    let services = async {
+        let serving = async {
+            let ready = locks::announce_ready(&directory).await?;
+            locks::wait_until_unneeded(&directory, &ready).await
+        };
+        tokio::select! {
+            biased;
+            // The anchor reads its configuration first, so that the client sees an error in it.
+            failed = run_anchor() => failed,
+            unneeded = serving => unneeded,
+            () = stop_signal()? => Ok(()),
+        }
+    };
+
+    // The client that reads standard error may be gone by now.
+    node::run_during(Box::pin(services))
+        .await
+        .inspect_err(|error| tracing::error!("{error:#}"))
+}
+
+/// Enters the directory, and writes the files that it lacks.
+fn prepare(directory: &Arc<LedgerDirectory>) -> anyhow::Result<()> {
+    // Relative paths stay with this directory, even if another takes its name.
+    std::env::set_current_dir(directory.path())?;
+    locks::exit_when_moved(Arc::clone(directory));
+
+    handover::refuse_if_moved()?;
+    credentials::create_missing()?;
+    configs::write()
+}
+
+/// Applications are configured with the gateway's address, so it never falls back to another.
+fn check_gateway(gateway: &Settings) -> anyhow::Result<()> {
+    gateway
+        .validate()
+        .map_err(anyhow::Error::msg)
+        .with_context(|| format!("`{}`", layout::GATEWAY_CONFIG))?;
+
+    let address = gateway.listen;
+    std::net::TcpListener::bind(address)
+        .with_context(|| format!("cannot listen on {address} (`--listen` sets another address)"))?;
+    Ok(())
+}
+
+fn open_backup(location: &str) -> anyhow::Result<Location> {
+    let create_if_missing = true;
+    if location.contains("://") {
+        return Location::open(location, None, create_if_missing);
+    }
+
+    let path = std::path::absolute(location)?;
+    candor_storage::file::create_private_directory(&path)
+        .with_context(|| format!("cannot create `{location}`"))?;
+    let path = path.to_str().context("the backup's path is not UTF-8")?;
+    Location::open(path, None, create_if_missing)
+}
+
+/// Ends only with an error.
+async fn run_anchor() -> anyhow::Result<()> {
+    let run_once = false;
+    candor_services::anchor::run_file(Path::new(layout::ANCHOR_CONFIG), run_once, pending()).await
+}
+
+fn open_log() -> anyhow::Result<File> {
+    let log = File::options()
+        .create(true)
+        .append(true)
+        .open(layout::LOG)?;
+    if log.metadata()?.len() > LOG_LEN_MAX {
+        log.set_len(0)?;
+    }
+    Ok(log)
+}

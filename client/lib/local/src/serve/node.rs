@@ -1,0 +1,188 @@
+//! Runs the one node in this process, and initializes its ledger at the first start.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_admin::cluster::{CALL_TIMEOUT, Cluster};
+use candor_client::operator::messages::GetStatusResponse;
+use candor_client::{Client, Connection, KeyRing, Operator};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::ClusterId;
+use candor_ledger::signature::SigningKeys;
+use candor_node::process::{self, Settings};
+use candor_services::secrets::read_secret;
+use candor_storage::file;
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use super::layout;
+use crate::provision::register_key;
+use crate::{WAIT_TIMEOUT, bootstrap, member_from_identity};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Runs `work` once the node leads, and then stops the node.
+pub(super) async fn run_during(
+    work: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let settings = Settings::read(Path::new(layout::NODE_CONFIG))?;
+    // An empty node would sign a second history with the same keys.
+    let has_data = settings
+        .folder
+        .read_dir()
+        .is_ok_and(|mut files| files.next().is_some());
+    ensure!(
+        has_data || !Path::new(layout::POLICY).exists(),
+        "the records in `{}` are missing: restore a backup (docs/guides/serve.md)",
+        settings.folder.display()
+    );
+
+    let address = settings.config.listen.client.to_string();
+    let (stop, stopped) = oneshot::channel::<()>();
+    let stopped = async move {
+        // Nothing is ever sent: dropping the sender is the signal.
+        let _ = stopped.await;
+    };
+    let mut node = tokio::spawn(process::run_until(settings, stopped));
+
+    let work = async {
+        make_ready(&address).await?;
+        work.await
+    };
+    let outcome = tokio::select! {
+        outcome = work => outcome,
+        ended = &mut node => {
+            ended??;
+            bail!("the node stopped unexpectedly")
+        }
+    };
+
+    drop(stop);
+    node.await??;
+    outcome
+}
+
+async fn make_ready(address: &str) -> anyhow::Result<()> {
+    let cluster = Cluster {
+        nodes: vec![address.to_owned()],
+        token: read_secret(Path::new(layout::OPERATOR_TOKEN))?
+            .trim()
+            .to_owned(),
+        tls: Connection::read(Path::new(layout::OPERATOR_CLIENT))?.tls,
+        timeout: CALL_TIMEOUT,
+    };
+    let operator = cluster.operator(address)?;
+
+    // The node listens once it has recovered, which may take long.
+    while TcpStream::connect(address).await.is_err() {
+        sleep(POLL_INTERVAL).await;
+    }
+    let status = wait_for(&operator, |_| true).await?;
+
+    let is_first_start = !Path::new(layout::POLICY).exists();
+    if is_first_start && status.members.is_empty() {
+        initialize(&operator).await?;
+    }
+
+    let is_leading = |status: &GetStatusResponse| {
+        status.leader_id == Some(status.node_id) && status.sealed_size > 0
+    };
+    let status = wait_for(&operator, is_leading).await?;
+    update_address(&operator, &status, address).await?;
+
+    if is_first_start {
+        let policy = operator.policy().await?;
+        register_key(&owner_client(cluster, address, &policy)?).await?;
+        file::replace(Path::new(layout::POLICY), policy)?;
+    }
+    Ok(())
+}
+
+async fn initialize(operator: &Operator) -> anyhow::Result<()> {
+    let keys = SigningKeys::parse_secret_text(&read_secret(Path::new(layout::LOG_KEY))?)?;
+    let keys = keys.key_set();
+
+    // Derived from the random origin, so that the start after an interrupted one offers the
+    // genesis that the node has stored.
+    let digest = sha3_256(keys.origin().as_bytes());
+    let id = digest
+        .first_chunk()
+        .expect("invariant: a digest is longer than an ID");
+    bootstrap(std::slice::from_ref(operator), keys, ClusterId(*id)).await
+}
+
+/// Tells the membership about new ports, because `candor doctor` and backups look there.
+async fn update_address(
+    operator: &Operator,
+    status: &GetStatusResponse,
+    address: &str,
+) -> anyhow::Result<()> {
+    let mut members = status
+        .members
+        .iter()
+        .filter_map(|member| member.node.as_ref());
+    if members.any(|node| node.client_address == address) {
+        return Ok(());
+    }
+
+    let node = member_from_identity(operator.identity().await?)?;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    // A new leader refuses changes until it has committed an entry.
+    while let Err(error) = operator.move_node(node.clone()).await {
+        ensure!(
+            Instant::now() < deadline,
+            "cannot change the node's address: {error}"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns the client of `client.toml`, which cannot be read before the policy is stored.
+fn owner_client(cluster: Cluster, address: &str, policy: &str) -> anyhow::Result<Client> {
+    let ring = KeyRing::parse_secret_text(&read_secret(Path::new(layout::TENANT_KEY))?)?;
+    let builder = Client::builder()
+        .endpoint(format!("https://{address}"))
+        .tls(
+            cluster
+                .tls
+                .context("the CA's certificate is not configured")?,
+        )
+        .tenant(layout::TENANT)
+        .token(read_secret(Path::new(layout::CLIENT_TOKEN))?.trim())
+        .key_ring(&ring)
+        .policy(policy)
+        .timeout(CALL_TIMEOUT);
+    Ok(builder.build()?)
+}
+
+async fn wait_for(
+    operator: &Operator,
+    is_reached: impl Fn(&GetStatusResponse) -> bool,
+) -> anyhow::Result<GetStatusResponse> {
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    loop {
+        let problem = match operator.status().await {
+            Ok(status) if is_reached(&status) => return Ok(status),
+            Ok(status) => {
+                let is_disk_full = status.health.is_some_and(|health| health.disk_full);
+                ensure!(
+                    !is_disk_full || status.sealed_size > 0,
+                    "the disk is too full for a new ledger: free some space, or lower \
+                     `limits.disk_reserve_bytes` in `node.toml`"
+                );
+                status.trouble.join("; ")
+            }
+            Err(error @ candor_client::Error::Unavailable { .. }) => error.to_string(),
+            Err(error) => return Err(error.into()),
+        };
+
+        ensure!(
+            Instant::now() < deadline,
+            "the node did not become ready: {problem}"
+        );
+        sleep(POLL_INTERVAL).await;
+    }
+}
