@@ -9,8 +9,9 @@ use candor_client::{
 };
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_records::file::Row;
 use candor_records::legacy;
-use candor_records::schema::RecordKind;
+use candor_records::schema::{RecordKind, field};
 
 use crate::batch::{Batch, RowSource};
 use crate::input::Input;
@@ -197,7 +198,7 @@ impl Checker {
         }
     }
 
-    /// Returns the row as an earlier release has imported it, which read it in its own way.
+    /// Returns the row as an earlier release has read it, or as an earlier export has spelled it.
     fn find_earlier_form(
         &mut self,
         record: &NewRecord,
@@ -218,6 +219,12 @@ impl Checker {
             && let (true, _) = self.ledger.find(&earlier, file)
         {
             return Some(earlier);
+        }
+
+        if let Some(respelled) = with_respelled_truth(record, row, input)
+            && let (true, _) = self.ledger.find(&respelled, file)
+        {
+            return Some(respelled);
         }
 
         let legacy_record = self.legacy_record(source);
@@ -244,6 +251,24 @@ impl Checker {
         let mapper = &self.inputs.get(source.position.file)?.mapper;
         NewRecord::imported(&mapper.map_as_released(columns)?).ok()
     }
+}
+
+/// Returns a row with the truth `1.0` for `1`, or the reverse. pandas switches between the two
+/// whenever a column gains its first gap or loses its last.
+fn with_respelled_truth(record: &NewRecord, row: &Row, input: &Input) -> Option<NewRecord> {
+    field::TRUTH.read(&record.record)?;
+    let columns = row.columns.clone().ok()?;
+    let mapped = input.mapper.map_as_typed(columns, row.as_typed.as_ref());
+    let mut mapped = mapped.ok()?.records.into_iter().next()?;
+
+    let truth = mapped.fields.permanent.get_mut(field::TRUTH.name())?;
+    let text = truth.as_str()?;
+    let respelled = match text.strip_suffix(".0") {
+        Some(whole) => whole.parse::<i64>().ok()?.to_string(),
+        None => format!("{}.0", text.parse::<i64>().ok()?),
+    };
+    *truth = respelled.into();
+    NewRecord::imported(&mapped).ok()
 }
 
 fn is_about_a_model(record: &NewRecord) -> bool {

@@ -68,6 +68,20 @@ async fn a_later_file_neither_merges_with_other_decisions_nor_undoes_an_erasure(
         let shown = run(root, &format!("record show {id} --contents"));
         assert_eq!(shown.contains(text), is_readable, "{shown}");
     }
+
+    for (cells, expected) in [
+        ("1,on time", "1 added"),
+        ("1.0,on time", "1 already present"),
+        ("1.0,late", "1 changed"),
+    ] {
+        fs::write(
+            root.join("paid.csv"),
+            format!("id,action,truth,note\n2,paid,{cells}\n"),
+        )
+        .unwrap();
+        let import = "record import paid.csv --kind outcome --on-change skip";
+        assert_contains(&run(root, import), &[expected]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
