@@ -18,10 +18,11 @@ import subprocess
 import tempfile
 import time
 import unittest
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from playwright.sync_api import BrowserContext, Page, sync_playwright
+from playwright.sync_api import BrowserContext, Locator, Page, sync_playwright
 
 CANDOR = os.environ.get("CANDOR", "candor")
 CONSOLE = os.environ.get("CANDOR_CONSOLE", "candor-console")
@@ -83,6 +84,27 @@ def wait_for(port: int) -> None:
             return
         time.sleep(0.1)
     raise TimeoutError(port)
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    """Polls a condition."""
+    until = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < until, "the condition never held"
+        time.sleep(0.2)
+
+
+def text(page: Page | Locator) -> str:
+    """Returns the visible text of a page or of one element."""
+    element = page.locator("main") if isinstance(page, Page) else page
+    return " ".join(element.inner_text().split())
+
+
+def press(within: Page | Locator, button: str) -> None:
+    """Submits a form, and waits for the next page."""
+    page = within if isinstance(within, Page) else within.page
+    with page.expect_navigation():
+        within.get_by_role("button", name=button, exact=True).click()
 
 
 class BrowserTest(unittest.TestCase):

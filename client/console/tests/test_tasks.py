@@ -16,7 +16,6 @@ import re
 import signal
 import subprocess
 import threading
-import time
 import unittest
 import uuid
 from collections.abc import Callable, Iterator
@@ -24,7 +23,7 @@ from pathlib import Path
 from subprocess import DEVNULL
 
 from playwright.sync_api import BrowserContext, Locator, Page
-from support import AS_GIVEN, CANDOR, TIMEOUT_S, BrowserTest, run, serve
+from support import AS_GIVEN, CANDOR, BrowserTest, press, run, serve, text, wait_until
 
 CLUSTER = Path(os.environ["CANDOR_CONFIG"]).parent
 GUIDE = (Path(__file__).parents[3] / "docs/guides/officer.md").read_text()
@@ -80,27 +79,6 @@ def task(title: str) -> Callable:
         return as_officer
 
     return decorate
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    """Polls a condition."""
-    until = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < until, "the condition never held"
-        time.sleep(0.2)
-
-
-def text(page: Page | Locator) -> str:
-    """Returns the visible text of a page or of one element."""
-    element = page.locator("main") if isinstance(page, Page) else page
-    return " ".join(element.inner_text().split())
-
-
-def press(within: Page | Locator, button: str) -> None:
-    """Submits a form, and waits for the next page."""
-    page = within if isinstance(within, Page) else within.page
-    with page.expect_navigation():
-        within.get_by_role("button", name=button, exact=True).click()
 
 
 def fields(form: Locator) -> dict[str, str]:
