@@ -29,11 +29,14 @@ pub const RULES_V3: u32 = 3;
 /// The version that introduced each tenant's register of keys.
 pub const RULES_V4: u32 = 4;
 
+/// The version from which clients may store contents packed, which earlier clients cannot read.
+pub const RULES_V5: u32 = 5;
+
 /// The newest version that this program can apply.
-pub const RULES_NEWEST: u32 = RULES_V4;
+pub const RULES_NEWEST: u32 = RULES_V5;
 
 /// Every version of the rules that this program can apply.
-pub const RULES_KNOWN: [u32; 4] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4];
+pub const RULES_KNOWN: [u32; 5] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4, RULES_V5];
 
 /// Maximum number of successors that are followed to detect a cycle.
 pub const SUCCESSORS_MAX: usize = 64;

@@ -1,7 +1,7 @@
 //! The tenant's register and the checks on admission, as a plain gRPC client meets them.
 
 use candor_ledger::entry::{Body, Entry, Params, tenant};
-use candor_ledger::rules::{RULES_V3, RULES_V4};
+use candor_ledger::rules::{RULES_NEWEST, RULES_V3, RULES_V4};
 use candor_proto::cache_v1::Told;
 use candor_proto::cluster_v1::UpgradeRulesRequest;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
@@ -64,7 +64,7 @@ async fn an_upgraded_ledger_takes_what_released_clients_write_until_its_tenant_i
     }
 
     let found = register(&nodes[0]).await;
-    assert_eq!([found.genesis_rules, found.rules], [RULES_V3, RULES_V4]);
+    assert_eq!([found.genesis_rules, found.rules], [RULES_V3, RULES_NEWEST]);
     assert_eq!(changed_params(&nodes[0]), [Params::RECOMMENDED]);
     assert_refused(&nodes[0], released()).await;
     assert_refused(&nodes[1], always_refused()).await;
