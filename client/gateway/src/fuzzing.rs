@@ -3,8 +3,8 @@
 use axum::http::{HeaderMap, Method};
 use bytes::Bytes;
 use candor_journal::PendingRecord;
+pub use candor_records::wire::multipart::text_fields as form_fields;
 
-pub use crate::providers::multipart::text_fields as form_fields;
 use crate::providers::{Api, Ending, StreamParser};
 
 /// The result of relaying a stream.

@@ -24,7 +24,6 @@ mod auth;
 mod cache;
 mod config;
 mod credentials;
-mod events;
 mod followup;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -55,6 +54,7 @@ pub use aliases::Left;
 #[cfg(feature = "mock")]
 #[doc(hidden)]
 pub use aliases::{Repeated, repeat};
+use candor_records::wire::events;
 pub use config::{
     AuthSettings, CacheMode, CacheScope, Cloud, Config, ConfigError, EXAMPLE, McpSettings,
     Recording, Route, RouteSettings, SemanticMode, SemanticSettings, Settings, TlsSettings,

@@ -14,7 +14,6 @@ mod endpoint;
 mod fields;
 mod gemini;
 mod jobs;
-pub(crate) mod multipart;
 mod ollama;
 mod openai;
 mod provider;

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use candor_client::FieldsWithParameters;
 use candor_ledger::fingerprint::FieldError;
 use candor_records::names;
+use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, record_name, to_text};
-use super::multipart;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;

@@ -47,6 +47,8 @@ pub mod typed;
 mod typescript;
 pub mod view;
 pub mod warnings;
+#[doc(hidden)]
+pub mod wire;
 
 #[doc(hidden)]
 pub use aliases::*;

@@ -3,14 +3,11 @@
 //! Responses are not cached: a guardrail or a managed prompt can change without the request.
 
 mod converse;
-pub(super) mod frames;
 
 use axum::http::{HeaderMap, StatusCode};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use candor_records::wire::frames::{self, EventMessage};
 use serde_json::{Value, json};
 
-use self::frames::EventMessage;
 use super::anthropic::Anthropic;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, sum};
@@ -164,19 +161,11 @@ pub(super) fn open_message(bytes: &[u8], response: &mut ParsedResponse) -> Optio
         return None;
     }
 
-    let event = parse_event(&message);
+    let event = message.event();
     if event.is_none() {
         response.fail("invalid_json");
     }
     event
-}
-
-fn parse_event(message: &EventMessage<'_>) -> Option<Value> {
-    let payload: Value = serde_json::from_slice(message.payload).ok()?;
-    match message.header(":event-type")? {
-        "chunk" => serde_json::from_slice(&STANDARD.decode(payload.text("bytes")?).ok()?).ok(),
-        name => Some(json!({ name: payload })),
-    }
 }
 
 /// Reads the text and finish reasons of Llama, Mistral, Titan and Cohere, in a body or a chunk.

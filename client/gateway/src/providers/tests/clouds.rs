@@ -1,8 +1,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use candor_records::wire::frames::encode;
 
 use super::*;
-use crate::providers::bedrock::frames::encode;
 use crate::providers::{CONTENT_FILTER, Ending};
 
 const EVENT_STREAM: &str = "application/vnd.amazon.eventstream";

@@ -4,6 +4,12 @@
 //! total length, headers' length, CRC-32 of those | headers | payload | CRC-32 of all before it
 //! ```
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::fields::Fields as _;
+
 const PRELUDE_BYTES: usize = 12;
 const CRC_BYTES: usize = 4;
 
@@ -20,13 +26,13 @@ const TIMESTAMP: u8 = 8;
 const UUID: u8 = 9;
 
 /// A message whose checksums are right.
-pub(in crate::providers) struct EventMessage<'a> {
+pub struct EventMessage<'a> {
     headers: &'a [u8],
-    pub(in crate::providers) payload: &'a [u8],
+    pub payload: &'a [u8],
 }
 
 impl<'a> EventMessage<'a> {
-    pub(in crate::providers) fn parse(bytes: &'a [u8]) -> Option<Self> {
+    pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let (message, message_crc) = bytes.split_last_chunk()?;
         let (lengths, rest) = message.split_first_chunk::<8>()?;
         let (prelude_crc, rest) = rest.split_first_chunk()?;
@@ -37,8 +43,17 @@ impl<'a> EventMessage<'a> {
         is_intact.then_some(Self { headers, payload })
     }
 
+    /// Returns an event of Converse as `{NAME: PAYLOAD}`, or a model's own chunk.
+    pub fn event(&self) -> Option<Value> {
+        let payload: Value = serde_json::from_slice(self.payload).ok()?;
+        match self.header(":event-type")? {
+            "chunk" => serde_json::from_slice(&STANDARD.decode(payload.text("bytes")?).ok()?).ok(),
+            name => Some(json!({ name: payload })),
+        }
+    }
+
     /// Returns a header that is a string.
-    pub(in crate::providers) fn header(&self, wanted: &str) -> Option<&'a str> {
+    pub fn header(&self, wanted: &str) -> Option<&'a str> {
         let mut rest = self.headers;
         loop {
             let name_len = usize::from(*rest.split_off_first()?);
@@ -66,7 +81,7 @@ impl<'a> EventMessage<'a> {
 }
 
 /// Encodes a message with short headers and a short payload.
-pub(in crate::providers) fn encode(headers: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
+pub fn encode(headers: &[(&str, &str)], payload: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::new();
     for (name, value) in headers {
         encoded.push(name.len().try_into().unwrap_or(u8::MAX));

@@ -11,7 +11,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// The way in which a stream separates its events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Framing {
+pub enum Framing {
     /// Server-sent events, each ended by a blank line.
     #[default]
     Sse,
@@ -25,7 +25,7 @@ pub(crate) enum Framing {
 
 /// An incremental splitter for a stream of events.
 #[derive(Debug, Default)]
-pub(crate) struct EventSplitter {
+pub struct EventSplitter {
     framing: Framing,
     rest: BytesMut,
     /// The length of the prefix of `rest` that is known to contain no event boundary.
@@ -60,7 +60,7 @@ impl Nesting {
 }
 
 impl EventSplitter {
-    pub(crate) fn new(framing: Framing) -> Self {
+    pub fn new(framing: Framing) -> Self {
         Self {
             framing,
             ..Self::default()
@@ -68,7 +68,7 @@ impl EventSplitter {
     }
 
     /// Appends a chunk and returns the events that it completes, each with its separator.
-    pub(crate) fn take(&mut self, chunk: &[u8]) -> Vec<Bytes> {
+    pub fn take(&mut self, chunk: &[u8]) -> Vec<Bytes> {
         self.rest.extend_from_slice(chunk);
 
         let mut complete = Vec::new();
@@ -85,7 +85,7 @@ impl EventSplitter {
     }
 
     /// Returns the bytes after the last complete event.
-    pub(crate) fn rest(self) -> Bytes {
+    pub fn rest(self) -> Bytes {
         self.rest.freeze()
     }
 
@@ -144,7 +144,7 @@ impl EventSplitter {
 }
 
 /// Returns the non-empty values of the field `name` in a server-sent event.
-pub(crate) fn field<'e>(event: &'e [u8], name: &str) -> impl Iterator<Item = &'e [u8]> {
+pub fn field<'e>(event: &'e [u8], name: &str) -> impl Iterator<Item = &'e [u8]> {
     let event = event.strip_prefix(BYTE_ORDER_MARK).unwrap_or(event);
     event.split(|byte| *byte == b'\n').filter_map(move |line| {
         let value = line.strip_prefix(name.as_bytes())?.strip_prefix(b":")?;
@@ -153,7 +153,7 @@ pub(crate) fn field<'e>(event: &'e [u8], name: &str) -> impl Iterator<Item = &'e
 }
 
 /// Returns the data of a server-sent event, which may be spread over several lines.
-pub(crate) fn data(event: &[u8]) -> Option<Cow<'_, [u8]>> {
+pub fn data(event: &[u8]) -> Option<Cow<'_, [u8]>> {
     let mut lines = field(event, "data");
     let mut data = Cow::Borrowed(lines.next()?);
     for line in lines {
@@ -165,7 +165,7 @@ pub(crate) fn data(event: &[u8]) -> Option<Cow<'_, [u8]>> {
 
 /// Checks whether an event has an `id:` line. After one, clients misread a comment as an empty
 /// event.
-pub(crate) fn has_id(event: &[u8]) -> bool {
+pub fn has_id(event: &[u8]) -> bool {
     let mut lines = event.split(|byte| *byte == b'\n');
     lines.any(|line| line.starts_with(b"id:"))
 }

@@ -1,0 +1,78 @@
+//! Lenient access to the JSON that providers and their clients send.
+
+use candor_ledger::canonical::INT_MAX;
+use serde_json::Value;
+
+/// The largest integer that the ledger stores.
+pub const MAX_COUNT: u64 = INT_MAX.unsigned_abs();
+
+/// Accessors that treat a missing member and a member of the wrong type alike.
+pub trait Fields {
+    /// Returns a member, or null.
+    fn at(&self, name: &str) -> &Value;
+
+    /// Returns a member that is a non-empty string.
+    fn text(&self, name: &str) -> Option<&str> {
+        self.at(name).as_str().filter(|text| !text.is_empty())
+    }
+
+    /// Returns the `type` member, or an empty string.
+    fn kind(&self) -> &str {
+        self.text("type").unwrap_or_default()
+    }
+
+    /// Returns the items of a member that is an array.
+    fn list(&self, name: &str) -> &[Value] {
+        self.at(name).as_array().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns a member that is a count that the ledger can store.
+    fn count(&self, name: &str) -> Option<u64> {
+        self.at(name).as_u64().filter(|count| *count <= MAX_COUNT)
+    }
+
+    /// Checks whether a member holds anything: see [`is_blank`].
+    fn has(&self, name: &str) -> bool {
+        !is_blank(self.at(name))
+    }
+
+    /// Checks whether a member is present and neither null nor false. An empty object switches a
+    /// feature on with its defaults.
+    fn enables(&self, name: &str) -> bool {
+        !matches!(self.at(name), Value::Null | Value::Bool(false))
+    }
+
+    /// Returns the first of these members that is not null.
+    fn first_non_null(&self, names: &[&str]) -> Option<&Value> {
+        names
+            .iter()
+            .map(|name| self.at(name))
+            .find(|member| !member.is_null())
+    }
+}
+
+impl Fields for Value {
+    fn at(&self, name: &str) -> &Value {
+        self.get(name).unwrap_or(&Value::Null)
+    }
+}
+
+/// Checks whether `value` is null, false, empty, or made only of such values.
+pub fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::Bool(true) | Value::Number(_) => false,
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.iter().all(is_blank),
+        Value::Object(members) => members.values().all(is_blank),
+    }
+}
+
+/// Returns a string as it is, null as an empty string, and any other value as JSON.
+pub fn to_text(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
