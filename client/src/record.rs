@@ -52,6 +52,7 @@ mod reserved;
 mod retraction;
 mod schema;
 pub(crate) mod search;
+mod turn;
 pub(crate) mod waiting;
 
 /// Maximum records per call. Larger batches are split.
@@ -516,12 +517,13 @@ impl Client {
 
     /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
     /// reads the contents, and each read is recorded in the ledger. Of a streamed response it reads
-    /// the text, `answer_text`, and not the events.
+    /// the text, `answer_text`, and not the events. The ID in a gateway's response leads to the
+    /// conversation that its call joined.
     ///
     /// # Errors
     /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
     pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
-        let trail = self.auditlog(&subject.to_string()).await?;
+        let trail = self.case_trail(subject).await?;
         let mut models = Vec::new();
         for (model, model_version) in Story::referenced_models(&trail) {
             let search = Search {
@@ -537,7 +539,7 @@ impl Client {
         let mut seen = std::collections::BTreeSet::new();
         models.retain(|event| seen.insert(event.seq()));
 
-        let results = match subject {
+        let results = match &trail.subject {
             Subject::Decision(id) => {
                 let search = Search {
                     decision: Some(id.clone()),

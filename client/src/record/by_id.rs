@@ -9,7 +9,8 @@ use crate::request::record::Search;
 
 impl Client {
     /// Returns the newest records that have `id` as their `request_id`, `span_id`,
-    /// `provider_request_id`, `response_id` or `call_id`. The nodes look it up in an index.
+    /// `provider_request_id`, `response_id` or `call_id`, and the proxied calls of the session
+    /// with that ID. The nodes look it up in an index.
     ///
     /// # Errors
     /// See [`Error`].
@@ -18,7 +19,10 @@ impl Client {
             trace_id: Some(id_name(&id)),
             ..Search::default()
         };
-        let searches = spellings(id).into_iter().map(search);
+        let searches = spellings(id)
+            .into_iter()
+            .chain([self.session_key(id)])
+            .map(search);
         self.find_more(&NextPage::new(searches)).await
     }
 

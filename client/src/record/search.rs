@@ -388,6 +388,32 @@ impl Client {
             pages.push(NextPage::new(self.searches(search).await?));
         }
 
+        self.start_pages(pages, PAGE_SIZE).await
+    }
+
+    /// Returns the newest `count` entries of each search, whose names are as the ledger stores them.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    #[doc(hidden)]
+    pub async fn find_newest(
+        &self,
+        searches: Vec<Search>,
+        count: u32,
+    ) -> Result<Vec<Vec<Recorded>>, Error> {
+        let pages = searches.into_iter().map(|search| NextPage::new([search]));
+        let mut results = Vec::new();
+        for page in self.start_pages(pages.collect(), count).await? {
+            results.push(self.find_more(&page.with_page_size(count)).await?.entries);
+        }
+        Ok(results)
+    }
+
+    async fn start_pages(
+        &self,
+        mut pages: Vec<NextPage>,
+        size: u32,
+    ) -> Result<Vec<NextPage>, Error> {
         let mut cursors: Vec<_> = pages
             .iter_mut()
             .flat_map(|page| &mut page.cursors)
@@ -398,7 +424,7 @@ impl Client {
                 .take(BATCH_MAX)
                 .map(|cursor| &cursor.search)
                 .collect();
-            let (results, checkpoint) = match self.batch_find(&batch).await {
+            let (results, checkpoint) = match self.batch_find(&batch, size).await {
                 // A token may have a limit on the size of a request.
                 Err(error)
                     if error.is_unimplemented()
@@ -416,13 +442,13 @@ impl Client {
     }
 
     /// Returns the entries and the next token for at least the first of these searches.
-    async fn batch_find(&self, searches: &[&Search]) -> Result<FirstPages, Error> {
+    async fn batch_find(&self, searches: &[&Search], size: u32) -> Result<FirstPages, Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, _| {
             let request = channel.request(wire::BatchFindRequest {
                 searches: searches
                     .iter()
-                    .map(|search| to_wire(search, PAGE_SIZE))
+                    .map(|search| to_wire(search, size))
                     .collect(),
                 known_size: channel.known_size(),
             });

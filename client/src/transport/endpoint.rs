@@ -109,6 +109,10 @@ impl Endpoints {
         })
     }
 
+    pub(crate) fn token_bytes(&self) -> &[u8] {
+        self.token.as_ref().map_or(&[], MetadataValue::as_bytes)
+    }
+
     /// Returns a channel with the same token and certificates to a server that is not a node.
     pub(crate) fn other(&self, uri: &str, timeout: Duration) -> Result<NodeChannel, ConfigError> {
         let other = Self::new(

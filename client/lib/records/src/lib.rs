@@ -6,6 +6,8 @@
 
 use candor_schemas as schemas;
 
+#[doc(hidden)]
+pub mod action;
 mod aliases;
 pub mod case;
 pub mod digests;
@@ -42,6 +44,8 @@ mod subject;
 pub mod summary;
 mod time;
 pub mod timeline;
+#[doc(hidden)]
+pub mod turn;
 pub mod typed;
 #[cfg(all(test, feature = "check"))]
 mod typescript;

@@ -14,6 +14,7 @@ use crate::fields::{FieldType, snake_case};
 pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
 use crate::personal::{is_personal_name, is_personal_text, is_personal_value};
+use crate::turn;
 
 mod added;
 
@@ -194,6 +195,7 @@ impl PrivacyPolicy {
         let storage = storage_in_entry(name);
         let is_permanent = match (name, field_type) {
             _ if storage == Storage::Pseudonym => true,
+            _ if turn::is_link_field(kind, name, value) => true,
             // The SDK treats it like `person`.
             (USER_FIELD, Some(FieldType::Person)) if value.is_string() => {
                 return Storage::Pseudonym;

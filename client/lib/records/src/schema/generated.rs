@@ -171,6 +171,7 @@ fields! {
     CALL_ID: Text = "call_id", "The `call_id` of several kinds";
     CANDOR_KEY: Text = "candor_key", "Id of the tenant key that the record was written with. Only the SDK sets it";
     CANDOR_PERSONS: List = "candor_persons", "Pseudonyms of the persons after the first. Only the SDK sets it";
+    CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";
     CHECKS: Count = "checks", "Number of checks";
