@@ -287,6 +287,9 @@ impl DeadLetterManager {
         if let Some(error) = attempt.error {
             return Err(io::Error::other(error));
         }
+        if !attempt.waiting.is_empty() {
+            return Err(io::Error::other("some records wait for their case"));
+        }
 
         if attempt.is_damaged {
             preserve_damaged_lines(path, &self.journal.folder)?;

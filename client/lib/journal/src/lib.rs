@@ -18,6 +18,7 @@ mod held;
 mod journal;
 mod record;
 mod recorder;
+mod resolver;
 mod segment;
 mod sender;
 mod spool;
@@ -30,4 +31,6 @@ pub use file::reencode_line;
 pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
+#[doc(hidden)]
+pub use resolver::{Resolver, Unresolved};
 pub use spool::{FlushTicket, Spool, SpoolBacklog, SpoolError, SpoolStatus, SpoolSurvey};

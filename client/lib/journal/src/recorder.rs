@@ -1,6 +1,9 @@
-//! Moves records from the journal to the ledger, in order, retrying until they are committed.
+//! Moves records from the journal to the ledger, retrying until they are committed.
+//!
+//! Records go in order, except that one which waits for its case lets later ones pass: another
+//! gateway may be waiting for those. Segments are always deleted in order.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,8 +16,10 @@ use candor_ledger::fingerprint::Fingerprint;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::dead_letter::DeadLetter;
 use crate::dead_letter_manager::DeadLetterManager;
 use crate::journal::Journal;
+use crate::resolver::Resolver;
 use crate::segment;
 use crate::sender::Sender;
 
@@ -23,6 +28,12 @@ const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// The pause between two checks for erasures and for dead letters that the operator has changed.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The shortest pause before the batches that wait are resolved again.
+const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The most segments in progress, which bounds the memory of the batches that wait.
+const OPEN_SEGMENTS_MAX: usize = 32;
 
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -48,6 +59,24 @@ pub struct Recorder {
     sender: Mutex<Sender>,
 }
 
+/// The recorder's position in the journal.
+struct Progress {
+    /// The oldest segments, which were read but are not deleted yet.
+    open: VecDeque<OpenSegment>,
+    /// The number of further segments whose records may be in the ledger already.
+    uncertain: usize,
+    /// The time before which the active segment is not sealed.
+    next_seal: Instant,
+}
+
+struct OpenSegment {
+    path: PathBuf,
+    attempt: segment::Attempt,
+    /// The numbers of the lines that have the only copy of a dead letter.
+    unstored: BTreeSet<u64>,
+    is_in_sync: bool,
+}
+
 impl Recorder {
     /// Creates a recorder, which is idle until [`Recorder::run`] is called.
     pub fn new(client: Client, journal: Arc<Journal>) -> Self {
@@ -58,6 +87,14 @@ impl Recorder {
             sender: Mutex::new(Sender::new(client.clone())),
             client,
         }
+    }
+
+    /// Adds a step that records pass before they are sent, after the steps that were added earlier.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_resolver(mut self, resolver: impl Resolver + 'static) -> Self {
+        self.sender.get_mut().resolvers.push(Box::new(resolver));
+        self
     }
 
     /// Checks whether the ledger accepts records. Without a recent result it probes with a cache
@@ -100,14 +137,17 @@ impl Recorder {
     pub async fn run(&self) {
         let mut sender = self.sender.lock().await;
         let mut letters = DeadLetterManager::new(Arc::clone(&self.journal));
-        // Records left by an earlier process may already be in the ledger.
-        let mut is_in_sync = false;
+        let mut progress = Progress {
+            open: VecDeque::new(),
+            // An earlier process may have had this many in progress.
+            uncertain: self.journal.sealed_count().clamp(1, OPEN_SEGMENTS_MAX),
+            next_seal: Instant::now(),
+        };
         let mut next_maintenance = Instant::now();
 
         loop {
-            let sent = self
-                .send_oldest(&mut sender, &mut letters, is_in_sync)
-                .await;
+            let started = Instant::now();
+            let sent = self.advance(&mut progress, &mut sender, &mut letters).await;
             if Instant::now() >= next_maintenance {
                 let working_sender = match sent {
                     Ok(_) => Some(&mut *sender),
@@ -119,18 +159,15 @@ impl Recorder {
 
             match sent {
                 Ok(true) => {
-                    is_in_sync = true;
                     if self.is_failing.swap(false, Ordering::Relaxed) {
                         tracing::info!("recording has resumed");
                     }
                     sender.settle().await;
-                    if !self.journal.has_sealed_segment() {
-                        tokio::time::sleep(BATCH_DELAY).await;
-                    }
+                    self.pause(&progress, started.elapsed()).await;
                 }
                 // The journal is empty.
                 Ok(false) => {
-                    is_in_sync = true;
+                    progress.uncertain = 0;
                     sender.settle().await;
                     let changed = self.journal.changed.notified();
                     let _ = tokio::time::timeout_at(next_maintenance, changed).await;
@@ -139,7 +176,8 @@ impl Recorder {
                     if !self.is_failing.swap(true, Ordering::Relaxed) {
                         tracing::warn!(problem = %error, "failed to record calls in the ledger; they stay in the journal");
                     }
-                    is_in_sync = false;
+                    progress.uncertain = (progress.uncertain + progress.open.len()).max(1);
+                    progress.open.clear();
                     sender.clear_cache();
                     tokio::time::sleep(RETRY_DELAY).await;
                 }
@@ -147,24 +185,74 @@ impl Recorder {
         }
     }
 
-    /// Sends the oldest segment and deletes it. Returns `false` if there is none.
-    async fn send_oldest(
+    /// Waits until there is more to do, after work that took `busy`.
+    async fn pause(&self, progress: &Progress, busy: Duration) {
+        if self.journal.sealed_count().min(OPEN_SEGMENTS_MAX) > progress.open.len() {
+            return;
+        }
+
+        if progress.open.is_empty() {
+            tokio::time::sleep_until(progress.next_seal).await;
+        } else {
+            tokio::time::sleep(busy.clamp(RESOLVE_INTERVAL, BATCH_DELAY)).await;
+        }
+    }
+
+    /// Sends the batches that waited, and one more segment. Returns `false` if there are none.
+    async fn advance(
         &self,
+        progress: &mut Progress,
+        sender: &mut Sender,
+        letters: &mut DeadLetterManager,
+    ) -> io::Result<bool> {
+        for open in &mut progress.open {
+            let batches = std::mem::take(&mut open.attempt.waiting);
+            if batches.is_empty() {
+                continue;
+            }
+
+            let on_rejected = store_letters(letters, &mut open.unstored);
+            open.attempt
+                .send_round(batches, sender, open.is_in_sync, on_rejected)
+                .await;
+            if let Some(error) = open.attempt.error.take() {
+                return Err(io::Error::other(error));
+            }
+        }
+
+        let index = progress.open.len();
+        let is_due = index == 0
+            || index < self.journal.sealed_count()
+            || Instant::now() >= progress.next_seal;
+        if is_due
+            && index < OPEN_SEGMENTS_MAX
+            && let Some(path) = self.journal.segment(index).await?
+        {
+            let is_in_sync = progress.uncertain == 0;
+            // If sending fails, this segment is uncertain too.
+            progress.uncertain = progress.uncertain.max(1);
+            progress
+                .open
+                .push_back(self.send_segment(path, sender, letters, is_in_sync).await?);
+            progress.uncertain -= 1;
+            progress.next_seal = Instant::now() + BATCH_DELAY;
+        }
+
+        let has_work = !progress.open.is_empty();
+        self.finish_oldest(progress).await?;
+        Ok(has_work)
+    }
+
+    async fn send_segment(
+        &self,
+        path: PathBuf,
         sender: &mut Sender,
         letters: &mut DeadLetterManager,
         is_in_sync: bool,
-    ) -> io::Result<bool> {
-        let Some(path) = self.journal.oldest_segment().await? else {
-            return Ok(false);
-        };
-
+    ) -> io::Result<OpenSegment> {
         let mut unstored = BTreeSet::new();
-        let sending = segment::send(&path, sender, is_in_sync, |number, letter| {
-            if letters.store(&letter).is_err() {
-                unstored.insert(number);
-            }
-        });
-        let mut attempt = match sending.await {
+        let on_rejected = store_letters(letters, &mut unstored);
+        let attempt = match segment::send(&path, sender, is_in_sync, on_rejected).await {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 tracing::error!(file = %path.display(), "a segment of the journal was deleted; its records are lost");
                 segment::Attempt::default()
@@ -183,12 +271,33 @@ impl Recorder {
         {
             *last_check = Some((Instant::now(), true));
         }
+        Ok(OpenSegment {
+            path,
+            attempt,
+            unstored,
+            is_in_sync,
+        })
+    }
 
-        // These lines have the only copy of a dead letter.
-        attempt.recorded.retain(|number| !unstored.contains(number));
-        let must_hold = !unstored.is_empty();
-        self.finish(path, attempt, must_hold).await?;
-        Ok(true)
+    /// Finishes the segments before the first in which a batch waits. Fails if any attempt failed.
+    async fn finish_oldest(&self, progress: &mut Progress) -> io::Result<()> {
+        while let Some(oldest) = progress.open.front_mut()
+            && (oldest.attempt.waiting.is_empty() || oldest.attempt.error.is_some())
+        {
+            let mut attempt = std::mem::take(&mut oldest.attempt);
+            attempt
+                .recorded
+                .retain(|number| !oldest.unstored.contains(number));
+            let must_hold = !oldest.unstored.is_empty();
+            self.finish(oldest.path.clone(), attempt, must_hold).await?;
+            progress.open.pop_front();
+        }
+
+        let error = progress
+            .open
+            .back()
+            .and_then(|newest| newest.attempt.error.clone());
+        error.map_or(Ok(()), |error| Err(io::Error::other(error)))
     }
 
     /// Removes from the disk what the ledger now has, and returns the attempt's error.
@@ -210,5 +319,17 @@ impl Recorder {
             }
         };
         tokio::task::spawn_blocking(finish).await?
+    }
+}
+
+/// Returns a function that stores a dead letter, or else notes the number of its line.
+fn store_letters(
+    letters: &mut DeadLetterManager,
+    unstored: &mut BTreeSet<u64>,
+) -> impl FnMut(u64, DeadLetter) {
+    |number, letter| {
+        if letters.store(&letter).is_err() {
+            unstored.insert(number);
+        }
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::dead_letter::DeadLetter;
 use crate::file::{Event, Lines, decode};
 use crate::record::{Origin, PendingBatch};
+use crate::resolver::resolve;
 use crate::sender::{ROUND_RECORDS, Sender};
 
 /// A round ends once it has this many stored bytes.
@@ -19,6 +20,8 @@ pub(crate) struct Attempt {
     pub(crate) recorded: BTreeSet<u64>,
     /// True if the file has damaged lines, which compacting or removing it would destroy.
     pub(crate) is_damaged: bool,
+    /// The batches that a resolver holds back.
+    pub(crate) waiting: Vec<PendingBatch>,
     /// The reason why the other records are still pending.
     pub(crate) error: Option<String>,
 }
@@ -27,6 +30,30 @@ impl Attempt {
     /// Whether the file has lines that must not be read again.
     pub(crate) fn needs_compaction(&self) -> bool {
         self.is_damaged || !self.recorded.is_empty()
+    }
+
+    /// Resolves the batches, and sends those that need not wait.
+    pub(crate) async fn send_round(
+        &mut self,
+        mut batches: Vec<PendingBatch>,
+        sender: &mut Sender,
+        is_in_sync: bool,
+        mut on_rejected: impl FnMut(u64, DeadLetter),
+    ) {
+        match resolve(&mut sender.resolvers, &mut batches, is_in_sync).await {
+            Ok(waiting) => self.waiting.extend(waiting),
+            Err(error) => {
+                self.error = Some(error.to_string());
+                return;
+            }
+        }
+
+        let round = sender.send(&batches, is_in_sync).await;
+        for (number, letter) in round.dead_letters {
+            on_rejected(number, letter);
+        }
+        self.recorded.extend(round.recorded);
+        self.error = round.error;
     }
 }
 
@@ -46,14 +73,10 @@ pub(crate) async fn send(
             return Ok(attempt);
         }
 
-        let round = sender.send(&batches, is_in_sync).await;
-        for (number, letter) in round.dead_letters {
-            on_rejected(number, letter);
-        }
-        attempt.recorded.extend(round.recorded);
-
-        if round.error.is_some() {
-            attempt.error = round.error;
+        attempt
+            .send_round(batches, sender, is_in_sync, &mut on_rejected)
+            .await;
+        if attempt.error.is_some() {
             if attempt.needs_compaction() {
                 attempt.is_damaged |= has_damage(&mut lines)?;
             }

@@ -19,6 +19,7 @@ use candor_records::schema::field;
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
 use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
+use crate::resolver::Resolver;
 
 /// A round ends once it has this many records.
 pub(crate) const ROUND_RECORDS: usize = 256;
@@ -39,6 +40,7 @@ pub(crate) struct Sender {
     client: Client,
     duplicates: Deduplicator,
     pub(crate) erasures: ErasureGuard,
+    pub(crate) resolvers: Vec<Box<dyn Resolver>>,
     has_warned: bool,
 }
 
@@ -80,6 +82,7 @@ impl Sender {
         Self {
             duplicates: Deduplicator::new(client.clone()),
             erasures: ErasureGuard::new(client.clone()),
+            resolvers: Vec::new(),
             has_warned: false,
             client,
         }

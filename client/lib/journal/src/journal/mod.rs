@@ -319,18 +319,19 @@ impl Journal {
         self.write(Operation::Ingest(lines, count)).await.map(drop)
     }
 
-    /// Whether any segment is ready to be sent without sealing the active one.
-    pub(crate) fn has_sealed_segment(&self) -> bool {
-        !locked(&self.state).sealed.is_empty()
+    /// Returns the number of segments that are ready to be sent without sealing the active one.
+    pub(crate) fn sealed_count(&self) -> usize {
+        locked(&self.state).sealed.len()
     }
 
-    /// Returns the oldest segment, which is sealed first if necessary, or `None` if nothing waits.
-    pub(crate) async fn oldest_segment(&self) -> io::Result<Option<PathBuf>> {
-        if !self.has_sealed_segment() && locked(&self.state).total.batches > 0 {
+    /// Returns a segment by its age, where 0 is the oldest, or `None` if it would have no records.
+    /// It is sealed first if necessary.
+    pub(crate) async fn segment(&self, index: usize) -> io::Result<Option<PathBuf>> {
+        if self.sealed_count() <= index && locked(&self.state).active.batches > 0 {
             self.write(Operation::Seal).await?;
         }
-        let oldest = locked(&self.state).sealed.front().copied();
-        Ok(oldest.map(|(number, _)| segment_path(&self.folder, number)))
+        let segment = locked(&self.state).sealed.get(index).copied();
+        Ok(segment.map(|(number, _)| segment_path(&self.folder, number)))
     }
 
     /// Ends the calls that a damaged segment leaves without an outcome, and preserves the lines.
@@ -346,8 +347,8 @@ impl Journal {
         Ok(())
     }
 
-    /// Deletes the oldest segment. That must be durable before the next is sent, because only the
-    /// oldest is checked for duplicates after a crash.
+    /// Deletes the oldest segment. That must be durable, because only the oldest few are
+    /// checked for duplicates after a crash.
     pub(crate) fn remove_oldest(&self, path: &Path) -> io::Result<()> {
         // A crash during a compaction leaves a partial copy.
         for path in [&path.with_extension("new"), path] {

@@ -19,7 +19,7 @@ fn records_for(decision: &str) -> Vec<PendingRecord> {
 /// Removes all segments as the recorder would, and returns their records.
 async fn drain(journal: &Journal) -> Vec<PendingRecord> {
     let mut records = Vec::new();
-    while let Some(path) = journal.oldest_segment().await.unwrap() {
+    while let Some(path) = journal.segment(0).await.unwrap() {
         let mut lines = Lines::open(&path).unwrap();
         let mut is_damaged = false;
         let batches = read_round(&mut lines, &mut is_damaged).unwrap();
@@ -57,7 +57,7 @@ async fn the_journal_recovers_from_a_crash_and_never_reuses_a_number() {
     for (call, decision) in [(1, "first"), (2, "second")] {
         journal.end(call, records_for(decision)).await.unwrap();
     }
-    let oldest = journal.oldest_segment().await.unwrap().unwrap();
+    let oldest = journal.segment(0).await.unwrap().unwrap();
     journal.end(3, records_for("third")).await.unwrap();
     journal.ingest(records_for("ingested")).await.unwrap();
     journal.compact_oldest(&oldest, &[1].into()).unwrap();

@@ -1,8 +1,9 @@
 use std::fs;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use candor_client::{Client, TenantKey};
+use candor_client::{Client, Error, Search, TenantKey};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::json;
 use tokio::task::JoinHandle;
@@ -10,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::disk::{Disk, RESERVE_BYTES};
 use super::ledger::Ledger;
 use super::{content, stored_text, until};
-use crate::{DeadLetters, Journal, PendingRecord, Recorder, held};
+use crate::{DeadLetters, Journal, PendingRecord, Recorder, Resolver, Unresolved, held};
 
 /// The schema has no such status, so the ledger rejects the record.
 const INVALID: &str = "fine";
@@ -99,7 +100,7 @@ async fn each_record_is_added_once_despite_a_crash_an_outage_and_a_second_delive
     let mut gateway = Gateway::open(&disk);
     gateway.call("before", "ok", "a").await;
     gateway.call("rejected", INVALID, "a").await;
-    let segment = gateway.journal.oldest_segment().await.unwrap().unwrap();
+    let segment = gateway.journal.segment(0).await.unwrap().unwrap();
     let lines = fs::read(&segment).unwrap();
     gateway.record(ledger.client());
     gateway.drain().await;
@@ -338,4 +339,54 @@ async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_
         assert_eq!(ledger.records(&hex::encode(id.bytes)).await.len(), count);
     }
     ledger.stop().await;
+}
+
+/// Lets the records of the decision `slow` wait forever.
+struct Stall;
+
+impl Resolver for Stall {
+    fn resolve<'a>(
+        &'a mut self,
+        batches: &'a mut [Unresolved],
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>> {
+        for batch in batches {
+            batch.must_wait = batch.records[0].subject == "slow";
+        }
+        Box::pin(async { Ok(()) })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn later_segments_pass_a_record_that_waits_and_are_not_added_again_after_a_crash() {
+    let ledger = Ledger::new().await;
+    let client = ledger.client();
+    let count = async || {
+        client.read_barrier().await.unwrap();
+        let search = Search {
+            kind: Some("inference".to_owned()),
+            ..Search::default()
+        };
+        client.find_all(&search).await.unwrap().len()
+    };
+
+    let disk = Disk::new();
+    let mut gateway = Gateway::open(&disk);
+    for (index, decision) in ["slow", "second", "third"].into_iter().enumerate() {
+        gateway.call(decision, "ok", "a").await;
+        gateway.journal.segment(index).await.unwrap();
+    }
+    let recorder =
+        Recorder::new(ledger.client(), Arc::clone(&gateway.journal)).with_resolver(Stall);
+    gateway.recorder = Some(tokio::spawn(async move { recorder.run().await }));
+    let passed = async { while count().await < 2 {} };
+    tokio::time::timeout(Duration::from_mins(2), passed)
+        .await
+        .unwrap();
+    gateway.kill().await;
+    assert_eq!(count().await, 2);
+
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(ledger.client());
+    gateway.drain().await;
+    assert_eq!(count().await, 3);
 }
