@@ -31,6 +31,9 @@ use crate::verify::lifecycle::LifecycleReader;
 /// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
 
+/// The size of the first page if only the newest entries are wanted.
+const SHORT_PAGE_SIZE: u32 = 4;
+
 /// Maximum pages in one lifecycle: half a million events, a few hundred megabytes.
 const PAGES_MAX: usize = 1_000;
 
@@ -78,7 +81,9 @@ impl Client {
         let mut reader = LifecycleReader::new(tenant, subject.clone());
         let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
-            (reader, page_token) = self.page(reader, page_token, &subject, deadline).await?;
+            (reader, page_token) = self
+                .page(reader, page_token, PAGE_SIZE, &subject, deadline)
+                .await?;
             if page_token.is_empty() {
                 break;
             }
@@ -100,6 +105,28 @@ impl Client {
             entries,
             checkpoint: checkpoint.map(|verified| self.with_membership_changes(verified)),
         })
+    }
+
+    /// Returns a subject's entries from `oldest` on, newest first, in time linear in their number.
+    pub(crate) async fn entries_since(
+        &self,
+        subject: &Subject,
+        oldest: Seq,
+    ) -> Result<Vec<Entry>, Error> {
+        let deadline = self.inner.deadline(None);
+        let mut reader = LifecycleReader::new(self.tenant(), subject.clone());
+        let mut page_token = String::new();
+        let mut page_size = SHORT_PAGE_SIZE;
+        loop {
+            (reader, page_token) = self
+                .page(reader, page_token, page_size, subject, deadline)
+                .await?;
+            if page_token.is_empty() || reader.entries().any(|entry| entry.seq <= oldest) {
+                let entries = reader.entries().take_while(|entry| entry.seq >= oldest);
+                return Ok(entries.cloned().collect());
+            }
+            page_size = PAGE_SIZE.min(page_size * 4);
+        }
     }
 
     /// Returns the receipts of the membership changes and key rotations that a checkpoint covers,
@@ -449,6 +476,7 @@ impl Client {
         &self,
         reader: LifecycleReader,
         page_token: String,
+        page_size: u32,
         subject: &Subject,
         deadline: Instant,
     ) -> Result<(LifecycleReader, String), Error> {
@@ -460,7 +488,7 @@ impl Client {
             let channel = channel.announcing(reader.checkpoint());
             let request = channel.request(wire::ListLifecycleRequest {
                 subject: subject.to_string(),
-                page_size: PAGE_SIZE,
+                page_size,
                 page_token: page_token.clone(),
                 known_size: channel.known_size(),
             });

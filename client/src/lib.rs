@@ -127,6 +127,12 @@ pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
 pub use record::import::{ExportSurvey, Repetition};
 pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
+#[doc(hidden)]
+pub use record::packed::{
+    packer::Packer,
+    piece::PACKED_SIZE_MAX,
+    reader::{ContentReader, StoredContent},
+};
 pub use record::person::Gap;
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
 pub use record::waiting::{ErasureGuard, WaitingRecord};

@@ -13,9 +13,9 @@ use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::time::Micros;
 use candor_proto::{header, record_v1 as wire};
 use candor_records::digests::Keyed;
+use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::RecordKind;
-use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
@@ -45,6 +45,7 @@ mod erasure_request;
 pub(crate) mod hold;
 pub(crate) mod import;
 mod newer;
+pub(crate) mod packed;
 mod permanence;
 pub(crate) mod person;
 mod register;
@@ -71,6 +72,9 @@ const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
 const ANSWER_ROLE: &str = "answer";
 const ANSWER_TEXT_ROLE: &str = "answer_text";
 
+/// The forms and bytes that are stored in place of a record's contents, by role.
+type PackedContents = BTreeMap<String, (Form, Bytes)>;
+
 /// A record that is validated, encrypted and ready to send.
 struct PreparedRecord {
     record: NewRecord,
@@ -82,6 +86,8 @@ struct PreparedRecord {
 /// Records that are ready for [`Client::add_prepared`].
 pub struct PreparedRecords {
     records: Vec<NewRecord>,
+    /// One for each record.
+    packed: Vec<PackedContents>,
     prepared: Vec<Result<PreparedRecord, FieldError>>,
     /// The register that they were prepared for. If it changes, they are prepared again.
     state: Arc<TenantState>,
@@ -89,6 +95,18 @@ pub struct PreparedRecords {
 }
 
 impl PreparedRecords {
+    fn new(client: &Client, records: Vec<NewRecord>, packed: Vec<PackedContents>) -> Self {
+        // Preparing comes first, so that an invalid record causes no call and creates no register.
+        let state = client.inner.register.known();
+        Self {
+            prepared: client.prepare_all(&records, &packed, &state),
+            records,
+            packed,
+            state,
+            not_after: None,
+        }
+    }
+
     /// Makes the nodes refuse the records from this ledger time on, with `DEADLINE_PASSED`. A writer
     /// that holds a lease passes its end. Nodes of 0.1.0 ignore it.
     pub fn set_not_after(&mut self, time: Micros) {
@@ -135,14 +153,8 @@ impl Client {
     /// Does the part of [`Client::add_records`] that needs no cluster: it applies the privacy policy,
     /// encrypts and validates. A bulk writer can so prepare one batch while another is in flight.
     pub fn prepare_records(&self, records: Vec<NewRecord>) -> PreparedRecords {
-        // Preparing comes first, so that an invalid record causes no call and creates no register.
-        let state = self.inner.register.known();
-        PreparedRecords {
-            prepared: self.prepare_all(&records, &state),
-            records,
-            state,
-            not_after: None,
-        }
+        let packed = vec![PackedContents::new(); records.len()];
+        PreparedRecords::new(self, records, packed)
     }
 
     /// Like [`Client::add_records`], for records that this client has prepared. Each call adds them
@@ -161,13 +173,13 @@ impl Client {
         // The nodes may have rejected records that were prepared for an outdated register.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if self.changed_since(&state, errors).await.is_some() {
-            let (rejected, records): (Vec<_>, Vec<_>) = outcomes
+            let (rejected, (records, packed)): (Vec<_>, (Vec<_>, Vec<_>)) = outcomes
                 .iter_mut()
-                .zip(&batch.records)
+                .zip(batch.records.iter().zip(&batch.packed))
                 .filter(|(outcome, _)| matches!(outcome, Err(Error::Rejected { .. })))
-                .map(|(outcome, record)| (outcome, record.clone()))
+                .map(|(outcome, (record, packed))| (outcome, (record.clone(), packed.clone())))
                 .unzip();
-            let mut retry = self.prepare_records(records);
+            let mut retry = PreparedRecords::new(self, records, packed);
             retry.not_after = batch.not_after;
 
             let (_, repeated) = self.add_admitted(&retry, options).await;
@@ -181,10 +193,14 @@ impl Client {
     fn prepare_all(
         &self,
         records: &[NewRecord],
+        packed: &[PackedContents],
         state: &TenantState,
     ) -> Vec<Result<PreparedRecord, FieldError>> {
-        let prepared = records.iter().map(|record| self.prepare(record, state));
-        prepared.collect()
+        records
+            .iter()
+            .zip(packed)
+            .map(|(record, packed)| self.prepare(record, packed, state))
+            .collect()
     }
 
     /// Adds the records that the tenant's register allows, and returns the state that decided.
@@ -207,7 +223,7 @@ impl Client {
         let prepared = if Arc::ptr_eq(&state, &batch.state) {
             &batch.prepared
         } else {
-            prepared_again = self.prepare_all(&batch.records, &state);
+            prepared_again = self.prepare_all(&batch.records, &batch.packed, &state);
             &prepared_again
         };
 
@@ -307,6 +323,7 @@ impl Client {
     fn prepare(
         &self,
         record: &NewRecord,
+        packed: &PackedContents,
         state: &TenantState,
     ) -> Result<PreparedRecord, FieldError> {
         permanence::warn_once(&self.privacy, record);
@@ -327,7 +344,7 @@ impl Client {
         let needs = write_requirements(&record);
         let key = self.inner.writing_key(state, &needs);
         if !record.contents.is_empty() {
-            self.encrypt(&mut record.contents, key)?;
+            self.encrypt(&mut record.contents, packed, key)?;
         }
 
         record.subject = normalize_subject(&record.subject);
@@ -349,8 +366,15 @@ impl Client {
     fn encrypt(
         &self,
         contents: &mut Vec<NewContent>,
+        packed: &PackedContents,
         tenant_key: Option<&TenantKey>,
     ) -> Result<(), FieldError> {
+        for content in contents.iter_mut() {
+            if let Some((_, piece)) = packed.get(&content.role) {
+                content.value = piece.clone();
+            }
+        }
+
         let inner = &*self.inner;
         let bytes: usize = contents.iter().map(|content| content.value.len()).sum();
         if bytes > BYTES_MAX {
@@ -366,6 +390,9 @@ impl Client {
                 return Err(FieldError::new("contents", problem));
             }
             (content.media_type, content.value) = key.seal(&content.media_type, &content.value)?;
+            if let Some((form, _)) = packed.get(&content.role) {
+                content.media_type.push_str(&form.parameters());
+            }
         }
 
         let secret = key.to_secret_text();
@@ -478,41 +505,18 @@ impl Client {
     }
 
     /// Reads and decrypts one content of a record. The read is recorded in the ledger before the
-    /// bytes are returned.
+    /// bytes are returned, as are those of the earlier turns from which the content is rebuilt.
     ///
     /// # Errors
     /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased,
     /// which [`Error::is_erased`] tells apart.
     /// [`Error::NotOpened`] if it was encrypted with another tenant key.
     pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
-        let content = self.read_stored(record, role).await?;
         if role == KEY_ROLE {
-            return Ok(content);
+            let (_, key) = self.read_stored(record, role).await?;
+            return Ok(key);
         }
-
-        let not_opened = |problem| Error::NotOpened {
-            seq: record,
-            problem,
-        };
-
-        // Each record has its own key, which is encrypted too if the writer had a tenant key.
-        let key = self.read_stored(record, KEY_ROLE).await?;
-        let (media_type, secret) = if key.media_type == KEY_MEDIA_TYPE {
-            (key.media_type, key.value)
-        } else {
-            self.inner.open(record, &key.media_type, key.value)?
-        };
-        let secret = Zeroizing::new(String::from_utf8_lossy(&secret).into_owned());
-        let forged = crate::request::privacy::OpenError::Forged;
-        let key = match TenantKey::parse_secret_text(&secret) {
-            Ok(key) if media_type == KEY_MEDIA_TYPE => key,
-            _ => return Err(not_opened(forged)),
-        };
-
-        let (media_type, value) = key
-            .open(&content.media_type, &content.value)
-            .map_err(not_opened)?;
-        Ok(RecordContent { media_type, value })
+        self.content_reader().read(record, role).await?.whole()
     }
 
     /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
@@ -569,7 +573,8 @@ impl Client {
         trail: &AuditTrail,
     ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
         let mut contents = BTreeMap::new();
-        let erased: Vec<_> = trail
+        let mut reader = self.content_reader();
+        let erased: std::collections::BTreeSet<_> = trail
             .entries
             .iter()
             .filter_map(|event| match &event.entry.body {
@@ -591,8 +596,9 @@ impl Client {
                     continue;
                 }
 
-                let read = match self.read_content(event.entry.seq, role).await {
-                    // Its key was erased, which the timeline says.
+                let stored = reader.read(event.entry.seq, role).await;
+                let read = match stored.and_then(|stored| stored.whole()) {
+                    // Its key or base was erased, which the timeline says.
                     Err(error) if error.is_erased() => continue,
                     // It belongs to another tenant key. The rest of the timeline is still useful.
                     Err(problem @ Error::NotOpened { .. }) => RecordContent {
@@ -607,8 +613,12 @@ impl Client {
         Ok(contents)
     }
 
-    /// Reads a content as the nodes store it, without decrypting it.
-    async fn read_stored(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
+    /// Reads a content as the nodes store it, without decrypting it, and its record's subject.
+    async fn read_stored(
+        &self,
+        record: Seq,
+        role: &str,
+    ) -> Result<(Subject, RecordContent), Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::ReadContentRequest {
@@ -650,16 +660,18 @@ impl Client {
             let actual = sha3_256(&response.value);
             check_equal("the digest", tagged(&expected), tagged(&read.digest))?;
             check_equal("the content", tagged(&expected), tagged(&actual))?;
-            Ok::<_, VerificationError>(RecordContent {
+            let stored = RecordContent {
                 media_type: content.media_type.clone(),
                 value: response.value,
-            })
+            };
+            Ok::<_, VerificationError>((entry.subject, stored))
         };
         inner.read(None, send, verify).await
     }
 
     /// Erases an output or a content, identified by its SHA3-256, on all nodes and for every
-    /// subject of the tenant that refers to it. Entries and proofs are unchanged.
+    /// subject of the tenant that refers to it. Entries and proofs are unchanged. Later turns that
+    /// are rebuilt from the content become unreadable too, and the timeline names them.
     ///
     /// # Errors
     /// See [`Error`].

@@ -94,8 +94,8 @@ pub enum OpenError {
     /// The value is not encrypted: it was written without the key.
     #[error("it is not encrypted: its media type is `{0}`")]
     NotSealed(String),
-    /// The ciphertext failed authentication.
-    #[error("its ciphertext was not created with this key")]
+    /// The ciphertext failed authentication, or its plaintext is malformed.
+    #[error("its ciphertext was not created with this key, or is malformed")]
     Forged,
 }
 

@@ -9,6 +9,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::intake::Intake;
 use candor_records::json::{Exact, ExactMembers};
+pub(crate) use candor_records::packing::KEY_ROLE;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
@@ -19,9 +20,6 @@ const JSON: &str = "application/json";
 /// The role under which a record carries [`Intake::originals`] to the client, whose policy
 /// [`NewRecord::new`] cannot know. It is never sent, and no valid role has spaces.
 const ORIGINALS_ROLE: &str = "fields as given";
-
-/// The content role of the key that encrypts a record's other contents.
-pub(crate) const KEY_ROLE: &str = "key";
 
 /// A record to add to the ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -15,6 +15,9 @@ use crate::request::item::SetItem;
 /// The first rules version with registers.
 const REGISTER_RULES: u32 = 4;
 
+/// The first version of the rules under which contents may be packed.
+const PACKING_RULES: u32 = 5;
+
 /// The time for which writes rely on a register. The nodes check it too, on every write.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -54,6 +57,10 @@ struct CachedRegister {
 impl TenantState {
     pub(crate) fn can_register(&self) -> bool {
         self.rules >= REGISTER_RULES
+    }
+
+    pub(crate) fn allows_packing(&self) -> bool {
+        self.rules >= PACKING_RULES
     }
 
     /// Returns whether the ledger has had registers since its first entry.

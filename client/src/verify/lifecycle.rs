@@ -38,6 +38,11 @@ impl LifecycleReader {
         self.checkpoint.as_ref()
     }
 
+    /// The entries read so far, newest first.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().map(|event| &event.entry)
+    }
+
     /// Verifies and adds a page, given the page's verified checkpoint.
     pub(crate) fn page(
         mut self,

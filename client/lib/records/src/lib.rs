@@ -30,6 +30,8 @@ mod mapping;
 pub mod model_identity;
 pub mod names;
 mod number;
+#[doc(hidden)]
+pub mod packing;
 mod personal;
 pub mod persons;
 pub mod privacy;
