@@ -9,7 +9,7 @@ use super::bedrock::open_message;
 use super::endpoint::Operation;
 use super::fields::Fields as _;
 use super::response::{ParsedResponse, Progress};
-use crate::events::{self, EventSplitter, Framing};
+use crate::events::{self, EventSplitter, Framing, base_media_type};
 
 /// One event of a stream, exactly as the provider sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,11 +104,8 @@ impl StreamParser {
     pub(crate) fn new(api: Api, media_type: &str, added_usage_option: bool) -> Option<Self> {
         let operation = api.operation();
         let framing = match base_media_type(media_type).as_str() {
-            "text/event-stream" => Framing::Sse,
-            "application/x-ndjson" | "application/ndjson" => Framing::Lines,
-            "application/vnd.amazon.eventstream" => Framing::Messages,
             "application/json" if operation == Operation::StreamGenerateContent => Framing::Array,
-            _ => return None,
+            _ => Framing::from_media_type(media_type)?,
         };
 
         let mut response = ParsedResponse::default();
@@ -236,12 +233,6 @@ impl StreamParser {
 /// Checks whether `event` is the extra event that `include_usage` adds.
 fn is_usage_only(event: &Value) -> bool {
     event.at("choices").as_array().is_some_and(Vec::is_empty) && event.at("usage").is_object()
-}
-
-/// Returns a media type in lower case and without parameters.
-fn base_media_type(media_type: &str) -> String {
-    let name = media_type.split(';').next().unwrap_or_default();
-    name.trim().to_ascii_lowercase()
 }
 
 fn without_bom(bytes: &[u8]) -> &[u8] {

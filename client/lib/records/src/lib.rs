@@ -47,6 +47,8 @@ pub mod summary;
 mod time;
 pub mod timeline;
 #[doc(hidden)]
+pub mod transcript;
+#[doc(hidden)]
 pub mod turn;
 pub mod typed;
 #[cfg(all(test, feature = "check"))]

@@ -1,5 +1,6 @@
 //! Chat completions and text completions, and the requests for embeddings.
 
+use candor_records::wire::events::continues_call;
 use serde_json::Value;
 
 use super::read_common;
@@ -155,18 +156,15 @@ fn tool_call(tool: &Value) -> ToolCall {
     ToolCall::new(tool.text("id"), name, arguments.unwrap_or(&Value::Null))
 }
 
-/// Merges a piece of a streamed call. Servers differ: some repeat the ID in every piece, some give
-/// every call index 0, and some send no IDs.
+/// Merges a piece of a streamed call.
 fn read_tool_delta(choice: u64, tool: &Value, response: &mut ParsedResponse) {
     let position = (choice, tool.count("index").unwrap_or(0));
     let piece = tool_call(tool).at_position(position);
 
     let is_continued = |call: &&mut ToolCall| {
-        if piece.has_own_id {
-            call.id == piece.id
-        } else {
-            call.has_own_id || piece.name.is_empty()
-        }
+        let call_id = call.has_own_id.then_some(call.id.as_str());
+        let piece_id = piece.has_own_id.then_some(piece.id.as_str());
+        continues_call(call_id, piece_id, !piece.name.is_empty())
     };
     let Some(call) = response.tool_call_at(position).filter(is_continued) else {
         return response.add_tool_call(piece);

@@ -23,6 +23,18 @@ pub enum Framing {
     Messages,
 }
 
+impl Framing {
+    /// Returns `None` unless the media type by itself says that a body is a stream.
+    pub fn from_media_type(media_type: &str) -> Option<Self> {
+        match base_media_type(media_type).as_str() {
+            "text/event-stream" => Some(Self::Sse),
+            "application/x-ndjson" | "application/ndjson" => Some(Self::Lines),
+            "application/vnd.amazon.eventstream" => Some(Self::Messages),
+            _ => None,
+        }
+    }
+}
+
 /// An incremental splitter for a stream of events.
 #[derive(Debug, Default)]
 pub struct EventSplitter {
@@ -168,6 +180,21 @@ pub fn data(event: &[u8]) -> Option<Cow<'_, [u8]>> {
 pub fn has_id(event: &[u8]) -> bool {
     let mut lines = event.split(|byte| *byte == b'\n');
     lines.any(|line| line.starts_with(b"id:"))
+}
+
+/// Checks whether a piece of a streamed tool call continues the latest call with its index. Servers
+/// differ: some repeat the ID in every piece, some give every call index 0, and some send no IDs.
+pub fn continues_call(call_id: Option<&str>, piece_id: Option<&str>, piece_has_name: bool) -> bool {
+    match piece_id {
+        Some(_) => call_id == piece_id,
+        None => call_id.is_some() || !piece_has_name,
+    }
+}
+
+/// Returns a media type in lower case and without parameters.
+pub fn base_media_type(media_type: &str) -> String {
+    let name = media_type.split(';').next().unwrap_or_default();
+    name.trim().to_ascii_lowercase()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Reads the short text fields of a `multipart/form-data` body without copying its files.
+//! Reads the fields of a `multipart/form-data` body without copying its files.
 
 use memchr::memmem;
 use serde_json::{Map, Value};
@@ -12,8 +12,31 @@ const MAX_VALUE_BYTES: usize = 4096;
 /// The blank line between a part's headers and its value.
 const HEADERS_END: &[u8] = b"\r\n\r\n";
 
-/// Returns the form's fields as a JSON object, or `None` if `content_type` is not that of a form.
+/// A text or a file in a form.
+pub(crate) struct FormField<'b> {
+    pub(crate) name: &'b str,
+    pub(crate) file_name: Option<&'b str>,
+    pub(crate) value: &'b [u8],
+}
+
+/// Returns the fields that records need as a JSON object, or `None` if `content_type` is not that
+/// of a form.
 pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
+    let mut texts = Map::new();
+    for field in fields(content_type, body)? {
+        if field.file_name.is_none()
+            && FIELDS.contains(&field.name)
+            && field.value.len() <= MAX_VALUE_BYTES
+            && let Ok(text) = std::str::from_utf8(field.value)
+        {
+            texts.insert(field.name.to_owned(), text.into());
+        }
+    }
+    Some(Value::Object(texts))
+}
+
+/// Returns all fields, or `None` if `content_type` is not that of a form.
+pub(crate) fn fields<'b>(content_type: &str, body: &'b [u8]) -> Option<Vec<FormField<'b>>> {
     let (media_type, _) = content_type.split_once(';')?;
     if !media_type
         .trim()
@@ -23,7 +46,7 @@ pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
     }
 
     let delimiter = format!("\r\n--{}", parameter(content_type, "boundary")?);
-    let mut fields = Map::new();
+    let mut fields = Vec::new();
     let mut part_start = None;
 
     // A delimiter at the start of the body has no line break before it.
@@ -45,23 +68,20 @@ pub fn text_fields(content_type: &str, body: &[u8]) -> Option<Value> {
 
         if let Some(start) = part_start
             && let Some(part) = body.get(start..boundary.start)
-            && let Some((name, value)) = text_field(part)
         {
-            fields.insert(name, value);
+            fields.extend(read_field(part));
         }
         if is_last {
             break;
         }
         part_start = Some(boundary.end);
     }
-    Some(Value::Object(fields))
+    Some(fields)
 }
 
-fn text_field(part: &[u8]) -> Option<(String, Value)> {
+fn read_field(part: &[u8]) -> Option<FormField<'_>> {
     let (headers, rest) = part.split_at_checked(memmem::find(part, HEADERS_END)?)?;
-    let value = rest
-        .get(HEADERS_END.len()..)
-        .filter(|value| value.len() <= MAX_VALUE_BYTES)?;
+    let value = rest.get(HEADERS_END.len()..)?;
 
     let disposition = std::str::from_utf8(headers)
         .ok()?
@@ -71,13 +91,11 @@ fn text_field(part: &[u8]) -> Option<(String, Value)> {
             name.eq_ignore_ascii_case("content-disposition")
                 .then_some(value)
         })?;
-    let is_file = parameter(disposition, "filename").is_some();
-    let name = parameter(disposition, "name")?;
-    if is_file || !FIELDS.contains(&name) {
-        return None;
-    }
-
-    Some((name.to_owned(), std::str::from_utf8(value).ok()?.into()))
+    Some(FormField {
+        name: parameter(disposition, "name")?,
+        file_name: parameter(disposition, "filename"),
+        value,
+    })
 }
 
 /// Returns a parameter of a header value, without its quotes.

@@ -1,0 +1,187 @@
+//! The wording that pages and terminals share. Reports depend on it, as on that of a timeline.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+
+use super::model::{Block, Speaker, ToolResult};
+use crate::case::Case;
+use crate::names;
+use crate::schema::{ServedFrom, Status, field};
+use crate::view::{Record, seconds};
+
+/// What the ledger says about a turn or a tool.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Caption {
+    pub time: String,
+    /// The model that answered, and the like.
+    pub facts: Vec<String>,
+    pub tokens: Option<String>,
+    pub warnings: Vec<String>,
+}
+
+/// The captions of a case's records.
+#[derive(Clone, Debug)]
+pub struct Captions(BTreeMap<u64, Caption>);
+
+impl Captions {
+    pub fn new(entries: &[&Entry]) -> Self {
+        let case = Case::new(entries.iter().copied());
+        let mut captions = BTreeMap::new();
+        for record in case.entries().filter_map(Record::of) {
+            let mut caption = Caption::new(record);
+            if let Some(seq) = case.retracted().get(&record.entry.seq) {
+                caption.warnings.push(format!("retracted by entry {seq}"));
+            }
+            captions.insert(record.entry.seq.0, caption);
+        }
+        Self(captions)
+    }
+
+    pub fn get(&self, entry: u64) -> Option<&Caption> {
+        self.0.get(&entry)
+    }
+}
+
+impl Caption {
+    fn new(record: Record<'_>) -> Self {
+        let display = |name| names::display(name).into_owned();
+        let mut facts = Vec::new();
+        let model = record
+            .get(field::OBSERVED_MODEL)
+            .or(record.get(field::MODEL));
+        facts.extend(model.map(display));
+        facts.extend(
+            record
+                .get(field::MCP_SERVER)
+                .map(|name| format!("on {}", display(name))),
+        );
+        if record
+            .get(field::SERVED_FROM)
+            .is_some_and(|source| source != ServedFrom::Fresh)
+        {
+            facts.push("from the cache".to_owned());
+        }
+
+        let mut warnings = Vec::new();
+        match (record.get(field::STATUS), record.get(field::ERROR_TYPE)) {
+            (None | Some(Status::Ok), _) => {}
+            // Most APIs have no way to say whether a tool succeeded.
+            (Some(Status::Unknown), None) => facts.push("outcome unknown".to_owned()),
+            (Some(status), None) => warnings.push(status.to_string()),
+            (Some(status), Some(error)) => warnings.push(format!("{status}: {}", display(error))),
+        }
+
+        let reasons = record.get(field::FINISH_REASONS).unwrap_or_default();
+        let mut reasons = reasons.iter().filter_map(|reason| reason.as_str());
+        if reasons.any(is_length_limit) {
+            warnings.push("the answer reached its length limit".to_owned());
+        }
+        if record.has(field::CONTENTS) {
+            warnings.push("too large to be stored whole".to_owned());
+        }
+
+        let tokens = record
+            .get(field::TOKENS_INPUT)
+            .zip(record.get(field::TOKENS_OUTPUT));
+        Self {
+            time: seconds(record.occurred()),
+            facts,
+            tokens: tokens.map(|(input, output)| format!("{input} tokens in, {output} out")),
+            warnings,
+        }
+    }
+}
+
+fn is_length_limit(finish_reason: &str) -> bool {
+    let reason = finish_reason.to_ascii_lowercase();
+    ["length", "_tokens", "window_exceeded"]
+        .iter()
+        .any(|end| reason.ends_with(end))
+}
+
+impl Block {
+    /// Returns the heading of the message that starts with this block.
+    pub fn heading(&self) -> String {
+        let speaker = match &self.speaker {
+            Speaker::System => "System prompt",
+            Speaker::User => "User",
+            Speaker::Assistant => "Assistant",
+            Speaker::Tool => "Tool",
+            Speaker::Other(role) => &format!("Role \"{role}\""),
+            Speaker::Settings => "Settings",
+            Speaker::Request => "Request",
+            Speaker::Transcript => "Note",
+        };
+        if self.is_from_history {
+            return format!("{speaker}, as quoted in the request");
+        }
+        speaker.to_owned()
+    }
+}
+
+impl ToolResult {
+    /// Returns the label of the result at `index` in a tool's list.
+    pub fn label(&self, index: usize) -> String {
+        let label = if self.is_error { "Error" } else { "Result" };
+        match self.entry {
+            Some(entry) if index > 0 => format!("{label} as entry {entry} has it"),
+            _ => label.to_owned(),
+        }
+    }
+}
+
+/// Escapes the characters of a line that could move the cursor, reorder text or hide it. Those
+/// that ordinary writing needs stay: tabs, wide spaces, and the joiners of emoji and of scripts.
+pub fn visible(line: &str) -> String {
+    let mut shown = String::with_capacity(line.len());
+    let mut previous = ' ';
+    for char in line.chars() {
+        // A run of joiners could carry a hidden text.
+        let follows_symbol = !previous.is_ascii() && !matches!(previous, '\u{200c}' | '\u{200d}');
+        match char {
+            ' '..='~' | '\t' | '\u{a0}' | '\u{202f}' | '\u{3000}' => shown.push(char),
+            '\u{200c}' | '\u{200d}' | '\u{fe0f}' if follows_symbol && char != previous => {
+                shown.push(char);
+            }
+            _ => shown.push_str(&escaped(char.encode_utf8(&mut [0; 4])).to_string()),
+        }
+        previous = char;
+    }
+    shown
+}
+
+/// Returns the start of a text, on one line.
+pub fn excerpt(text: &str, chars_max: usize) -> String {
+    let mut chars = text.trim().chars();
+    let start: String = chars.by_ref().take(chars_max).collect();
+    let ellipsis = if chars.next().is_some() { "…" } else { "" };
+    start.split_whitespace().collect::<Vec<_>>().join(" ") + ellipsis
+}
+
+/// Returns the media type of an image that has only pixels, and so can neither run nor load anything.
+pub fn image_type(bytes: &[u8]) -> Option<&'static str> {
+    match bytes {
+        [0x89, b'P', b'N', b'G', ..] => Some("image/png"),
+        [0xff, 0xd8, 0xff, ..] => Some("image/jpeg"),
+        [b'G', b'I', b'F', b'8', ..] => Some("image/gif"),
+        [
+            b'R',
+            b'I',
+            b'F',
+            b'F',
+            _,
+            _,
+            _,
+            _,
+            b'W',
+            b'E',
+            b'B',
+            b'P',
+            ..,
+        ] => Some("image/webp"),
+        _ => None,
+    }
+}

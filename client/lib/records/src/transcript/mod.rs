@@ -1,0 +1,30 @@
+//! The transcript of a case: the messages of its model calls in order, each once.
+//!
+//! A content's format is recognised by its shape, because spans and imports do not say which API
+//! they copied. Whatever is not recognised is kept as data. How a call ended, its model and its
+//! tokens are not parsed again: they come from its record.
+//!
+//! A report carries the finished [`Transcript`]. So only `model` and `display` are part of a
+//! layout, and the readers are free to learn new formats.
+
+mod body;
+mod builder;
+mod content;
+mod display;
+mod history;
+mod json;
+mod message;
+mod model;
+mod stream;
+mod terminal;
+#[cfg(test)]
+mod tests;
+mod tools;
+mod withhold;
+
+pub use builder::Builder;
+pub use content::{Content, UNREADABLE_PREFIX, readable_text, role};
+pub use display::{Caption, Captions, excerpt, image_type, visible};
+pub use model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
+pub use terminal::TerminalText;
+pub use withhold::SystemPrompts;
