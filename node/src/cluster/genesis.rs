@@ -74,10 +74,13 @@ impl StoredGenesis {
         if let Some(recorded) = recorded
             && stored.as_ref() != Some(&recorded)
         {
-            tracing::error!(
-                file = PATH,
-                "the file differs from the ledger's genesis entry; rewriting it"
-            );
+            // A restore creates the file this way.
+            if stored.is_some() {
+                tracing::error!(
+                    file = PATH,
+                    "the file differs from the ledger's genesis entry; rewriting it"
+                );
+            }
             env.disk().write_durable(PATH, &recorded, MODE_PUBLIC)?;
             return Self::parse(&recorded).map(Some);
         }

@@ -82,7 +82,10 @@ pub fn open<D: Disk>(
         }
         Err(why) => {
             let why = why.0;
-            tracing::warn!(%why, entries = %marker.size, "rebuilding the state from the first entry");
+            // A new node has nothing to rebuild.
+            if marker.size.0 > 0 {
+                tracing::warn!(%why, entries = %marker.size, "rebuilding the state from the first entry");
+            }
             let rebuild = Rebuild::start(engine, limits, ledger, marker.size, marker.size)?;
             (rebuild, StateOrigin::Rebuilt { why })
         }
