@@ -24,7 +24,7 @@ checkpoint_file = "checkpoint.note"
 ca_file = "ca.crt"
 ```
 
-A client uses the first of: the path that it is given (`--config`), `$CANDOR_CONFIG`, and `./.candor-dev/client.toml`, which `candor dev` writes. Relative paths in the file are resolved against the file's directory. Unknown keys are rejected.
+A client uses the first of: the path that it is given (`--config`), `$CANDOR_CONFIG`, and `./.candor-dev/client.toml`, which `candor dev` writes. A directory stands for the `client.toml` in it. Relative paths in the file are resolved against the file's directory. Unknown keys are rejected.
 
 ## Keys
 
