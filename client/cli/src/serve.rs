@@ -16,8 +16,8 @@ use crate::common::log::{start_file_log, start_log_at};
 use crate::common::output::{Lines, Output};
 use crate::common::session::block_on;
 
-/// Keeps the start's one screen in view.
-const LOG_LEVEL: &str = "warn";
+/// Keeps the start's one screen in view. Raft warns of every call that a stop cancels.
+const LOG_FILTER: &str = "warn,openraft=error";
 
 /// Run Candor on this machine: a ledger in a directory, the gateway and the console.
 ///
@@ -50,7 +50,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     if arguments.on_demand {
-        let log_to = |file| start_file_log(file, LOG_LEVEL);
+        let log_to = |file| start_file_log(file, LOG_FILTER);
         block_on(serve::run_on_demand(&arguments.directory, log_to))?;
         return Ok(ExitCode::SUCCESS);
     }
@@ -61,7 +61,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
     options.listen = arguments.listen;
     options.backup = arguments.backup;
 
-    start_log_at(LOG_LEVEL);
+    start_log_at(LOG_FILTER);
     let on_start = |started| {
         let url = gateway_url(&started);
         let printed = output.print(json!({ "gateway": url }), || describe(&options, &started));

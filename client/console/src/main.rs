@@ -73,6 +73,13 @@ const TABLE_ROWS_MAX: usize = 1_000;
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     log::start(&arguments.command);
+    if let Command::Serve {
+        exit_with_stdin: true,
+        ..
+    } = arguments.command
+    {
+        std::thread::spawn(exit_at_end_of_stdin);
+    }
 
     match run_on_large_stacks(run(arguments)) {
         Ok(()) => ExitCode::SUCCESS,
@@ -191,15 +198,11 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Serve {
             listen,
             link,
-            exit_with_stdin,
             oidc,
             base_path,
             outside,
+            ..
         } => {
-            if exit_with_stdin {
-                std::thread::spawn(exit_at_end_of_stdin);
-            }
-
             let provider = oidc.as_deref().map(Provider::read).transpose()?;
             let folder = folder.clone();
             let listener = listen.bind().await?;

@@ -42,6 +42,10 @@ impl LedgerDirectory {
 
     /// Opens a ledger's directory, or claims one that is empty or missing.
     pub fn open(path: &Path) -> io::Result<Self> {
+        if path.is_file() {
+            return Err(io::Error::other("it is a file: name a directory"));
+        }
+
         file::create_private_directory(path)?;
         let path = path.canonicalize()?;
         let metadata = fs::metadata(&path)?;

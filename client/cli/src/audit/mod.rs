@@ -22,7 +22,7 @@ use serde_json::json;
 use self::results::CachedResults;
 use self::timeline::{Format, Timeline};
 use crate::common::anchors::AnchorArgs;
-use crate::common::entry_status::{recorded_json, recorded_text};
+use crate::common::entry_status::{cosigners_text, recorded_json, recorded_text};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data, write_file};
 use crate::common::point_in_time;
@@ -495,18 +495,12 @@ fn checkpoint_json(
 }
 
 fn checkpoint_text(checkpoint: &VerifiedCheckpoint, old: Option<TreeSize>) -> String {
-    let nodes: Vec<_> = checkpoint
-        .vouched()
-        .iter()
-        .map(ToString::to_string)
-        .collect();
     let mut text = Lines::default();
     text.push(format_args!(
-        "verified: size {}, sealed {}; all three log signatures are valid; cosigned by \
-             nodes {}",
+        "verified: size {}, sealed {}; all three log signatures are valid; cosigned by {}",
         checkpoint.size(),
         checkpoint.sealed(),
-        nodes.join(", ")
+        cosigners_text(checkpoint)
     ));
     for caveat in checkpoint.caveats() {
         text.push(format_args!("caveat: {caveat}"));

@@ -1,6 +1,6 @@
 //! Renders the status of the entry that a request created.
 
-use candor_client::{Recorded, is_truncated};
+use candor_client::{Recorded, VerifiedCheckpoint, is_truncated};
 use candor_ledger::escape::escaped;
 use serde_json::{Value, json};
 
@@ -32,13 +32,25 @@ pub(crate) fn recorded_text(recorded: &Recorded) -> String {
             "entry      {seq}, committed but not sealed yet; get the proof with `candor receipt {seq}`"
         ),
         Some(sealed) => {
-            let nodes = sealed.checkpoint.vouched().iter().map(ToString::to_string);
             format!(
-                "entry      {seq}, sealed in the checkpoint of size {}; receipt verified, cosigned by nodes {}",
+                "entry      {seq}, sealed in the checkpoint of size {}; receipt verified, cosigned by {}",
                 sealed.checkpoint.size(),
-                nodes.collect::<Vec<_>>().join(", ")
+                cosigners_text(&sealed.checkpoint)
             )
         }
+    }
+}
+
+/// Names the nodes that cosigned a checkpoint.
+pub(crate) fn cosigners_text(checkpoint: &VerifiedCheckpoint) -> String {
+    let nodes: Vec<_> = checkpoint
+        .vouched()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    match nodes.as_slice() {
+        [node] => format!("node {node} alone"),
+        nodes => format!("nodes {}", nodes.join(", ")),
     }
 }
 

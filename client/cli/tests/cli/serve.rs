@@ -1,7 +1,7 @@
 //! `candor serve`, and the clients that open its directory.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader};
+use std::io::BufReader;
 use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -61,9 +61,10 @@ fn spawn(folder: &Path, flags: &[&str]) -> KillOnDrop {
 /// Returns the running server, and the URL of its gateway.
 async fn serve(folder: &Path, flags: &[&str]) -> (KillOnDrop, String) {
     let mut server = spawn(folder, flags);
-    let mut lines = BufReader::new(server.0.stdout.take().unwrap()).lines();
-    let line = tokio::task::spawn_blocking(move || lines.next().unwrap().unwrap());
-    let started: serde_json::Value = serde_json::from_str(&line.await.unwrap()).unwrap();
+    let stdout = BufReader::new(server.0.stdout.take().unwrap());
+    let mut values = serde_json::Deserializer::from_reader(stdout).into_iter();
+    let first = tokio::task::spawn_blocking(move || values.next().unwrap().unwrap());
+    let started: serde_json::Value = first.await.unwrap();
     (server, started["gateway"].as_str().unwrap().to_owned())
 }
 
@@ -166,6 +167,7 @@ async fn a_ledger_survives_interrupted_first_starts_a_move_and_the_loss_of_its_p
     let address = endpoint.strip_prefix("https://").unwrap();
     wait_until(|| !is_served(&moved) && TcpListener::bind(address).is_ok()).await;
     let _taken = TcpListener::bind(address);
+    ledger.close().await;
 
     let (ledger, client) = open(&moved).await;
     assert_stored(&client, seq, "loan-17").await;
@@ -249,7 +251,7 @@ async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_ev
         "evidence decision:loan-17 --config ledger --out first.json",
     );
     let verdict = succeed(folder, "verify first.json --trust ledger/policy");
-    assert!(verdict.contains("one machine"), "{verdict}");
+    assert!(verdict.contains("one compromised machine"), "{verdict}");
     assert!(fail(folder, &init).contains("is in use"));
     ledger.close().await;
 
