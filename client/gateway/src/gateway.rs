@@ -9,11 +9,13 @@ use axum::http::request::Parts;
 use candor_client::{Caller, Client, ClientBuilder, ConfigError, Connection, Error, find_config};
 use candor_journal::JournalOptions;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings, grace_s};
+use crate::conversation::Linker;
 use crate::followup::FollowUp;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
@@ -64,6 +66,8 @@ pub(crate) struct Gateway {
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
     pub(crate) recorder: Arc<Recorder>,
+    /// Cancelled once the gateway only drains its journal.
+    pub(crate) stopping: CancellationToken,
     pub(crate) cache: Cache,
     pub(crate) traces: TraceIndex,
     pub(crate) tool_requests: ToolRequests,
@@ -99,6 +103,10 @@ impl Gateway {
         journal.end_interrupted_calls().await;
 
         let journal = Arc::new(journal);
+        let stopping = CancellationToken::new();
+        let linker = Linker::new(client.clone(), stopping.clone());
+        let recorder = Recorder::new(client.clone(), Arc::clone(&journal)).with_resolver(linker);
+
         let http = candor_runtime::client::builder().build();
         // The buffer must have room for one body of the largest size.
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
@@ -106,7 +114,8 @@ impl Gateway {
             routes,
             authenticator,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
-            recorder: Arc::new(Recorder::new(client.clone(), Arc::clone(&journal))),
+            recorder: Arc::new(recorder),
+            stopping,
             cache: Cache::new(client.clone()),
             traces: TraceIndex::default(),
             tool_requests: ToolRequests::default(),

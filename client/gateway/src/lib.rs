@@ -16,13 +16,15 @@
 //! | `json_api` | adds, finds, proves and erases records for programs in any language |
 //! | `mcp` | records tool calls over the Model Context Protocol |
 //! | `journal` | keeps records on disk and sends them to the ledger |
-//! | `trace` | links calls into agent runs |
+//! | `conversation` | puts the calls of a conversation into one case |
+//! | `trace` | gives calls their trace and span IDs |
 
 mod aliases;
 mod api_error;
 mod auth;
 mod cache;
 mod config;
+mod conversation;
 mod credentials;
 mod followup;
 #[doc(hidden)]

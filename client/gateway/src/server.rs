@@ -88,6 +88,7 @@ pub async fn serve(
     // The next start records the calls that are still open after this.
     candor_runtime::server::serve_with_http2(listener, tls, app, stop).await;
 
+    gateway.stopping.cancel();
     let drained = async {
         // A call can outlive its connection.
         while gateway.journal.pending_count() > 0 || calls_in_flight(&gateway) > 0 {

@@ -1,18 +1,18 @@
-//! Links calls into agent runs.
+//! The trace context of calls, and a gateway's memory of its own recent responses.
 //!
-//! Provider clients send no trace context by default, so a call that carries a tool result joins
-//! the run of the call that requested that tool.
+//! Provider clients send no trace context by default, so a call that carries a tool result continues
+//! the trace of the call that requested the tool. Its case does not depend on this memory: see
+//! `conversation`.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
 use axum::http::HeaderMap;
-use candor_ledger::digest::{TaggedDigest, sha3_256, sha3_256_parts};
+use candor_ledger::digest::{TaggedDigest, sha3_256_parts};
+use candor_records::action::is_unique_id;
 use parking_lot::Mutex;
-use serde_json::Value;
 
-use crate::headers::parse_decision;
-use crate::providers::{ParsedResponse, Reference, ToolCall};
+use crate::providers::{History, ParsedResponse, Step, ToolUse, arguments_digest};
 
 mod reports;
 
@@ -27,12 +27,11 @@ const DERIVED_ID_PREFIX: &str = "candor-";
 /// The lengths of IDs as text.
 const TRACE_ID_LEN: usize = 32;
 const SPAN_ID_LEN: usize = 16;
-const UUID_LEN: usize = 36;
 
 /// The position of a call in an agent run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TraceContext {
-    /// The decision ID, which is the subject of the call's records.
+    /// The decision ID under which the call's records are journaled.
     pub(crate) decision: String,
     pub(crate) trace_id: String,
     pub(crate) span_id: String,
@@ -42,8 +41,6 @@ pub(crate) struct TraceContext {
 /// The span that a new call continues.
 #[derive(Clone)]
 pub(crate) struct ParentSpan {
-    /// The decision of its run. A `traceparent` header has none.
-    decision: Option<String>,
     pub(crate) trace_id: String,
     pub(crate) span_id: String,
 }
@@ -80,8 +77,48 @@ pub(crate) type CallerKey = [u8; 32];
 /// The call whose response had an ID.
 struct IssuingCall {
     trace: TraceContext,
-    /// The requested tool, until its use is recorded.
-    tool: Option<RequestedTool>,
+    /// The deferred pseudonyms of the persons concerned.
+    persons: Vec<String>,
+    /// The digest of its request's history.
+    context: [u8; 32],
+    tool: Option<(ToolState, RequestedTool)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ToolState {
+    Requested,
+    /// Its MCP call has a record.
+    Taken,
+    /// Its result has passed in a model call.
+    Returned,
+}
+
+impl IssuingCall {
+    fn awaits_tool(&self) -> bool {
+        matches!(self.tool, Some((ToolState::Requested, _)))
+    }
+
+    /// Checks that this is the call which a request means by `id`, and not one that has the same.
+    fn gave(&self, step: &Step, id: &str, persons: &[String]) -> bool {
+        let is_same_history =
+            self.context == step.position.context || step.answer.digest().is_none();
+        let is_same_person = persons.is_empty()
+            || self.persons.is_empty()
+            || persons.iter().any(|person| self.persons.contains(person));
+        is_same_person && (is_same_history || is_unique_id(id))
+    }
+}
+
+impl TraceContext {
+    /// Returns the context of the first call of a trace, which is also its decision.
+    pub(crate) fn root(trace_id: String) -> Self {
+        Self {
+            decision: trace_id.clone(),
+            trace_id,
+            span_id: new_span_id(),
+            parent_span_id: None,
+        }
+    }
 }
 
 /// A tool that the model requested.
@@ -97,35 +134,32 @@ impl TraceIndex {
         &self.reports
     }
 
-    /// Returns the context of a new call: from its `traceparent` header, else from the earlier
-    /// calls it refers to, else a new run.
-    pub(crate) fn context_for(
+    /// Returns the context of the call whose response or tools the end of a history refers to.
+    pub(crate) fn find_requester(
         &self,
         caller: &CallerKey,
-        headers: &HeaderMap,
-        references: &[Reference],
-    ) -> TraceContext {
-        let decision = parse_decision(headers).or_else(|| codex_run(headers).map(str::to_owned));
-        let parent = traceparent(headers).or_else(|| self.find_parent(caller, references));
-
-        let (inherited_decision, trace_id, parent_span_id) = match parent {
-            Some(parent) => (parent.decision, parent.trace_id, Some(parent.span_id)),
-            None => (None, new_trace_id(), None),
-        };
-        TraceContext {
-            decision: decision
-                .or(inherited_decision)
-                .unwrap_or_else(|| trace_id.clone()),
-            trace_id,
-            span_id: new_span_id(),
-            parent_span_id,
-        }
+        persons: &[String],
+        history: &History,
+    ) -> Option<TraceContext> {
+        let index = self.responses.lock();
+        let step = history.steps.back()?;
+        let mut ids = step
+            .tools
+            .iter()
+            .flat_map(ToolUse::ids)
+            .chain(&step.response_id);
+        ids.find_map(|id| {
+            let call = index.origins.get(&ScopedId::new(caller, id))?.as_ref()?;
+            call.gave(step, id, persons).then(|| call.trace.clone())
+        })
     }
 
     /// Indexes the IDs in `response` under the context of its call.
     pub(crate) fn remember(
         &self,
         caller: &CallerKey,
+        persons: &[String],
+        history: &History,
         response: &ParsedResponse,
         trace: &TraceContext,
     ) {
@@ -134,7 +168,16 @@ impl TraceIndex {
             let tool = response.tool_calls.iter().find(|tool| tool.id == *id);
             let origin = IssuingCall {
                 trace: trace.clone(),
-                tool: tool.map(RequestedTool::new),
+                persons: persons.to_vec(),
+                context: history.end.context,
+                tool: tool.map(|tool| {
+                    let state = if tool.result.is_some() {
+                        ToolState::Returned
+                    } else {
+                        ToolState::Requested
+                    };
+                    (state, RequestedTool::new(&tool.name, &tool.arguments))
+                }),
             };
 
             let key = ScopedId::new(caller, id);
@@ -149,7 +192,7 @@ impl TraceIndex {
                         earlier.is_some_and(|call| call.trace.decision == trace.decision);
                     // A conversation that is run again derives the same IDs.
                     let is_rerun = id.starts_with(DERIVED_ID_PREFIX)
-                        && earlier.is_some_and(|call| call.tool.is_none());
+                        && earlier.is_some_and(|call| !call.awaits_tool());
                     if is_same_run || is_rerun {
                         occupied.insert(Some(origin));
                     } else {
@@ -174,13 +217,12 @@ impl TraceIndex {
             .origins
             .get(&ScopedId::new(caller, id))
         {
-            Some(Some(origin)) => origin.tool.is_some(),
+            Some(Some(origin)) => origin.awaits_tool(),
             _ => false,
         }
     }
 
-    /// Takes the tool that was requested under `id`. Returns it only once, because later requests
-    /// repeat the same tool results.
+    /// Takes the tool that was requested under `id`. Returns it only once.
     pub(crate) fn take_tool(
         &self,
         caller: &CallerKey,
@@ -191,45 +233,51 @@ impl TraceIndex {
             .origins
             .get_mut(&ScopedId::new(caller, id))?
             .as_mut()?;
-        let tool = origin.tool.take()?;
+        let (state @ ToolState::Requested, tool) = origin.tool.as_mut()? else {
+            return None;
+        };
+        *state = ToolState::Taken;
+
         let trace = TraceContext {
             span_id: new_span_id(),
             parent_span_id: Some(origin.trace.span_id.clone()),
             ..origin.trace.clone()
         };
-        Some((trace, tool))
+        Some((trace, tool.clone()))
     }
 
-    /// Returns the decision, trace ID and parent span of the newest known reference. The first call
-    /// of a run is the parent of all later calls.
-    fn find_parent(&self, caller: &CallerKey, references: &[Reference]) -> Option<ParentSpan> {
-        let index = self.responses.lock();
-        let earlier = references.iter().rev().find_map(|reference| {
-            index
+    /// Notes that a request carries a tool's result. Returns the tool as it was remembered before.
+    pub(crate) fn return_tool(
+        &self,
+        caller: &CallerKey,
+        persons: &[String],
+        step: &Step,
+        tool: &ToolUse,
+    ) -> Option<(ToolState, RequestedTool)> {
+        let mut index = self.responses.lock();
+        tool.ids().find_map(|id| {
+            let call = index
                 .origins
-                .get(&ScopedId::new(caller, &reference.id))?
-                .as_ref()
-        })?;
+                .get_mut(&ScopedId::new(caller, id))?
+                .as_mut()?;
+            if !call.gave(step, id, persons) {
+                return None;
+            }
 
-        let trace = earlier.trace.clone();
-        Some(ParentSpan {
-            decision: Some(trace.decision),
-            trace_id: trace.trace_id,
-            span_id: trace.parent_span_id.unwrap_or(trace.span_id),
+            let remembered = call.tool.clone();
+            if let Some((state @ ToolState::Requested, _)) = &mut call.tool {
+                *state = ToolState::Returned;
+            }
+            remembered
         })
     }
 }
 
 impl RequestedTool {
-    fn new(call: &ToolCall) -> Self {
-        // Normalize the JSON so that whitespace does not change the hash.
-        let arguments = match serde_json::from_str::<Value>(&call.arguments) {
-            Ok(value) => value.to_string(),
-            Err(_) => call.arguments.clone(),
-        };
+    pub(crate) fn new(name: &str, arguments: &str) -> Self {
         Self {
-            name: call.name.clone(),
-            arguments: TaggedDigest::sha3(sha3_256(arguments.as_bytes())),
+            name: name.to_owned(),
+            arguments: arguments_digest(arguments),
         }
     }
 }
@@ -242,23 +290,7 @@ pub(crate) fn new_span_id() -> String {
     format!("{:016x}", rand::random::<u64>())
 }
 
-/// Returns the run that a request of Codex belongs to. Its logs have the same ID.
-fn codex_run(headers: &HeaderMap) -> Option<&str> {
-    let header = |name: &str| headers.get(name)?.to_str().ok();
-    let is_uuid = |id: &&str| {
-        id.len() == UUID_LEN
-            && id
-                .bytes()
-                .all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
-    };
-
-    if !header("originator")?.starts_with("codex") {
-        return None;
-    }
-    header("session-id").filter(is_uuid)
-}
-
-/// Parses the trace ID and parent span of a W3C `traceparent` header, which has no decision.
+/// Parses the trace ID and parent span of a W3C `traceparent` header.
 pub(crate) fn traceparent(headers: &HeaderMap) -> Option<ParentSpan> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let parts: Vec<&str> = text.trim().split('-').collect();
@@ -272,71 +304,10 @@ pub(crate) fn traceparent(headers: &HeaderMap) -> Option<ParentSpan> {
                 && is_hex(span) =>
         {
             Some(ParentSpan {
-                decision: None,
                 trace_id: trace.to_ascii_lowercase(),
                 span_id: span.to_ascii_lowercase(),
             })
         }
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "test")]
-    use super::*;
-    use crate::providers::Api;
-
-    const CALLER: CallerKey = [1; 32];
-
-    #[test]
-    fn a_call_with_a_tool_result_joins_the_run_that_requested_the_tool() {
-        let traces = TraceIndex::default();
-        let no_headers = HeaderMap::new();
-        let tool_call = |id: &str| {
-            let tool = format!(r#"{{"id": "{id}", "function": {{"name": "f"}}}}"#);
-            let body = format!(r#"{{"choices": [{{"message": {{"tool_calls": [{tool}]}}}}]}}"#);
-            let api = Api::detect(
-                &axum::http::Method::POST,
-                "/v1/chat/completions",
-                &no_headers,
-            );
-            ParsedResponse::parse(api, "application/json", body.as_bytes())
-        };
-        let tool_result = |id: &str| {
-            [Reference {
-                id: id.to_owned(),
-                result: None,
-            }]
-        };
-        let first = traces.context_for(&CALLER, &no_headers, &[]);
-        traces.remember(&CALLER, &tool_call("call_1"), &first);
-
-        let second = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));
-        assert_eq!(
-            (&second.decision, &second.trace_id),
-            (&first.decision, &first.trace_id)
-        );
-        assert_eq!(second.parent_span_id.as_ref(), Some(&first.span_id));
-        traces.remember(&CALLER, &tool_call("call_2"), &second);
-        let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_2"));
-        assert_eq!(third.parent_span_id.as_ref(), Some(&first.span_id));
-
-        let (trace, tool) = traces.take_tool(&CALLER, "call_2").unwrap();
-        assert_eq!(
-            (trace.parent_span_id, tool.name.as_str()),
-            (Some(second.span_id), "f")
-        );
-        assert_eq!(traces.take_tool(&CALLER, "call_2"), None);
-
-        let stranger = traces.context_for(&[2; 32], &no_headers, &tool_result("call_1"));
-        assert_ne!(stranger.decision, first.decision);
-        let other = traces.context_for(&CALLER, &no_headers, &tool_result("call_3"));
-        assert_ne!(other.decision, first.decision);
-
-        // An ID that occurs in two runs links to neither.
-        traces.remember(&CALLER, &tool_call("call_1"), &other);
-        let third = traces.context_for(&CALLER, &no_headers, &tool_result("call_1"));
-        assert!(third.decision != first.decision && third.decision != other.decision);
     }
 }

@@ -1,15 +1,18 @@
 //! Anthropic's Messages API, also as Vertex AI serves it.
 
+use std::collections::HashSet;
+
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, sum};
+use super::history::History;
 use super::openai::{self, OpenAi};
 use super::provider::{Provider, RequestFacts, ResponseFormat, bearer, error_type};
 use super::repeatable::{check_parts, check_settings, is_greedy};
 use super::response::{Output, ParsedResponse};
-use super::tools::{Conversation, ToolCall, ToolResult};
+use super::tools::{ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
 /// The types of content blocks that a cacheable request may have.
@@ -73,15 +76,6 @@ impl Provider for Anthropic {
 
     fn read_request(&self, _: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {
         let messages = body.list("messages");
-        let mut conversation = Conversation::default();
-        conversation.continues(body.at("thread").text("previous_message_id"));
-        for block in messages.iter().flat_map(|message| message.list("content")) {
-            conversation.remember_arguments(block.text("id"), block.get("input"));
-            if let Some(id) = block.text("tool_use_id") {
-                conversation.add_result(Some(id), None, tool_result(block));
-            }
-        }
-
         let cacheable = check_settings(body).and_then(|()| check_parts(messages, &INPUT_BLOCKS));
         RequestFacts {
             format: if body.enables("stream") {
@@ -92,7 +86,7 @@ impl Provider for Anthropic {
             // This API has no seed.
             is_deterministic: is_greedy(body),
             bypass_reason: cacheable.err(),
-            conversation,
+            history: history(body),
             ..RequestFacts::default()
         }
     }
@@ -130,6 +124,37 @@ impl Provider for Anthropic {
             _ => {}
         }
     }
+}
+
+fn history(body: &Value) -> History {
+    let mut history = History::default();
+    history.continues(body.at("thread").text("previous_message_id"));
+    for message in body.list("messages") {
+        let blocks = message.list("content");
+        if message.text("role") == Some("assistant") {
+            history.add_answer(message.at("content"));
+
+            // The provider's own tools have their results in the same message, unless it paused.
+            let finished: HashSet<_> = blocks
+                .iter()
+                .filter_map(|block| block.text("tool_use_id"))
+                .collect();
+            let is_open = |block: &&Value| {
+                block.kind().ends_with("tool_use")
+                    && block.text("id").is_none_or(|id| !finished.contains(id))
+            };
+            for block in blocks.iter().filter(is_open) {
+                let call = ToolCall::new(block.text("id"), block.text("name"), block.at("input"));
+                history.add_call(block.text("id"), call);
+            }
+        } else {
+            for block in blocks.iter().filter(|block| block.has("tool_use_id")) {
+                history.add_result(block.text("tool_use_id"), None, tool_result(block).or_ok());
+            }
+            history.add_input(message.at("content"));
+        }
+    }
+    history
 }
 
 fn read_message(message: &Value, response: &mut ParsedResponse) {

@@ -109,11 +109,6 @@ impl Api {
         self.operation() != Operation::Unknown
     }
 
-    /// Checks whether the API marks the result of a tool that failed. Others carry only its text.
-    pub(crate) fn marks_tool_errors(self) -> bool {
-        matches!(self.operation(), Operation::Converse | Operation::Messages)
-    }
-
     /// Checks whether requests name a deployment in place of a model.
     pub(crate) fn names_deployments(self) -> bool {
         matches!(self, Self::Known(ProviderId::Azure, _))

@@ -1,17 +1,19 @@
 //! Google's Gemini API, also as Vertex AI serves it.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use candor_records::schema::Status;
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, has_only, is_blank, sum};
+use super::history::History;
 use super::openai::{self, OpenAi};
 use super::provider::{Provider, RequestFacts, ResponseFormat, bearer};
 use super::repeatable::{
     EXTERNAL_CONTENT, HOSTED_TOOLS, STORED_STATE, UNKNOWN_CONTENT, is_greedy, is_seeded, require,
 };
 use super::response::{CONTENT_FILTER, Output, ParsedResponse};
-use super::tools::{Conversation, ToolCall, ToolResult};
+use super::tools::{ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
 /// The members that the parts of a cacheable request may have.
@@ -100,7 +102,7 @@ impl Provider for Gemini {
             },
             is_deterministic: is_greedy(settings) || is_seeded(settings),
             bypass_reason: check_cacheable(body).err(),
-            conversation: conversation(repeated(body, "contents")),
+            history: history(repeated(body, "contents")),
             ..RequestFacts::default()
         }
     }
@@ -215,25 +217,27 @@ fn check_content(content: &Value) -> Result<(), &'static str> {
     })
 }
 
-fn conversation(contents: &[Value]) -> Conversation {
-    let mut conversation = Conversation::default();
+fn history(contents: &[Value]) -> History {
+    let mut history = History::default();
     for content in contents {
         for part in repeated(content, "parts") {
             let call = member(part, "functionCall");
             let reply = member(part, "functionResponse");
             if call.is_object() {
-                conversation.add_call(call.text("id"), function_call(call));
+                history.add_call(call.text("id"), function_call(call));
             }
             if reply.is_object() {
-                conversation.add_result(reply.text("id"), reply.text("name"), tool_result(reply));
+                history.add_result(reply.text("id"), reply.text("name"), tool_result(reply));
             }
         }
 
-        if content.text("role") != Some("model") {
-            conversation.add_turn(content);
+        if content.text("role") == Some("model") {
+            history.add_answer(content.at("parts"));
+        } else {
+            history.add_input(content.at("parts"));
         }
     }
-    conversation
+    history
 }
 
 fn function_call(call: &Value) -> ToolCall {
@@ -336,9 +340,9 @@ fn read_grounding(index: u64, candidate: &Value, response: &mut ParsedResponse) 
     // Slot 0 is that of function calls. With a fixed slot, a later chunk replaces the same call.
     for (slot, (name, arguments)) in (1..).zip(uses) {
         if !is_blank(arguments) {
-            response.put_tool_call(
-                ToolCall::new(None, Some(name), arguments).at_position((index, slot)),
-            );
+            let mut call = ToolCall::new(None, Some(name), arguments);
+            call.result = Some(ToolResult::withheld(Status::Unknown));
+            response.put_tool_call(call.at_position((index, slot)));
         }
     }
 }

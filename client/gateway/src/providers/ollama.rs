@@ -5,13 +5,14 @@ use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, has_only};
+use super::history::History;
 use super::openai::OpenAi;
 use super::provider::{Provider, RequestFacts, ResponseFormat};
 use super::repeatable::{
     NOT_UNDERSTOOD, check_parts, check_settings, is_greedy, is_seeded, require,
 };
 use super::response::{Output, ParsedResponse};
-use super::tools::{Conversation, ToolCall, ToolResult};
+use super::tools::{ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
 /// The members that the message of a cacheable response may have.
@@ -62,7 +63,7 @@ impl Provider for Ollama {
             // Ollama ignores sampling settings outside `options`.
             is_deterministic: is_greedy(body.at("options")) || is_seeded(body.at("options")),
             bypass_reason: cacheable.err(),
-            conversation: conversation(body.list("messages")),
+            history: history(body.list("messages")),
             ..RequestFacts::default()
         }
     }
@@ -85,11 +86,11 @@ impl Provider for Ollama {
     }
 }
 
-fn conversation(messages: &[Value]) -> Conversation {
-    let mut conversation = Conversation::default();
+fn history(messages: &[Value]) -> History {
+    let mut history = History::default();
     for message in messages {
         for tool in message.list("tool_calls") {
-            conversation.add_call(tool.text("id"), tool_call(tool));
+            history.add_call(tool.text("id"), tool_call(tool));
         }
 
         let role = message
@@ -100,13 +101,15 @@ fn conversation(messages: &[Value]) -> Conversation {
             let name = message.text("tool_name").or_else(|| message.text("name"));
             // This API does not mark a tool's result as an error.
             let result = ToolResult::new(message.at("content"), false);
-            conversation.add_result(message.text("tool_call_id"), name, result);
+            history.add_result(message.text("tool_call_id"), name, result);
         }
-        if role != "assistant" && role != "system" {
-            conversation.add_turn(message);
+        if role == "assistant" {
+            history.add_answer(message.at("content"));
+        } else if role != "system" {
+            history.add_input(message.at("content"));
         }
     }
-    conversation
+    history
 }
 
 /// Reads a call without its ID. Newer servers send one, but the Python SDK drops it.

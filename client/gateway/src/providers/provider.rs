@@ -4,8 +4,8 @@ use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use serde_json::Value;
 
 use super::endpoint::{Endpoint, Operation};
+use super::history::History;
 use super::response::ParsedResponse;
-use super::tools::Conversation;
 
 /// The wire format of one provider's API.
 pub(super) trait Provider {
@@ -62,7 +62,7 @@ pub(super) struct RequestFacts {
     pub(super) is_deterministic: bool,
     /// The reason, if any, why the response must not be cached in any mode.
     pub(super) bypass_reason: Option<&'static str>,
-    pub(super) conversation: Conversation,
+    pub(super) history: History,
 }
 
 /// The response format that the caller requested.

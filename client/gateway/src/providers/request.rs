@@ -1,23 +1,21 @@
 //! Parses a request to find its model, its tool results and whether it is cacheable.
 
-use std::collections::HashMap;
-
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
 use candor_client::FieldsWithParameters;
 use candor_ledger::fingerprint::FieldError;
-use candor_records::names;
 use candor_records::wire::multipart;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
 use super::api::Api;
 use super::endpoint::{Endpoint, Operation};
-use super::fields::{Fields as _, record_name, to_text};
+use super::fields::{Fields as _, record_name};
+use super::history::History;
 use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;
-use super::tools::Reference;
+use super::session::{end_user, session_id};
 use super::verbatim;
 use crate::config::CacheMode;
 
@@ -28,10 +26,11 @@ pub(crate) struct ParsedRequest {
     pub(crate) model: Option<String>,
     /// The end user whom the body names, as it was sent. Record only a pseudonym of it.
     pub(crate) user: Option<String>,
-    /// The earlier tool calls and responses that this request refers to.
-    pub(crate) references: Vec<Reference>,
-    /// The arguments of the earlier tool calls that it repeats, by their ID.
-    pub(crate) tool_arguments: HashMap<String, String>,
+    /// The session or conversation that the client names, as it was sent.
+    pub(crate) session: Option<String>,
+    pub(crate) history: History,
+    /// The ID of the stored response that the path names.
+    pub(crate) stored_response: Option<String>,
     /// The reason why the call bypasses the cache, or `None` if it is cacheable. Callers see it in
     /// the `x-candor-cache-reason` header.
     pub(crate) bypass_reason: Option<&'static str>,
@@ -44,8 +43,6 @@ pub(crate) struct ParsedRequest {
     layout: Layout,
     /// The parts of the body that the cache key must take as they are written.
     verbatim: Vec<u8>,
-    /// The hash of the conversation, from which tool calls without an ID get one.
-    context: u64,
 }
 
 /// The relation of a body to the layout that [`FieldsWithParameters::of_request`] reads.
@@ -104,8 +101,14 @@ impl ParsedRequest {
             api,
             model: model.and_then(record_name),
             user: end_user(&body),
-            references: facts.conversation.references,
-            tool_arguments: facts.conversation.arguments,
+            session: session_id(headers, &endpoint, &body),
+            history: facts.history,
+            stored_response: match endpoint.resource() {
+                ["responses", id, ..] if !matches!(*id, "compact" | "input_tokens") => {
+                    record_name(id)
+                }
+                _ => None,
+            },
             verbatim: match bypass_reason {
                 None => verbatim::parts(operation, bytes),
                 Some(_) => Vec::new(),
@@ -116,7 +119,6 @@ impl ParsedRequest {
             format: facts.format,
             accepts_usage_option: facts.accepts_usage_option,
             layout: Layout::detect(&body),
-            context: facts.conversation.context,
         }
     }
 
@@ -174,7 +176,17 @@ impl ParsedResponse {
     /// Gives the tool calls without an ID the one under which a continuation of `request` will
     /// refer to them.
     pub(crate) fn link_to(&mut self, request: &ParsedRequest) {
-        self.derive_ids(request.context);
+        self.derive_ids(request.history.end.context);
+    }
+}
+
+impl History {
+    /// Adds the results of the provider's tools that were still open at the end of the request.
+    pub(crate) fn add_late_results(&mut self, response: &mut ParsedResponse) {
+        for (id, result) in std::mem::take(&mut response.late_results) {
+            self.add_result(Some(&id), None, result);
+            self.ends_in_result = true;
+        }
     }
 }
 
@@ -186,20 +198,6 @@ impl Layout {
             _ => Self::Foreign,
         }
     }
-}
-
-/// Returns the end user whom a request body names, in the field of any provider.
-fn end_user(body: &Value) -> Option<String> {
-    let candidates = [
-        body.at("user"),
-        body.at("safety_identifier"),
-        body.at("metadata").at("user_id"),
-    ];
-    candidates
-        .into_iter()
-        .filter(|value| value.is_string() || value.is_number())
-        .map(to_text)
-        .find(|user| !names::normalise(user).is_empty())
 }
 
 /// Reads the body of an inference or an unknown request as a JSON object, or the text fields of a form.

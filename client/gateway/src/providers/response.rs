@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::billing::Billing;
 use super::fields::{Fields as _, record_name};
+use super::history::Answer;
 use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
@@ -35,12 +36,16 @@ const MAX_TEXT_BYTES: usize = 8 << 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ParsedResponse {
     pub(crate) id: Option<String>,
+    /// The ID of the last message, if the provider stores it as an item of its own.
+    pub(crate) message_id: Option<String>,
     pub(crate) model: Option<String>,
     pub(crate) system_fingerprint: Option<String>,
     pub(crate) finish_reasons: Vec<String>,
     pub(crate) tokens: TokenUsage,
     pub(crate) billing: Billing,
     pub(crate) tool_calls: Vec<ToolCall>,
+    /// The results of the provider's own tools that the previous response called, by their ID.
+    pub(crate) late_results: Vec<(String, ToolResult)>,
     /// True if everything that a finished response must have was seen.
     pub(super) is_complete: bool,
     pub(super) progress: Progress,
@@ -159,6 +164,16 @@ impl ParsedResponse {
     /// Returns the IDs by which later requests can refer to this response.
     pub(crate) fn ids(&self) -> impl Iterator<Item = &String> {
         self.tool_calls.iter().map(|tool| &tool.id).chain(&self.id)
+    }
+
+    /// Returns the output as the history of the next request will have it.
+    pub(crate) fn answer(&self) -> Answer {
+        let mut answer = Answer::default();
+        answer.add_text(&self.text);
+        for call in self.tool_calls.iter().filter(|call| call.result.is_none()) {
+            answer.add_call(call);
+        }
+        answer
     }
 
     /// Returns the output text of a stream, unless it is empty or over the limit. Blank lines
@@ -353,7 +368,11 @@ impl ParsedResponse {
         let id = id.and_then(record_name);
         let is_match = |call: &&mut ToolCall| id.as_ref().is_none_or(|id| *id == call.id);
         if let Some(call) = self.tool_calls.iter_mut().rfind(is_match) {
-            call.result = Some(result);
+            call.result = Some(result.or_ok());
+        } else if let Some(id) = id
+            && self.late_results.len() < MAX_TOOL_CALLS
+        {
+            self.late_results.push((id, result.or_ok()));
         }
     }
 
@@ -426,12 +445,12 @@ impl ParsedResponse {
             }
         }
         // `link_to` derives them again, with the request's context.
-        self.derive_ids(0);
+        self.derive_ids([0; 32]);
         self
     }
 
     /// Gives an ID to each tool call that has none of its own.
-    pub(super) fn derive_ids(&mut self, context: u64) {
+    pub(super) fn derive_ids(&mut self, context: [u8; 32]) {
         let mut ids = DerivedIds::new(context);
         for call in self.tool_calls.iter_mut().filter(|call| !call.has_own_id) {
             call.id = ids.next(call);

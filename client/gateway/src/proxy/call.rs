@@ -24,6 +24,7 @@ use crate::providers::{
     Api, CACHE_OFF, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse,
 };
 use crate::proxy::capture::CapturedBody;
+use crate::proxy::case::ProvisionalCase;
 use crate::route::ActiveRoute;
 use crate::semantic::MatchAttempt;
 use crate::trace::{CallerKey, TraceContext};
@@ -196,17 +197,16 @@ impl Call {
 
         let credentials = credentials(headers, &request.uri);
         let caller = caller_key(actor.as_deref(), &credentials);
-        let persons = parse_persons(headers, parsed.user.as_deref())
+        let persons: Vec<_> = parse_persons(headers, parsed.user.as_deref())
             .iter()
             .map(|person| gateway.client.deferred_pseudonym(person))
             .collect();
 
+        let case = ProvisionalCase::new(gateway, &caller, &persons, headers, &parsed);
         let mut call = Self {
             // The journal assigns the number when the call begins.
             number: 0,
-            trace: gateway
-                .traces
-                .context_for(&caller, headers, &parsed.references),
+            trace: case.trace,
             cache: match parsed.bypass_reason {
                 Some(CACHE_OFF) => CacheStatus::Off,
                 _ => CacheStatus::Bypass,
@@ -231,6 +231,7 @@ impl Call {
             _permit: permit,
         };
         call.initial_fields = call.request_fields(gateway, &credentials);
+        call.initial_fields.extend(case.fields);
         call
     }
 

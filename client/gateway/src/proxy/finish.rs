@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
-use serde_json::{Map, Value};
+use candor_records::schema::field;
+use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
 use crate::cache::NewResponse;
 use crate::config::{CacheMode, Recording};
+use crate::conversation::ClueMaker;
 use crate::followup::{FollowUp, ModelResponse};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
@@ -36,12 +38,18 @@ impl Call {
 
         self.update_metrics(gateway, outcome);
 
+        self.parsed.history.add_late_results(&mut outcome.parsed);
         // Before `remember`, because some models reuse a tool call's ID in the next step.
         let mut records = self.returned_tool_records(gateway);
         outcome.parsed.link_to(&self.parsed);
-        gateway
-            .traces
-            .remember(&self.caller, &outcome.parsed, &self.trace);
+        gateway.traces.remember(
+            &self.caller,
+            &self.persons,
+            &self.parsed.history,
+            &outcome.parsed,
+            &self.trace,
+        );
+        self.mark_answer(gateway, outcome);
         self.expect_tool_calls(gateway, &outcome.parsed);
 
         let hosted = self.hosted_tool_records(gateway, &outcome.parsed);
@@ -83,6 +91,22 @@ impl Call {
             ErrorCode::NotRecorded,
             message,
         ))
+    }
+
+    /// Adds the fields by which the next turn finds this one.
+    fn mark_answer(&mut self, gateway: &Gateway, outcome: &Outcome) {
+        // No caller has seen the answer to a call of the semantic cache.
+        if self.semantic_role.is_some() || !self.parsed.api.is_inference() {
+            return;
+        }
+
+        let maker = ClueMaker::new(&gateway.client, &self.caller);
+        if let Some((key, marks)) = maker.describe(&self.parsed.history.end, &outcome.parsed) {
+            let fields = &mut self.initial_fields;
+            // The turns of a session have the session's key.
+            fields.entry(field::CALL_ID.name()).or_insert(key.into());
+            fields.insert(field::CANDOR_TURN.name().to_owned(), json!(marks));
+        }
     }
 
     /// Notes the model's version, and caches the response if it qualifies. The work continues in

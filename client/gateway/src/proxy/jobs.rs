@@ -4,33 +4,20 @@
 //! same subject and `source_id`, by which the journal recognises that the ledger has it.
 
 use std::io;
-use std::time::Duration;
 
-use axum::http::HeaderMap;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
-use candor_ledger::entry::{Body, Subject};
-use candor_records::schema::{CaptureMethod, RecordKind, field};
-use serde_json::Value;
+use candor_records::schema::{CaptureMethod, RecordKind};
+use serde_json::{Value, json};
 
+use crate::conversation::{Clues, PENDING_FIELD};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
-use crate::providers::{JobResult, Reference, record_name};
+use crate::providers::{JobResult, record_name};
 use crate::proxy::call::{Call, Outcome, Status};
 
 /// The number of records in one batch of the journal.
 const BATCH_LEN: usize = 1_000;
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The state of the call that started a background response.
-enum JobStart {
-    Unknown,
-    Waiting {
-        decision: String,
-    },
-    /// Its caller waited for the end, so its own record has the result.
-    Ended,
-}
 
 impl Call {
     pub(super) async fn record_job_results(
@@ -43,78 +30,15 @@ impl Call {
         };
 
         for results in job_results.finish().chunks(BATCH_LEN) {
-            let mut records = Vec::new();
-            for result in results {
-                let decision = match self.find_job_start(gateway, result).await {
-                    JobStart::Unknown => None,
-                    JobStart::Waiting { decision } => Some(decision),
-                    JobStart::Ended => continue,
-                };
-                records.push(self.job_record(gateway, result, decision));
-            }
-
-            if !records.is_empty() {
-                gateway.journal.ingest(records).await?;
-            }
+            let records = results
+                .iter()
+                .map(|result| self.job_record(gateway, result));
+            gateway.journal.ingest(records.collect()).await?;
         }
         Ok(())
     }
 
-    /// Looks for the call that started a background response, in the ledger and among recent calls.
-    async fn find_job_start(&self, gateway: &Gateway, result: &JobResult) -> JobStart {
-        if result.is_batch {
-            return JobStart::Unknown;
-        }
-
-        let search = Box::pin(gateway.client.find_by_id(&result.id));
-        let records = match tokio::time::timeout(SEARCH_TIMEOUT, search).await {
-            Ok(Ok(page)) => page.entries,
-            _ => Vec::new(),
-        };
-
-        let mut start = JobStart::Unknown;
-        for record in records {
-            match (&record.entry.body, &record.entry.subject) {
-                (Body::RecordAdd(add), _) if field::TOKENS.read(&add.record).is_some() => {
-                    return JobStart::Ended;
-                }
-                (_, Subject::Decision(id)) => {
-                    start = JobStart::Waiting {
-                        decision: id.clone(),
-                    };
-                }
-                _ => {}
-            }
-        }
-
-        if !matches!(start, JobStart::Unknown) {
-            return start;
-        }
-
-        // The first call's record may still be in the journal.
-        let reference = Reference {
-            id: result.id.clone(),
-            result: None,
-        };
-        let trace = gateway
-            .traces
-            .context_for(&self.caller, &HeaderMap::new(), &[reference]);
-        // The context has a parent only if the reference is known.
-        if trace.parent_span_id.is_some() {
-            JobStart::Waiting {
-                decision: trace.decision,
-            }
-        } else {
-            JobStart::Unknown
-        }
-    }
-
-    fn job_record(
-        &self,
-        gateway: &Gateway,
-        result: &JobResult,
-        decision: Option<String>,
-    ) -> PendingRecord {
+    fn job_record(&self, gateway: &Gateway, result: &JobResult) -> PendingRecord {
         let digest = sha3_256(result.id.as_bytes());
         // Results are collected only from responses with status 200.
         let (status, error_type) = Status::from_ending(result.ending.clone(), true);
@@ -140,8 +64,18 @@ impl Call {
         usage.occurred = result.occurred.unwrap_or(self.occurred);
         fields.extend(self.usage_fields(&usage, &result.billing, &gateway.config.prices, false));
 
+        // The result of a background response joins the call that started it.
+        if !result.is_batch {
+            let clues = Clues {
+                own_case: hex::encode(digest),
+                fetches: Some(result.id.clone()),
+                ..Clues::default()
+            };
+            fields.insert(PENDING_FIELD.to_owned(), json!(clues));
+        }
+
         PendingRecord {
-            subject: decision.unwrap_or_else(|| hex::encode(digest)),
+            subject: hex::encode(digest),
             kind: RecordKind::Inference.to_string(),
             record: Value::Object(fields).to_string(),
             contents: Vec::new(),

@@ -1,8 +1,9 @@
 //! The `tool` records of the results that pass through a model call.
 
 use candor_records::schema::{CaptureMethod, RecordKind, field};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use crate::conversation::{ClueMaker, PENDING_FIELD, ToolClue};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
@@ -10,14 +11,18 @@ use crate::providers::{ParsedResponse, ToolResult};
 use crate::proxy::call::Call;
 use crate::proxy::contents::{RawContent, fit};
 use crate::tool_requests::Requester;
+use crate::trace::{RequestedTool, ToolState, new_span_id};
 
-/// A tool call with its result.
-struct ToolUse<'a> {
+/// A tool call with its result, as far as this call shows them.
+struct FinishedTool<'a> {
     id: &'a str,
+    /// The name and the digest of the arguments. The linker looks a missing name up.
+    request: Option<RequestedTool>,
     arguments: &'a str,
     result: &'a ToolResult,
-    /// Whether a failure would have been marked as one.
-    marks_errors: bool,
+    span_id: String,
+    parent_span_id: Option<&'a str>,
+    clue: ToolClue,
 }
 
 impl Call {
@@ -36,51 +41,74 @@ impl Call {
         gateway.tool_requests.add(&requester, &response.tool_calls);
     }
 
-    /// Builds the records of the results that the request carries.
+    /// Builds the records of the request's latest results. The linker drops those that have one.
     pub(super) fn returned_tool_records(&self, gateway: &Gateway) -> Vec<PendingRecord> {
-        let uses = self.parsed.references.iter().filter_map(|reference| {
-            let arguments = self.parsed.tool_arguments.get(&reference.id);
-            Some(ToolUse {
-                id: &reference.id,
-                arguments: arguments.map_or("", String::as_str),
-                result: reference.result.as_ref()?,
-                marks_errors: self.parsed.api.marks_tool_errors(),
-            })
-        });
-        uses.filter_map(|tool_use| self.tool_record(gateway, &tool_use))
-            .collect()
+        // A check of the semantic cache repeats the caller's request.
+        if self.semantic_role.is_some() {
+            return Vec::new();
+        }
+
+        let maker = ClueMaker::new(&gateway.client, &self.caller);
+        let history = &self.parsed.history;
+        let mut records = Vec::new();
+        for (age, step) in history.steps.iter().rev().enumerate().rev() {
+            for tool in &step.tools {
+                let remembered =
+                    match gateway
+                        .traces
+                        .return_tool(&self.caller, &self.persons, step, tool)
+                    {
+                        Some((ToolState::Taken, _)) => continue,
+                        Some((ToolState::Returned, _)) if age > 0 => continue,
+                        remembered => remembered.map(|(_, request)| request),
+                    };
+
+                let call = tool.call.as_ref();
+                let finished = FinishedTool {
+                    id: &tool.id,
+                    request: call
+                        .map(|call| RequestedTool::new(&call.name, &call.arguments))
+                        .or(remembered),
+                    arguments: call.map_or("", |call| &call.arguments),
+                    result: &tool.result,
+                    span_id: maker.tool_span(&step.position, tool),
+                    parent_span_id: None,
+                    clue: ToolClue {
+                        step: Some(age),
+                        id: maker.mark(tool.id.as_bytes()),
+                        is_last: age == 0 && history.ends_in_result,
+                    },
+                };
+                records.push(self.tool_record(gateway, &finished));
+            }
+        }
+        records
     }
 
-    /// Builds the records of the tools that the provider ran, which come with their results.
+    /// Builds the records of the tools that the provider ran.
     pub(super) fn hosted_tool_records(
         &self,
         gateway: &Gateway,
         response: &ParsedResponse,
     ) -> Vec<PendingRecord> {
-        let uses = response.tool_calls.iter().filter_map(|call| {
-            Some(ToolUse {
-                id: &call.id,
-                arguments: &call.arguments,
+        let tools = response.tool_calls.iter().filter_map(|call| {
+            Some(FinishedTool {
                 result: call.result.as_ref()?,
-                marks_errors: true,
+                id: &call.id,
+                request: Some(RequestedTool::new(&call.name, &call.arguments)),
+                arguments: &call.arguments,
+                span_id: new_span_id(),
+                parent_span_id: Some(&self.trace.span_id),
+                clue: ToolClue::default(),
             })
         });
-        uses.filter_map(|tool_use| self.tool_record(gateway, &tool_use))
-            .collect()
+        tools.map(|tool| self.tool_record(gateway, &tool)).collect()
     }
 
-    /// Builds the record of a result, unless it has appeared before.
-    fn tool_record(&self, gateway: &Gateway, tool_use: &ToolUse<'_>) -> Option<PendingRecord> {
-        let (trace, tool) = gateway.traces.take_tool(&self.caller, tool_use.id)?;
-        let status = match (tool_use.result.is_error, tool_use.marks_errors) {
-            (true, _) => "error",
-            (false, true) => "ok",
-            (false, false) => "unknown",
-        };
-
+    fn tool_record(&self, gateway: &Gateway, tool: &FinishedTool<'_>) -> PendingRecord {
         let texts = [
-            ("arguments", tool_use.arguments),
-            ("result", &tool_use.result.content),
+            ("arguments", tool.arguments),
+            ("result", &tool.result.content),
         ];
         let mut contents = Vec::new();
         if self.route.settings.store_content {
@@ -94,30 +122,33 @@ impl Call {
         }
         let (contents, is_complete) = fit(contents);
 
-        let record = non_null_fields(record_fields! {
-            ARGS_HASH: tool.arguments.to_string(),
-            CALL_ID: tool_use.id,
+        let request = tool.request.as_ref();
+        let mut record = non_null_fields(record_fields! {
+            ARGS_HASH: request.map(|request| request.arguments.to_string()),
+            CALL_ID: tool.id,
             CAPTURE: CaptureMethod::Gateway.name(),
             CONTENTS: (!is_complete).then_some("partial"),
             GATEWAY_CALLER: self.actor,
             // The time at which the result reached the gateway.
             OCCURRED: self.initial_fields.get(field::OCCURRED.name()),
-            PARENT_SPAN_ID: trace.parent_span_id,
+            PARENT_SPAN_ID: tool.parent_span_id,
             PERSON: self.initial_fields.get(field::PERSON.name()),
-            RESULT_HASH: tool_use.result.digest.to_string(),
+            RESULT_HASH: tool.result.digest.map(|digest| digest.to_string()),
             SOURCE: gateway.journal.name(),
             SOURCE_SEQ: self.number,
-            SPAN_ID: trace.span_id,
-            STATUS: status,
-            TOOL: tool.name,
-            TRACE_ID: trace.trace_id,
+            SPAN_ID: tool.span_id,
+            STATUS: tool.result.status.name(),
+            TOOL: request.map(|request| &request.name).filter(|name| !name.is_empty()),
+            TRACE_ID: self.trace.trace_id,
             WORKFLOW: self.route.settings.name,
         });
-        Some(PendingRecord {
-            subject: trace.decision,
+        record.insert(PENDING_FIELD.to_owned(), json!(tool.clue));
+
+        PendingRecord {
+            subject: self.trace.decision.clone(),
             kind: RecordKind::Tool.to_string(),
             record: Value::Object(record).to_string(),
             contents,
-        })
+        }
     }
 }

@@ -4,20 +4,29 @@ use serde_json::Value;
 
 use crate::price::TokenUsage;
 use crate::providers::fields::{Fields as _, sum};
+use crate::providers::history::History;
 use crate::providers::response::ParsedResponse;
-use crate::providers::tools::{Conversation, ToolCall, ToolResult};
+use crate::providers::tools::{ToolCall, ToolResult};
 
-pub(super) fn conversation(messages: &[Value]) -> Conversation {
-    let mut conversation = Conversation::default();
-    for block in messages.iter().flat_map(|message| message.list("content")) {
-        let call = block.at("toolUse");
-        let reply = block.at("toolResult");
-        conversation.remember_arguments(call.text("toolUseId"), call.get("input"));
-        if let Some(id) = reply.text("toolUseId") {
-            conversation.add_result(Some(id), None, tool_result(reply));
+pub(super) fn history(messages: &[Value]) -> History {
+    let mut history = History::default();
+    for message in messages {
+        let blocks = message.list("content");
+        if message.text("role") == Some("assistant") {
+            history.add_answer(message.at("content"));
+            let calls = blocks.iter().filter_map(|block| block.get("toolUse"));
+            for call in calls.filter(|call| call.kind() != "server_tool_use") {
+                let id = call.text("toolUseId");
+                history.add_call(id, ToolCall::new(id, call.text("name"), call.at("input")));
+            }
+        } else {
+            for reply in blocks.iter().filter_map(|block| block.get("toolResult")) {
+                history.add_result(reply.text("toolUseId"), None, tool_result(reply));
+            }
+            history.add_input(message.at("content"));
         }
     }
-    conversation
+    history
 }
 
 pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
@@ -66,7 +75,14 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
 }
 
 fn tool_result(reply: &Value) -> ToolResult {
-    ToolResult::new(reply.at("content"), reply.text("status") == Some("error"))
+    // The status is optional, and some clients omit it for a failure too.
+    let status = reply.text("status");
+    let result = ToolResult::new(reply.at("content"), status == Some("error"));
+    if status == Some("success") {
+        result.or_ok()
+    } else {
+        result
+    }
 }
 
 /// Reads the usage, whose `inputTokens` exclude the tokens read from or written to the cache.

@@ -67,15 +67,15 @@ impl Provider for Bedrock {
     }
 
     fn read_request(&self, _: Operation, endpoint: &Endpoint<'_>, body: &Value) -> RequestFacts {
-        let conversation = if body.has("anthropic_version") {
+        let history = if body.has("anthropic_version") {
             let facts = Anthropic.read_request(Operation::Messages, endpoint, body);
-            facts.conversation
+            facts.history
         } else {
-            converse::conversation(body.list("messages"))
+            converse::history(body.list("messages"))
         };
         RequestFacts {
             bypass_reason: Some(NOT_UNDERSTOOD),
-            conversation,
+            history,
             ..RequestFacts::default()
         }
     }

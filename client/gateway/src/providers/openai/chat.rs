@@ -6,12 +6,13 @@ use serde_json::Value;
 use super::read_common;
 use crate::providers::endpoint::Operation;
 use crate::providers::fields::{Fields as _, has_only};
+use crate::providers::history::History;
 use crate::providers::provider::{RequestFacts, ResponseFormat};
 use crate::providers::repeatable::{
     STORED, check_parts, check_settings, is_greedy, is_seeded, require,
 };
 use crate::providers::response::ParsedResponse;
-use crate::providers::tools::{Conversation, ToolCall, ToolResult};
+use crate::providers::tools::{ToolCall, ToolResult};
 
 /// The types of message parts that a cacheable request may have.
 const INPUT_PARTS: [&str; 6] = [
@@ -64,30 +65,35 @@ pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
             && body.get("stream_options").is_none(),
         is_deterministic: is_greedy(body) || is_seeded(body),
         bypass_reason: cacheable.err(),
-        conversation: conversation(body.list("messages")),
+        history: history(body.list("messages")),
     }
 }
 
-fn conversation(messages: &[Value]) -> Conversation {
-    let mut conversation = Conversation::default();
+fn history(messages: &[Value]) -> History {
+    let mut history = History::default();
     for message in messages {
         match message.text("role") {
             Some("system" | "developer") => continue,
             Some("assistant") => {
+                history.add_answer(
+                    message
+                        .first_non_null(&["content", "refusal"])
+                        .unwrap_or(&Value::Null),
+                );
                 for tool in tool_calls(message) {
-                    conversation.add_call(tool.text("id"), tool_call(tool));
+                    history.add_call(tool.text("id"), tool_call(tool));
                 }
                 continue;
             }
             Some("tool" | "function") => {
                 let result = ToolResult::new(message.at("content"), message.enables("is_error"));
-                conversation.add_result(message.text("tool_call_id"), message.text("name"), result);
+                history.add_result(message.text("tool_call_id"), message.text("name"), result);
             }
             _ => {}
         }
-        conversation.add_turn(message);
+        history.add_input(message.at("content"));
     }
-    conversation
+    history
 }
 
 /// Reads a completion, or one chunk of it.

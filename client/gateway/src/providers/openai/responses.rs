@@ -1,15 +1,17 @@
 //! The Responses API.
 
+use candor_records::schema::Status;
 use serde_json::Value;
 
 use super::read_common;
-use crate::providers::fields::Fields as _;
+use crate::providers::fields::{Fields as _, record_name};
+use crate::providers::history::History;
 use crate::providers::provider::{RequestFacts, ResponseFormat};
 use crate::providers::repeatable::{
     STORED, STORED_STATE, check_parts, check_settings, is_greedy, require,
 };
 use crate::providers::response::{CONTENT_FILTER, Output, ParsedResponse, Progress};
-use crate::providers::tools::{Conversation, ToolCall, ToolResult};
+use crate::providers::tools::{ToolCall, ToolResult};
 
 /// The types of input items and parts that a cacheable request may have.
 const INPUT_PARTS: [&str; 13] = [
@@ -46,28 +48,12 @@ const RESULTS: [&str; 7] = [
 
 pub(super) fn read_request(body: &Value) -> RequestFacts {
     let items = body.list("input");
-    // An item with nothing but an ID is a reference too.
-    let is_reference =
-        |item: &Value| matches!(item.kind(), "" | "item_reference") && !item.has("role");
     let is_stored = body.enables("prompt") || items.iter().any(is_reference);
     let cacheable = check_settings(body)
         .and_then(|()| require(!is_stored, STORED_STATE))
         .and_then(|()| check_parts(items, &INPUT_PARTS))
         // This API stores by default. A hit would hand out the ID of another caller's response.
         .and_then(|()| require(body.at("store") == false, STORED));
-
-    let mut conversation = Conversation::default();
-    conversation.continues(body.text("previous_response_id"));
-    for item in items.iter().filter(|item| !is_result(item)) {
-        conversation.remember_arguments(call_id(item), item.first_non_null(&ARGUMENTS));
-    }
-
-    for item in items
-        .iter()
-        .filter(|item| is_result(item) || item.kind() == "mcp_call")
-    {
-        conversation.add_result(call_id(item), None, tool_result(item));
-    }
 
     RequestFacts {
         format: if body.enables("stream") {
@@ -78,9 +64,44 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
         // This API has no seed.
         is_deterministic: is_greedy(body),
         bypass_reason: cacheable.err(),
-        conversation,
+        history: history(body),
         ..RequestFacts::default()
     }
+}
+
+fn history(body: &Value) -> History {
+    let mut history = History::default();
+    history.continues(body.text("previous_response_id"));
+    if body.at("input").is_string() {
+        history.add_input(body.at("input"));
+    }
+
+    for item in body.list("input") {
+        match item.text("role") {
+            Some("assistant") => history.add_answer(item.at("content")),
+            Some("user") => history.add_input(item.at("content")),
+            None if is_reference(item) => history.add_item_reference(item.text("id")),
+            None if is_result(item) => {
+                history.add_result(call_id(item), None, tool_result(item));
+                history.add_input(item.first_non_null(&RESULTS).unwrap_or(&Value::Null));
+            }
+            None if is_call(item) && !is_hosted(item) => {
+                history.add_call(call_id(item), tool_call(item));
+            }
+            _ => {}
+        }
+    }
+    history
+}
+
+/// An item with nothing but an ID is a reference too.
+fn is_reference(item: &Value) -> bool {
+    matches!(item.kind(), "" | "item_reference") && !item.has("role")
+}
+
+/// A call for the client to run has a `call_id`, by which its result refers to it.
+fn is_hosted(item: &Value) -> bool {
+    item.kind().ends_with("_call") && item.kind() != "function_call" && !item.has("call_id")
 }
 
 pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
@@ -130,6 +151,7 @@ fn read_item(index: u64, item: &Value, response: &mut ParsedResponse) {
     match item.kind() {
         "reasoning" => {}
         "message" => {
+            response.message_id = item.text("id").and_then(record_name);
             for part in item.list("content") {
                 response.expect_known(part.kind() == "output_text" && !part.has("annotations"));
                 if part.kind() == "refusal" {
@@ -186,9 +208,13 @@ fn tool_call(item: &Value) -> ToolCall {
 
     let arguments = item.first_non_null(&ARGUMENTS).unwrap_or(&Value::Null);
     let mut call = ToolCall::new(call_id(item), Some(name), arguments);
-    if item.first_non_null(&RESULTS).is_some() {
-        call.result = Some(tool_result(item));
-    }
+    call.result = match item.text("status") {
+        _ if item.first_non_null(&RESULTS).is_some() => Some(tool_result(item).or_ok()),
+        _ if !is_hosted(item) => None,
+        Some("completed") => Some(ToolResult::withheld(Status::Ok)),
+        Some("failed") => Some(ToolResult::withheld(Status::Error)),
+        _ => Some(ToolResult::withheld(Status::Unknown)),
+    };
     call
 }
 
@@ -198,10 +224,12 @@ fn tool_result(item: &Value) -> ToolResult {
     };
     let is_error = item.has("error")
         || item.text("status") == Some("failed")
-        || item.at("approve") == false
         || item.list("output").iter().any(has_failed);
-    ToolResult::new(
-        item.first_non_null(&RESULTS).unwrap_or(&Value::Null),
-        is_error,
-    )
+
+    let content = item.first_non_null(&RESULTS).unwrap_or(&Value::Null);
+    let mut result = ToolResult::new(content, is_error);
+    if item.at("approve") == false {
+        result.status = Status::Refused;
+    }
+    result
 }

@@ -1,4 +1,5 @@
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::schema::Status;
 
 use super::*;
 use crate::providers::ToolResult;
@@ -11,20 +12,21 @@ fn calls(response: &ParsedResponse) -> Vec<[&str; 3]> {
         .collect()
 }
 
-fn result(content: &str, is_error: bool) -> ToolResult {
+fn result(content: &str, status: Status) -> ToolResult {
     let digest = TaggedDigest::sha3(sha3_256(content.as_bytes()));
     let content = content.to_owned();
     ToolResult {
-        digest,
+        digest: Some(digest),
         content,
-        is_error,
+        status,
     }
 }
 
 fn results(path: &str, body: Value) -> Vec<(String, ToolResult)> {
-    let references = request(path, &body).references.into_iter();
-    references
-        .map(|reference| (reference.id, reference.result.unwrap()))
+    let steps = request(path, &body).history.steps.into_iter();
+    steps
+        .flat_map(|step| step.tools)
+        .map(|tool| (tool.id, tool.result))
         .collect()
 }
 
@@ -81,7 +83,11 @@ fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
 
         let output = json!({"type": format!("{kind}_output"), "call_id": "c1", "output": "42"});
         let found = results(RESPONSES, json!({"input": [item, output]}));
-        assert_eq!(found, [("c1".to_owned(), result("42", false))], "{kind}");
+        assert_eq!(
+            found,
+            [("c1".to_owned(), result("42", Status::Unknown))],
+            "{kind}"
+        );
     }
 
     let exit = json!([{"outcome": {"type": "exit", "exit_code": 1}}]);
@@ -93,9 +99,16 @@ fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
     let found = results(RESPONSES, failures);
     let found: Vec<_> = found
         .iter()
-        .map(|(id, result)| (id.as_str(), result.is_error))
+        .map(|(id, result)| (id.as_str(), result.status))
         .collect();
-    assert_eq!(found, [("a", true), ("b", true), ("c", true)]);
+    assert_eq!(
+        found,
+        [
+            ("a", Status::Error),
+            ("b", Status::Error),
+            ("c", Status::Refused)
+        ]
+    );
 }
 
 #[test]
@@ -133,7 +146,7 @@ fn tools_that_the_provider_runs_come_with_their_result() {
             .iter()
             .map(|call| (call.name.as_str(), call.result.clone()))
             .collect();
-        assert_eq!(found, [(name, Some(result("42", false)))]);
+        assert_eq!(found, [(name, Some(result("42", Status::Ok)))]);
     }
 
     let grounded = json!({"candidates": [{"groundingMetadata": {"webSearchQueries": ["q"]}}]});
@@ -180,7 +193,7 @@ fn results_are_found_by_their_ids() {
     let chat = json!({"messages": [{"role": "tool", "tool_call_id": "c1", "content": "42"}]});
     assert_eq!(
         results(CHAT, chat),
-        [("c1".to_owned(), result("42", false))]
+        [("c1".to_owned(), result("42", Status::Unknown))]
     );
 
     let block =
@@ -188,7 +201,7 @@ fn results_are_found_by_their_ids() {
     let message = json!({"messages": [{"role": "user", "content": [block]}]});
     assert_eq!(
         results(MESSAGES, message),
-        [("t".to_owned(), result("no", true))]
+        [("t".to_owned(), result("no", Status::Error))]
     );
 }
 
@@ -218,8 +231,8 @@ fn ollamas_results_are_paired_by_name_and_order_within_their_conversation() {
         {"role": "tool", "content": "2"},
         {"role": "tool", "tool_name": "f", "content": "3"},
     ]});
-    let expected =
-        [(1, "1"), (0, "2"), (2, "3")].map(|(at, text)| (ids[at].clone(), result(text, false)));
+    let expected = [(1, "1"), (0, "2"), (2, "3")]
+        .map(|(at, text)| (ids[at].clone(), result(text, Status::Unknown)));
     assert_eq!(results(OLLAMA, next), expected);
     assert_ne!(ids[0], ids[2]);
     let others = ids_for(&json!({"role": "user", "content": "Another user's prompt"}));
@@ -239,7 +252,7 @@ fn geminis_calls_and_legacy_function_calls_find_their_results_without_ids() {
     ]});
     assert_eq!(
         results(GEMINI, next),
-        [(ids[0].clone(), result(r#"{"error":"no"}"#, true))]
+        [(ids[0].clone(), result(r#"{"error":"no"}"#, Status::Error))]
     );
 
     let prompt = json!({"role": "user", "content": "Weather?"});
@@ -261,5 +274,55 @@ fn geminis_calls_and_legacy_function_calls_find_their_results_without_ids() {
         {"role": "assistant", "function_call": {"name": "f", "arguments": "{\"a\":1}"}},
         {"role": "function", "name": "f", "content": "42"},
     ]});
-    assert_eq!(results(CHAT, next), [(ids[0].clone(), result("42", false))]);
+    assert_eq!(
+        results(CHAT, next),
+        [(ids[0].clone(), result("42", Status::Unknown))]
+    );
+}
+
+#[test]
+fn a_tool_is_ok_only_if_its_client_or_provider_says_so() {
+    for (content, status) in [
+        ("done", Status::Unknown),
+        ("Tool execution was not approved.", Status::Refused),
+        ("It said: Tool execution was not approved.", Status::Unknown),
+        (
+            "An error occurred while running the tool. Retry.",
+            Status::Error,
+        ),
+    ] {
+        let message = json!({"role": "tool", "tool_call_id": "c", "content": content});
+        assert_eq!(
+            results(CHAT, json!({"messages": [message]}))[0].1.status,
+            status
+        );
+    }
+
+    for (stated, status) in [(None, Status::Unknown), (Some("success"), Status::Ok)] {
+        let block = json!({"toolResult": {"toolUseId": "c", "status": stated}});
+        let body = json!({"messages": [{"role": "user", "content": [block]}]});
+        assert_eq!(results("/model/m/converse", body)[0].1.status, status);
+    }
+
+    let search = json!({"type": "web_search_call", "id": "ws", "status": "failed"});
+    let response = buffered(RESPONSES, json!({"output": [search]}));
+    assert_eq!(
+        response.tool_calls[0].result,
+        Some(ToolResult::withheld(Status::Error))
+    );
+}
+
+#[test]
+fn claude_codes_user_is_the_same_person_in_each_session() {
+    for (stated, user) in [
+        ("user_d1_account__session_s1", "d1"),
+        (
+            r#"{"device_id":"d1","account_uuid":"a1","session_id":"s1"}"#,
+            "a1",
+        ),
+    ] {
+        let parsed = request(MESSAGES, &json!({"metadata": {"user_id": stated}}));
+        assert_eq!(parsed.user.unwrap(), user);
+        assert_eq!(parsed.session.unwrap(), "s1");
+    }
 }

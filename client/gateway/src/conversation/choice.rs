@@ -1,0 +1,439 @@
+//! Chooses the earlier call whose case a call joins.
+//!
+//! The right call may still be in another gateway's journal, while a stranger's equal one is in the
+//! ledger. So each choice says for how long a better one could still turn up.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_client::Error;
+use candor_records::action::is_unique_id;
+use candor_records::schema::RecordKind;
+
+use super::clues::{CaseSource, ClueMaker, Clues, StepClue};
+use super::index::{Index, Name, PAGE_LEN, Summary};
+
+/// The time within which a working gateway's record is in the ledger, unless it waits too. A turn
+/// waits this much longer than the one before it may have.
+pub(super) const TRANSIT: Duration = Duration::from_millis(1_500);
+
+/// The number of answers up to which the conversations of strangers are often equal.
+const OPENING_DEPTH: u32 = 3;
+
+/// The depth from which the wait for a missing call grows no further.
+const WAIT_DEPTH_MAX: u32 = 6;
+
+/// The age in microseconds at which a request for a tool counts as abandoned, if there are several.
+const ABANDONED_MICROS: u64 = 600_000_000;
+
+#[derive(Default)]
+pub(super) struct Choice {
+    /// The case to join.
+    pub(super) case: Option<String>,
+    /// The persons whom the call concerns because of that.
+    pub(super) persons: Vec<String>,
+    /// The call that gave each answer in [`Clues::steps`].
+    pub(super) origins: Vec<Origin>,
+    /// The time for which the call waits before this choice is final.
+    pub(super) patience: Duration,
+    /// True if the call that it refers to was not found.
+    pub(super) is_missing: bool,
+    /// True if the call that started a background response has its result already.
+    pub(super) has_result: bool,
+}
+
+/// The result of the search for the call that gave an answer.
+pub(super) enum Origin {
+    Missing,
+    Ambiguous(Evidence),
+    Found(Arc<Summary>, Evidence),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    /// The answer is equal, but the history before it was trimmed or edited.
+    Answer,
+    /// The whole history is equal.
+    History,
+    /// An ID that the provider gives only once is equal.
+    Id,
+    /// And nothing in the history contradicts it.
+    Certain,
+}
+
+pub(super) struct Chooser<'a> {
+    pub(super) call: &'a Summary,
+    pub(super) clues: &'a Clues,
+    pub(super) maker: &'a ClueMaker<'a>,
+    pub(super) index: &'a mut Index,
+}
+
+impl Origin {
+    pub(super) fn call(&self) -> Option<&Arc<Summary>> {
+        match self {
+            Self::Found(call, _) => Some(call),
+            _ => None,
+        }
+    }
+}
+
+impl Choice {
+    fn join(&mut self, call: &Summary) {
+        self.case = Some(call.case.clone());
+        self.persons.clone_from(&call.persons);
+    }
+}
+
+impl Clues {
+    /// Returns the names under which the calls for this many of the latest answers may be.
+    pub(super) fn names(&self, step_count: usize) -> Vec<Name> {
+        let mut ids = Vec::from_iter(&self.fetches);
+        if let CaseSource::Session(key) = &self.source {
+            ids.push(key);
+        }
+        if self.source != CaseSource::Explicit || self.has_results() {
+            ids.extend(&self.remembered);
+            for step in self.steps.iter().take(step_count) {
+                ids.extend(step.keys.iter().chain(&step.response_id));
+            }
+        }
+
+        let mut names: Vec<_> = ids.into_iter().cloned().map(Name::Id).collect();
+        if self.source == CaseSource::Trace {
+            names.push(Name::Trace(self.own_case.clone()));
+        }
+        names
+    }
+
+    fn has_results(&self) -> bool {
+        self.steps.iter().any(|step| step.has_results)
+    }
+}
+
+impl Chooser<'_> {
+    /// Chooses among the calls under [`Clues::names`], as far as the index has fetched them.
+    pub(super) async fn choose(mut self) -> Result<Choice, Error> {
+        if let Some(id) = &self.clues.fetches {
+            return Ok(self.by_response(id));
+        }
+        if self.clues.source == CaseSource::Explicit && !self.clues.has_results() {
+            return Ok(Choice::default());
+        }
+
+        let calls = self.callers_calls();
+        let mut origins = Vec::new();
+        for step in &self.clues.steps {
+            origins.push(self.find_origin(step, &calls).await?);
+        }
+
+        let mut choice = self.by_history(origins);
+        match &self.clues.source {
+            CaseSource::Explicit => {
+                choice.case = None;
+                choice.persons.clear();
+            }
+            CaseSource::Session(key) => self.apply_session(&mut choice, key, &calls),
+            // Another call of the trace may have joined a conversation.
+            CaseSource::Trace if choice.case.is_none() => {
+                let sibling = calls.iter().find(|other| {
+                    other.trace_id == self.call.trace_id
+                        && other.marks.follows.is_some()
+                        && (self.call.persons.is_empty() || other.persons == self.call.persons)
+                });
+                choice.case = sibling.map(|other| other.case.clone());
+            }
+            CaseSource::Trace | CaseSource::Random => {}
+        }
+
+        if !self.call.persons.is_empty() {
+            choice.persons.clear();
+        }
+        Ok(choice)
+    }
+
+    /// A stored response concerns the persons of the call that made it, whoever fetches it.
+    fn by_response(&self, id: &str) -> Choice {
+        let calls = self.index.get(&Name::Id(id.to_owned()));
+        let start = calls
+            .iter()
+            .filter(|call| {
+                call.is_a(RecordKind::Inference) && call.response_id.as_deref() == Some(id)
+            })
+            .max_by_key(|call| call.occurred);
+
+        let mut choice = Choice::default();
+        if let Some(start) = start {
+            choice.join(start);
+            choice.has_result = start.has_tokens;
+        } else {
+            choice.is_missing = true;
+            choice.patience = missing_patience(OPENING_DEPTH);
+        }
+        if self.clues.source == CaseSource::Explicit {
+            choice.case = None;
+        }
+        choice
+    }
+
+    /// Returns the other calls of this caller that the clues lead to, newest first.
+    fn callers_calls(&self) -> Vec<Arc<Summary>> {
+        let names = self.clues.names(usize::MAX);
+        let mut calls: Vec<_> = names.iter().flat_map(|name| self.index.get(name)).collect();
+        calls.retain(|call| {
+            call.span_id != self.call.span_id
+                && call.marks.seal == Some(self.maker.seal(&call.span_id, &call.case))
+        });
+        calls.sort_by_key(|call| Reverse(call.occurred));
+        calls.dedup_by(|left, right| left.span_id == right.span_id);
+        calls
+    }
+
+    fn by_history(&self, origins: Vec<Origin>) -> Choice {
+        let mut choice = Choice::default();
+        let (Some(last), Some(last_origin)) = (self.clues.steps.first(), origins.first()) else {
+            return choice;
+        };
+
+        // An answer in an equal history says more than a later one that is equal by itself.
+        let is_strong = |origin: &Origin| matches!(origin, Origin::Found(_, evidence) | Origin::Ambiguous(evidence) if *evidence > Evidence::Answer);
+        let strong = origins
+            .iter()
+            .zip(&self.clues.steps)
+            .find(|(origin, _)| is_strong(origin));
+        let previous = match strong {
+            Some((Origin::Found(call, _), _)) => Some(call),
+            _ => origins
+                .iter()
+                .take_while(|origin| !is_strong(origin))
+                .find_map(Origin::call),
+        };
+        if let Some(previous) = previous {
+            choice.join(previous);
+        }
+
+        // Only a tool's record needs the very last call.
+        let has_sufficient_ancestor = !self.clues.has_results()
+            && matches!(strong, Some((Origin::Found(call, _), step))
+                if step.depth > OPENING_DEPTH && call.persons == self.call.persons);
+        choice.patience = match last_origin {
+            _ if has_sufficient_ancestor => Duration::ZERO,
+            Origin::Missing => {
+                choice.is_missing = true;
+                missing_patience(last.depth)
+            }
+            Origin::Found(_, Evidence::Certain) => Duration::ZERO,
+            Origin::Found(_, Evidence::Answer) | Origin::Ambiguous(Evidence::Answer) => TRANSIT * 2,
+            _ if last.depth <= OPENING_DEPTH => TRANSIT * last.depth,
+            _ => Duration::ZERO,
+        };
+        choice.origins = origins;
+        choice
+    }
+
+    /// A session has a case for each person. Calls that name nobody join it if there is only one.
+    fn apply_session(&self, choice: &mut Choice, key: &str, calls: &[Arc<Summary>]) {
+        let persons = &self.call.persons;
+        let session = calls
+            .iter()
+            .filter(|call| call.call_id.as_deref() == Some(key));
+        let (unnamed, named): (Vec<_>, Vec<_>) = session.partition(|call| call.persons.is_empty());
+
+        let alike = if !persons.is_empty() {
+            named.iter().find(|call| !call.is_about_others(persons))
+        } else if named.is_empty() {
+            unnamed.first()
+        } else {
+            None
+        };
+        if let Some(call) = alike {
+            choice.join(call);
+            if !self.clues.has_results() {
+                choice.patience = Duration::ZERO;
+            }
+            return;
+        }
+        if choice.case.is_some() {
+            return;
+        }
+
+        let only = match named.first() {
+            Some(first)
+                if persons.is_empty() && named.iter().all(|call| call.case == first.case) =>
+            {
+                Some(first)
+            }
+            Some(_) => None,
+            None => unnamed.first(),
+        };
+        if let Some(call) = only {
+            choice.join(call);
+        }
+
+        // Of two first calls on different gateways, only one may wait for the other.
+        if persons.is_empty() {
+            choice.patience = choice.patience.max(TRANSIT);
+        }
+    }
+
+    async fn find_origin(
+        &mut self,
+        step: &StepClue,
+        calls: &[Arc<Summary>],
+    ) -> Result<Origin, Error> {
+        let mut candidates: Vec<_> = calls
+            .iter()
+            .filter(|call| !call.is_about_others(&self.call.persons))
+            .collect();
+        let Some(evidence) = candidates
+            .iter()
+            .filter_map(|call| self.evidence(step, call))
+            .max()
+        else {
+            return Ok(Origin::Missing);
+        };
+        candidates.retain(|call| self.evidence(step, call) == Some(evidence));
+
+        // These are preferences, because clocks differ and a person may be named only later.
+        prefer(&mut candidates, |call| call.occurred <= self.call.occurred);
+        prefer(&mut candidates, |call| call.case == self.clues.own_case);
+        if !self.call.persons.is_empty() {
+            prefer(&mut candidates, |call| !call.persons.is_empty());
+        }
+
+        // A run that is repeated word for word continues the request that is still open.
+        if step.has_results && only_case(&candidates).is_none() {
+            candidates = self.open_requests(candidates).await?;
+        }
+
+        match only_case(&candidates) {
+            Some(call) if !self.may_be_strangers(step, call, evidence).await? => {
+                Ok(Origin::Found(Arc::clone(call), evidence))
+            }
+            _ => Ok(Origin::Ambiguous(evidence)),
+        }
+    }
+
+    fn evidence(&self, step: &StepClue, call: &Summary) -> Option<Evidence> {
+        let marks = &call.marks;
+        if let Some(id) = &step.response_id {
+            let evidence = if is_unique_id(id) {
+                Evidence::Certain
+            } else {
+                Evidence::History
+            };
+            return (call.response_id == step.response_id).then_some(evidence);
+        }
+
+        let has_id = marks
+            .calls
+            .iter()
+            .chain(&marks.item)
+            .any(|id| step.ids.contains(id));
+        let has_history = marks.context.as_ref() == Some(&step.context);
+        let has_answer = match step.answer {
+            Some(_) => step.answer == marks.answer,
+            None => has_id,
+        };
+        let is_remembered = has_id && self.clues.remembered.as_ref() == Some(&call.span_id);
+        let has_key = call.call_id.as_ref().is_some_and(|key| {
+            step.keys.contains(key)
+                || matches!(&self.clues.source, CaseSource::Session(session) if session == key)
+        });
+
+        if has_id && step.has_unique_ids {
+            let is_certain = has_history || step.answer.is_none();
+            Some(if is_certain {
+                Evidence::Certain
+            } else {
+                Evidence::Id
+            })
+        } else if has_history && has_answer {
+            Some(Evidence::History)
+        } else {
+            (is_remembered || (has_answer && has_key)).then_some(Evidence::Answer)
+        }
+    }
+
+    /// Keeps the recent calls that no other call has continued.
+    async fn open_requests<'c>(
+        &mut self,
+        mut calls: Vec<&'c Arc<Summary>>,
+    ) -> Result<Vec<&'c Arc<Summary>>, Error> {
+        calls.retain(|call| {
+            let times = call.occurred.zip(self.call.occurred);
+            times.is_some_and(|(then, now)| now.0.saturating_sub(then.0) < ABANDONED_MICROS)
+        });
+        let cases: Vec<_> = calls
+            .iter()
+            .map(|call| Name::Case(call.case.clone()))
+            .collect();
+        self.index.fetch(cases).await?;
+
+        calls.retain(|call| {
+            let turns = self.index.get(&Name::Case(call.case.clone()));
+            !turns.iter().any(|turn| self.is_other_reply(turn, call))
+        });
+        Ok(calls)
+    }
+
+    /// Checks whether a call that matches may still be of somebody else's conversation.
+    async fn may_be_strangers(
+        &mut self,
+        step: &StepClue,
+        call: &Summary,
+        evidence: Evidence,
+    ) -> Result<bool, Error> {
+        let persons = &self.call.persons;
+        if call.case == self.clues.own_case || (!persons.is_empty() && !call.persons.is_empty()) {
+            return Ok(false);
+        }
+
+        let is_greeting = step.depth == 1 && evidence < Evidence::Id && !step.has_results;
+        if persons.is_empty() && !is_greeting {
+            return Ok(false);
+        }
+
+        let turns = self.index.find(Name::Case(call.case.clone())).await?;
+        if turns.iter().any(|turn| turn.is_about_others(persons)) {
+            return Ok(true);
+        }
+
+        // Programs show one recorded greeting to all users, and a full page may hide an equal one.
+        let own_contexts = self.clues.steps.iter().map(|step| &step.context);
+        let own_contexts: Vec<_> = own_contexts.chain(&self.clues.context).collect();
+        let has_other_reply = turns.iter().any(|turn| {
+            let context = turn.marks.context.as_ref();
+            self.is_other_reply(turn, call)
+                && context.is_none_or(|context| !own_contexts.contains(&context))
+        });
+        let key = Name::Id(call.call_id.clone().unwrap_or_default());
+        let is_common = self.index.get(&key).len() >= PAGE_LEN.into();
+        Ok(is_greeting && (has_other_reply || is_common))
+    }
+
+    fn is_other_reply(&self, turn: &Summary, call: &Summary) -> bool {
+        turn.span_id != self.call.span_id && turn.marks.follows.as_ref() == Some(&call.span_id)
+    }
+}
+
+/// Returns the wait for a call that may never come, as for the examples in a prompt.
+fn missing_patience(depth: u32) -> Duration {
+    TRANSIT * (2 + depth.min(WAIT_DEPTH_MAX))
+}
+
+/// Keeps the calls that pass the test, unless none does.
+fn prefer(calls: &mut Vec<&Arc<Summary>>, test: impl Fn(&Summary) -> bool) {
+    if calls.iter().any(|call| test(call)) {
+        calls.retain(|call| test(call));
+    }
+}
+
+/// Returns the first call if all are in its case.
+fn only_case<'c>(calls: &[&'c Arc<Summary>]) -> Option<&'c Arc<Summary>> {
+    let first = *calls.first()?;
+    calls
+        .iter()
+        .all(|call| call.case == first.case)
+        .then_some(first)
+}

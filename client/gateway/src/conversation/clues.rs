@@ -1,0 +1,230 @@
+//! What a call says about its conversation, as keyed digests. The types are part of the journal's
+//! format, and [`Marks`] of the ledger's.
+
+use candor_client::Client;
+use candor_records::action::is_unique_id;
+use candor_records::turn::MARK_DIGITS;
+use serde::{Deserialize, Serialize};
+
+use crate::providers::{Answer, History, ParsedResponse, Position, Step, ToolUse};
+use crate::trace::CallerKey;
+
+/// The field of a journaled record that holds its [`Clues`] or [`ToolClue`]. The linker removes it.
+pub(crate) const PENDING_FIELD: &str = "candor_pending";
+
+/// The most IDs that are kept of one answer's calls, or of its items.
+const IDS_MAX: usize = 32;
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Clues {
+    /// Stands for the caller and its credentials. It never reaches the ledger.
+    pub(crate) caller: String,
+    pub(crate) source: CaseSource,
+    /// The case that the call is in unless it joins another.
+    pub(crate) own_case: String,
+    /// The mark of the request's history, if it has one.
+    pub(crate) context: Option<String>,
+    /// The latest answers in that history, newest first.
+    pub(crate) steps: Vec<StepClue>,
+    /// The span of the call that this gateway remembers as the previous one.
+    pub(crate) remembered: Option<String>,
+    /// The ID of the stored response that the call fetches.
+    pub(crate) fetches: Option<String>,
+}
+
+/// The origin of a call's own case.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CaseSource {
+    Explicit,
+    /// A session, with its lookup key.
+    Session(String),
+    /// A `traceparent` header.
+    Trace,
+    #[default]
+    Random,
+}
+
+/// The ways to recognise the call that gave one answer.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct StepClue {
+    /// The lookup keys that it may have.
+    pub(super) keys: Vec<String>,
+    /// The number of the answer, from 1.
+    pub(super) depth: u32,
+    pub(super) context: String,
+    pub(super) answer: Option<String>,
+    pub(super) response_id: Option<String>,
+    /// The marks of the IDs of its items and tool calls.
+    pub(super) ids: Vec<String>,
+    pub(super) has_unique_ids: bool,
+    pub(super) has_results: bool,
+}
+
+/// The place of a tool call in the history.
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct ToolClue {
+    /// The index in [`Clues::steps`], or `None` if the provider ran the tool within the call.
+    pub(crate) step: Option<usize>,
+    /// The mark of the call's ID.
+    pub(crate) id: String,
+    /// True if the request ends in the results of this step. An example in a prompt does not.
+    pub(crate) is_last: bool,
+}
+
+/// The value of a record's `candor_turn`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Marks {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) answer: Option<String>,
+    /// The IDs of the `requested_tools`, in their order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) calls: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) context: Option<String>,
+    /// The span of the previous turn.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) follows: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) item: Option<String>,
+    /// Binds the call and its case to the caller, so that marks cannot be copied to another record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) seal: Option<String>,
+}
+
+/// Makes one caller's keys and marks, which match no other caller's.
+pub(crate) struct ClueMaker<'a> {
+    pub(super) client: &'a Client,
+    pub(super) caller: String,
+}
+
+impl<'a> ClueMaker<'a> {
+    pub(crate) fn new(client: &'a Client, caller: &CallerKey) -> Self {
+        let caller = client.link_digest(&[b"caller", caller]);
+        Self { client, caller }
+    }
+
+    pub(crate) fn clues(&self, history: &History) -> Clues {
+        let has_messages = history.end != Position::default();
+        Clues {
+            caller: self.caller.clone(),
+            context: has_messages.then(|| self.mark(&history.end.context)),
+            steps: history
+                .steps
+                .iter()
+                .rev()
+                .map(|step| self.step_clue(step))
+                .collect(),
+            ..Clues::default()
+        }
+    }
+
+    /// Returns the lookup key and the marks of a response, unless it has no answer.
+    pub(crate) fn describe(
+        &self,
+        position: &Position,
+        response: &ParsedResponse,
+    ) -> Option<(String, Marks)> {
+        let answer = response.answer();
+        let digest = answer.digest()?;
+
+        // A record has room for one key, which the next request must be able to derive.
+        let key = match &answer.first_call_id {
+            Some(id) if is_unique_id(id) => self.key(id.as_bytes()),
+            // The client may send the item's ID in place of its text.
+            _ if response.message_id.is_some() => self.key(&position.input),
+            _ => self.answer_key(position, &answer)?,
+        };
+        let calls = response.tool_calls.iter().take(IDS_MAX);
+        let marks = Marks {
+            answer: Some(self.mark(&digest)),
+            calls: calls.map(|call| self.mark(call.id.as_bytes())).collect(),
+            item: response
+                .message_id
+                .as_ref()
+                .map(|id| self.mark(id.as_bytes())),
+            ..Marks::default()
+        };
+        Some((key, marks))
+    }
+
+    /// Returns the case of a session's calls about these persons.
+    pub(crate) fn session_case(&self, session_key: &str, persons: &[String]) -> String {
+        let persons = persons.join(" ");
+        let parts = [self.caller.as_str(), session_key, &persons].map(str::as_bytes);
+        format!("{:.32}", self.client.link_digest(&parts))
+    }
+
+    /// Returns the span ID of a tool call, which every gateway derives alike.
+    pub(crate) fn tool_span(&self, position: &Position, tool: &ToolUse) -> String {
+        let identity = match &tool.call {
+            Some(call) if tool.id == call.derived_id || !is_unique_id(&tool.id) => {
+                format!("{} {}", hex::encode(position.context), call.index)
+            }
+            None if !is_unique_id(&tool.id) => {
+                format!("{} {}", hex::encode(position.context), tool.id)
+            }
+            _ => tool.id.clone(),
+        };
+        self.mark(format!("tool {identity}").as_bytes())
+    }
+
+    pub(crate) fn mark(&self, value: &[u8]) -> String {
+        let digest = self
+            .client
+            .link_digest(&[b"mark", self.caller.as_bytes(), value]);
+        format!("{digest:.MARK_DIGITS$}")
+    }
+
+    pub(super) fn seal(&self, span_id: &str, case: &str) -> String {
+        self.mark(format!("seal {span_id} {case}").as_bytes())
+    }
+
+    fn step_clue(&self, step: &Step) -> StepClue {
+        let answer = step.answer.digest();
+        // The order of these results does not show which call was the first.
+        let unrepeated = step.tools.iter().filter(|tool| tool.call.is_none());
+        let call_ids = step
+            .answer
+            .first_call_id
+            .iter()
+            .chain(unrepeated.map(|tool| &tool.id))
+            .take(IDS_MAX);
+
+        let mut keys = vec![self.key(&step.position.input)];
+        keys.extend(self.answer_key(&step.position, &step.answer));
+        let unique_ids = call_ids.clone().filter(|id| is_unique_id(id));
+        keys.extend(unique_ids.map(|id| self.key(id.as_bytes())));
+
+        let ids: Vec<_> = call_ids
+            .chain(step.item_ids.iter().rev().take(IDS_MAX))
+            .collect();
+        StepClue {
+            keys,
+            depth: step.position.depth.saturating_add(1),
+            context: self.mark(&step.position.context),
+            answer: answer.map(|digest| self.mark(&digest)),
+            response_id: step.response_id.clone(),
+            has_unique_ids: ids.iter().all(|id| is_unique_id(id)),
+            ids: ids.iter().map(|id| self.mark(id.as_bytes())).collect(),
+            has_results: !step.tools.is_empty(),
+        }
+    }
+
+    /// A long answer is found even if the client has rewritten the question, as retrieval does.
+    fn answer_key(&self, position: &Position, answer: &Answer) -> Option<String> {
+        let digest = answer.digest()?;
+        if answer.is_distinctive() {
+            return Some(self.key(&digest));
+        }
+        Some(self.key(&[position.input, digest].concat()))
+    }
+
+    fn key(&self, value: &[u8]) -> String {
+        self.client.link_key(&[self.caller.as_bytes(), value])
+    }
+}

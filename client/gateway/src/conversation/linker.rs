@@ -1,0 +1,471 @@
+//! Gives journaled calls their final case, and drops the tool records that the ledger has.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use candor_client::{Client, Error};
+use candor_journal::{PendingRecord, Resolver, Unresolved};
+use candor_ledger::entry::Subject;
+use candor_ledger::time::Micros;
+use candor_records::action::is_unique_id;
+use candor_records::persons;
+use candor_records::schema::{RecordKind, field};
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::choice::{Choice, Chooser, Evidence, Origin};
+use super::clues::{CaseSource, ClueMaker, Clues, PENDING_FIELD, ToolClue};
+use super::index::{Index, Name, Summary, read};
+use super::waiting::WaitingCalls;
+use crate::json::{non_null_fields, record_fields};
+
+pub(crate) struct Linker {
+    client: Client,
+    index: Index,
+    waiting: WaitingCalls,
+}
+
+/// A journaled record, with the clues taken out of its fields.
+struct Draft<C> {
+    /// Its index in its batch.
+    position: usize,
+    summary: Summary,
+    fields: Map<String, Value>,
+    clues: C,
+}
+
+/// The records of one proxied call.
+struct Turn {
+    /// Tells it from the other calls that wait.
+    id: String,
+    call: Draft<Clues>,
+    tools: Vec<Draft<ToolClue>>,
+}
+
+impl Resolver for Linker {
+    fn resolve<'a>(
+        &'a mut self,
+        batches: &'a mut [Unresolved],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.link_all(batches))
+    }
+}
+
+impl Linker {
+    /// Creates a linker, which shortens its waits once the gateway is `stopping`.
+    pub(crate) fn new(client: Client, stopping: CancellationToken) -> Self {
+        Self {
+            index: Index::new(client.clone()),
+            waiting: WaitingCalls::new(stopping),
+            client,
+        }
+    }
+
+    async fn link_all(&mut self, batches: &mut [Unresolved]) -> Result<(), Error> {
+        let turns: Vec<_> = batches
+            .iter()
+            .map(|batch| Turn::parse(batch, &self.client))
+            .collect();
+
+        let mut names = Vec::new();
+        let mut is_current = false;
+        for (batch, turn) in batches.iter().zip(&turns) {
+            let Some(turn) = turn else { continue };
+            let has_waited = self.waiting.contains(&turn.id);
+            is_current |= self.waiting.is_due(&turn.id) || (batch.may_be_recorded && !has_waited);
+            names.extend(turn.names(has_waited));
+            if batch.may_be_recorded {
+                names.push(Name::Id(turn.id.clone()));
+            }
+        }
+        if !names.is_empty() {
+            self.index.refresh(is_current).await?;
+            self.index.fetch(names).await?;
+        }
+
+        let mut waiting_traces = self.waiting.traces();
+        for (batch, turn) in batches.iter_mut().zip(turns) {
+            let Some(turn) = turn else {
+                self.follow_parents(batch);
+                continue;
+            };
+
+            let trace_id = turn.call.summary.trace_id.clone();
+            if turn.must_follow_trace(batch.since, &waiting_traces) {
+                batch.must_wait = true;
+            } else {
+                self.link(batch, turn, is_current).await?;
+            }
+            if batch.must_wait {
+                waiting_traces.entry(trace_id).or_insert(batch.since);
+            }
+        }
+        Ok(())
+    }
+
+    async fn link(
+        &mut self,
+        batch: &mut Unresolved,
+        turn: Turn,
+        is_current: bool,
+    ) -> Result<(), Error> {
+        let Turn {
+            id,
+            mut call,
+            tools,
+        } = turn;
+        call.summary.persons = pseudonyms(&call.fields, &self.client);
+        let client = self.client.clone();
+        let maker = ClueMaker {
+            client: &client,
+            caller: call.clues.caller.clone(),
+        };
+        let chooser = Chooser {
+            call: &call.summary,
+            clues: &call.clues,
+            maker: &maker,
+            index: &mut self.index,
+        };
+        let mut choice = chooser.choose().await?;
+        if call.fields.contains_key(field::SEMANTIC_ROLE.name()) {
+            choice.case = self
+                .find_call(call.summary.parent_span_id.as_deref())
+                .map(|parent| parent.case.clone());
+        }
+
+        // A second attempt must not put the call into a second case.
+        let attempts = self.index.get(&Name::Id(id.clone()));
+        let earlier = attempts
+            .iter()
+            .rfind(|other| other.span_id == id && other.source == call.summary.source);
+        if let Some(earlier) = earlier {
+            choice.case = Some(earlier.case.clone());
+            choice.persons.clone_from(&earlier.persons);
+            choice.patience = Duration::ZERO;
+        }
+
+        batch.must_wait = self.waiting.must_wait(
+            &id,
+            &call.summary.trace_id,
+            batch.since,
+            &choice,
+            is_current,
+        );
+        if batch.must_wait {
+            return Ok(());
+        }
+
+        call.apply(&choice, &maker);
+        let is_known_result = choice.has_result && call.summary.is_a(RecordKind::Inference);
+        let is_dropped = is_known_result || earlier.is_some_and(|earlier| earlier.is_recorded);
+
+        let mut kept = HashMap::new();
+        for mut tool in tools {
+            if tool.place(&call, &choice) && self.is_new_tool(&mut tool, &maker).await? {
+                self.index.insert(tool.summary.clone());
+                kept.insert(tool.position, tool.finish(&client));
+            }
+        }
+        if !call.summary.span_id.is_empty() {
+            self.index.insert(call.summary.clone());
+        }
+        if !is_dropped {
+            kept.insert(call.position, call.finish(&client));
+        }
+
+        for (position, mut record) in std::mem::take(&mut batch.records).into_iter().enumerate() {
+            if let Some(finished) = kept.remove(&position) {
+                (record.subject, record.record) = finished;
+                batch.records.push(record);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a tool call has no record yet. Retries and later turns repeat its result.
+    async fn is_new_tool(
+        &mut self,
+        tool: &mut Draft<ToolClue>,
+        maker: &ClueMaker<'_>,
+    ) -> Result<bool, Error> {
+        let mut others: Vec<_> = tool
+            .names()
+            .iter()
+            .flat_map(|name| self.index.get(name))
+            .collect();
+        let tool = &mut tool.summary;
+        others.retain(|other| other.case == tool.case);
+
+        // A run that is repeated within a case derives the same ID for another action.
+        let is_other_action = |other: &Summary| {
+            let parents = other
+                .parent_span_id
+                .as_ref()
+                .zip(tool.parent_span_id.as_ref());
+            parents.is_some_and(|(left, right)| left != right)
+        };
+        if others
+            .iter()
+            .any(|other| other.span_id == tool.span_id && is_other_action(other))
+        {
+            let parent = tool.parent_span_id.as_deref().unwrap_or_default();
+            tool.span_id = maker.mark(format!("{} {parent}", tool.span_id).as_bytes());
+            others.extend(self.index.find(Name::Id(tool.span_id.clone())).await?);
+        }
+
+        let is_duplicate = others.iter().any(|other| {
+            let is_failed_attempt = other.source == tool.source && !other.is_recorded;
+            let has_same_parent =
+                other.parent_span_id.is_some() && other.parent_span_id == tool.parent_span_id;
+            !is_failed_attempt && (other.span_id == tool.span_id || has_same_parent)
+        });
+        Ok(!is_duplicate)
+    }
+
+    /// Moves the semantic cache's records, which are made under a call's provisional case.
+    fn follow_parents(&self, batch: &mut Unresolved) {
+        let is_semantic = |record: &&mut PendingRecord| record.kind.starts_with("semantic_");
+        for record in batch.records.iter_mut().filter(is_semantic) {
+            let fields: Map<_, _> = serde_json::from_str(&record.record).unwrap_or_default();
+            let parent_id: Option<String> = read(&fields, field::PARENT_SPAN_ID);
+            let trace_id: Option<String> = read(&fields, field::TRACE_ID);
+            if trace_id.as_ref() != Some(&record.subject) {
+                continue;
+            }
+
+            batch.must_wait |= parent_id
+                .as_ref()
+                .is_some_and(|id| self.waiting.contains(id));
+            if let Some(parent) = self.find_call(parent_id.as_deref())
+                && parent.trace_id == record.subject
+            {
+                record.subject.clone_from(&parent.case);
+            }
+        }
+    }
+
+    fn find_call(&self, span_id: Option<&str>) -> Option<Arc<Summary>> {
+        let span_id = span_id?;
+        let calls = self.index.get(&Name::Id(span_id.to_owned()));
+        calls.into_iter().rfind(|call| call.span_id == span_id)
+    }
+}
+
+impl Turn {
+    /// Returns `None` unless the batch is that of a proxied call.
+    fn parse(batch: &Unresolved, client: &Client) -> Option<Self> {
+        let records = batch.records.iter().enumerate();
+        let (tools, calls): (Vec<_>, Vec<_>) =
+            records.partition(|(_, record)| record.kind.as_str() == RecordKind::Tool);
+        let [(position, call)] = calls.as_slice() else {
+            return None;
+        };
+
+        let call: Draft<Clues> = Draft::parse(*position, call)?;
+        let tools = tools
+            .into_iter()
+            .map(|(position, tool)| Draft::parse(position, tool));
+        Some(Self {
+            id: match &call.clues.fetches {
+                // The result of a background response has no span.
+                Some(id) if call.summary.span_id.is_empty() => client.link_key(&[id.as_bytes()]),
+                _ => call.summary.span_id.clone(),
+            },
+            tools: tools.collect::<Option<_>>()?,
+            call,
+        })
+    }
+
+    /// Returns what must be fetched. The last answer is usually enough.
+    fn names(&self, has_waited: bool) -> Vec<Name> {
+        let mut names = self
+            .call
+            .clues
+            .names(if has_waited { usize::MAX } else { 1 });
+        names.extend(self.tools.iter().flat_map(Draft::names));
+        names
+    }
+
+    /// Whether the call has its case from its trace, in which an earlier call still waits.
+    fn must_follow_trace(
+        &self,
+        journaled: Micros,
+        waiting_traces: &HashMap<String, Micros>,
+    ) -> bool {
+        let call = &self.call;
+        let goes_by_trace = call.fields.contains_key(field::SEMANTIC_ROLE.name())
+            || (call.clues.source == CaseSource::Trace && call.clues.steps.is_empty());
+        goes_by_trace
+            && waiting_traces
+                .get(&call.summary.trace_id)
+                .is_some_and(|first| *first < journaled)
+    }
+}
+
+impl<C: DeserializeOwned> Draft<C> {
+    fn parse(position: usize, record: &PendingRecord) -> Option<Self> {
+        if !record.record.contains(PENDING_FIELD) {
+            return None;
+        }
+
+        let mut fields: Map<_, _> = serde_json::from_str(&record.record).ok()?;
+        Some(Self {
+            position,
+            clues: serde_json::from_value(fields.remove(PENDING_FIELD)?).ok()?,
+            summary: Summary::new(record.subject.clone(), &record.kind, Vec::new(), &fields),
+            fields,
+        })
+    }
+
+    /// Returns the subject and the fields, with the changes to the summary.
+    fn finish(mut self, client: &Client) -> (String, String) {
+        let summary = self.summary;
+        let own = pseudonyms(&self.fields, client);
+        let mut persons = stated_persons(&self.fields);
+        persons.extend(
+            summary
+                .persons
+                .into_iter()
+                .filter(|person| !own.contains(person)),
+        );
+
+        self.fields.extend(non_null_fields(record_fields! {
+            CANDOR_TURN: summary.marks.seal.is_some().then_some(&summary.marks),
+            PARENT_SPAN_ID: summary.parent_span_id,
+            PERSON: persons::to_value(persons),
+            SPAN_ID: Some(summary.span_id).filter(|id| !id.is_empty()),
+            TRACE_ID: Some(summary.trace_id).filter(|id| !id.is_empty()),
+        }));
+        (
+            subject_text(summary.case),
+            Value::Object(self.fields).to_string(),
+        )
+    }
+}
+
+impl Draft<Clues> {
+    fn apply(&mut self, choice: &Choice, maker: &ClueMaker<'_>) {
+        let call = &mut self.summary;
+        call.case
+            .clone_from(choice.case.as_ref().unwrap_or(&self.clues.own_case));
+        for person in &choice.persons {
+            if !call.persons.contains(person) {
+                call.persons.push(person.clone());
+            }
+        }
+        if !call.is_a(RecordKind::Inference) || self.clues.fetches.is_some() {
+            return;
+        }
+
+        if let Some(previous) = choice.origins.iter().find_map(Origin::call)
+            && previous.case == call.case
+        {
+            call.marks.follows = Some(previous.span_id.clone());
+            // The first call of a run is the parent of all later calls.
+            if call.parent_span_id.is_none()
+                && self
+                    .clues
+                    .steps
+                    .first()
+                    .is_some_and(|step| step.has_results)
+            {
+                call.parent_span_id = Some(
+                    previous
+                        .parent_span_id
+                        .as_ref()
+                        .unwrap_or(&previous.span_id)
+                        .clone(),
+                );
+            }
+        }
+        if self.clues.context.is_some() || call.call_id.is_some() {
+            call.marks.context.clone_from(&self.clues.context);
+            call.marks.seal = Some(maker.seal(&call.span_id, &call.case));
+        }
+    }
+}
+
+impl Draft<ToolClue> {
+    /// Returns the names under which another record of the tool call may be.
+    fn names(&self) -> Vec<Name> {
+        let call_id = self.summary.call_id.iter().filter(|id| is_unique_id(id));
+        call_id
+            .chain([&self.summary.span_id])
+            .cloned()
+            .map(Name::Id)
+            .collect()
+    }
+
+    /// Puts a tool under the call that requested it. Returns `false` if it is not this call's to
+    /// record, because an earlier call carried its result, or because it is only an example.
+    fn place(&mut self, call: &Draft<Clues>, choice: &Choice) -> bool {
+        let tool = &mut self.summary;
+        tool.case.clone_from(&call.summary.case);
+        tool.persons.clone_from(&call.summary.persons);
+        let Some(step) = self.clues.step else {
+            return true;
+        };
+
+        // Some clients put each of one answer's calls beside its result, as if it were a step.
+        let requester = choice.origins.get(step).and_then(Origin::call);
+        let is_later_call = |origin: &Origin| match origin {
+            Origin::Missing => false,
+            Origin::Ambiguous(_) => true,
+            Origin::Found(later, _) => {
+                requester.is_none_or(|requester| requester.span_id != later.span_id)
+            }
+        };
+        if choice.origins.iter().take(step).any(is_later_call) {
+            return false;
+        }
+
+        let mut name = None;
+        if let Some(requester) = requester {
+            // A caller may name a case for each call. A tool is in that of its request.
+            let is_proven = matches!(choice.origins.get(step), Some(Origin::Found(_, evidence)) if *evidence >= Evidence::Id);
+            if requester.case == tool.case || is_proven {
+                tool.case.clone_from(&requester.case);
+                tool.parent_span_id = Some(requester.span_id.clone());
+                tool.trace_id.clone_from(&requester.trace_id);
+            }
+
+            let index = requester
+                .marks
+                .calls
+                .iter()
+                .position(|id| *id == self.clues.id);
+            name = index.and_then(|index| requester.requested_tools.get(index));
+        }
+        self.fields
+            .entry(field::TOOL.name())
+            .or_insert_with(|| json!(name.map_or("unknown", String::as_str)));
+
+        let mut earlier = choice.origins.iter().skip(step);
+        self.clues.is_last || earlier.any(|origin| !matches!(origin, Origin::Missing))
+    }
+}
+
+/// Returns a decision ID as it is, unless it would be read as another subject.
+fn subject_text(case: String) -> String {
+    match candor_records::parse_subject(&case) {
+        Ok(Subject::Decision(id)) if id == case => case,
+        _ => Subject::Decision(case).to_string(),
+    }
+}
+
+fn stated_persons(fields: &Map<String, Value>) -> Vec<String> {
+    fields
+        .get(field::PERSON.name())
+        .and_then(persons::of)
+        .unwrap_or_default()
+}
+
+fn pseudonyms(fields: &Map<String, Value>, client: &Client) -> Vec<String> {
+    stated_persons(fields)
+        .iter()
+        .map(|person| client.pseudonym(person))
+        .collect()
+}

@@ -1,0 +1,16 @@
+//! Puts the calls of a conversation into one case, whichever gateways they passed.
+//!
+//! A call is journaled under a provisional case, with `clues` from its request. On its way to the
+//! ledger, the `linker` looks the clues up in the `index` of earlier records, and `choice` decides:
+//! an explicit case wins, then a session, then the recorded answer in which the history ends.
+
+mod choice;
+mod clues;
+mod index;
+mod linker;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+pub(crate) use clues::{CaseSource, ClueMaker, Clues, PENDING_FIELD, ToolClue};
+pub(crate) use linker::Linker;

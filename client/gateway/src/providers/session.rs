@@ -1,0 +1,125 @@
+//! The session and the end user that a client names.
+
+use axum::http::HeaderMap;
+use candor_records::names;
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+
+use super::endpoint::Endpoint;
+use super::fields::{Fields as _, to_text};
+use crate::headers::header_text;
+
+const SESSION_HEADERS: [&str; 5] = [
+    "x-claude-code-session-id",
+    "x-litellm-session-id",
+    "x-session-id",
+    "session-id",
+    "session_id",
+];
+
+/// The names that OpenTelemetry has for it.
+const BAGGAGE_KEYS: [&str; 2] = ["gen_ai.conversation.id", "session.id"];
+
+/// The starts of the cache keys that the Agents SDK derives from a session. Any other cache key may
+/// be shared by all users of a prompt.
+const CACHE_KEY_PREFIXES: [&str; 2] = ["agents-sdk:session:", "agents-sdk:group:"];
+
+/// What programs make of a variable that is not set.
+const PLACEHOLDERS: [&str; 4] = ["", "None", "null", "undefined"];
+
+/// The parts of the `metadata.user_id` of Claude Code, which differs for each session.
+#[derive(serde::Deserialize)]
+struct ClaudeCodeUser {
+    device_id: String,
+    #[serde(default)]
+    account_uuid: String,
+    session_id: String,
+}
+
+/// Returns the ID of the session or conversation that a request names.
+pub(super) fn session_id(
+    headers: &HeaderMap,
+    endpoint: &Endpoint<'_>,
+    body: &Value,
+) -> Option<String> {
+    let in_headers = SESSION_HEADERS
+        .iter()
+        .filter_map(|name| header_text(headers, name));
+    let in_path = match endpoint.resource() {
+        ["conversations", id, ..] => Some((*id).to_owned()),
+        _ => None,
+    };
+    let in_body = [
+        body.at("conversation"),
+        body.at("conversation").at("id"),
+        body.at("litellm_session_id"),
+        body.at("session_id"),
+        body.at("metadata").at("conversation_id"),
+        body.at("metadata").at("session_id"),
+    ];
+    let cache_key = body.text("prompt_cache_key").filter(|key| {
+        CACHE_KEY_PREFIXES
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
+    });
+
+    in_headers
+        .chain(in_path)
+        .chain(in_body.into_iter().filter_map(identifier))
+        .chain(ClaudeCodeUser::parse(body).map(|user| user.session_id))
+        .chain(cache_key.map(str::to_owned))
+        .chain(BAGGAGE_KEYS.iter().filter_map(|key| baggage(headers, key)))
+        .find(|id| !PLACEHOLDERS.contains(&id.trim()))
+}
+
+/// Returns the end user whom a request body names, in the field of any provider.
+pub(super) fn end_user(body: &Value) -> Option<String> {
+    let in_metadata = match ClaudeCodeUser::parse(body) {
+        Some(user) if user.account_uuid.is_empty() => Some(user.device_id),
+        Some(user) => Some(user.account_uuid),
+        None => identifier(body.at("metadata").at("user_id")),
+    };
+    [body.at("user"), body.at("safety_identifier")]
+        .into_iter()
+        .filter_map(identifier)
+        .chain(in_metadata)
+        .find(|user| !names::normalise(user).is_empty())
+}
+
+impl ClaudeCodeUser {
+    /// Reads the JSON of today's releases, or the earlier `user_…_account_…_session_…`.
+    fn parse(body: &Value) -> Option<Self> {
+        let text = body.at("metadata").text("user_id")?;
+        if text.starts_with('{') {
+            return serde_json::from_str(text).ok();
+        }
+
+        let (device_id, rest) = text.strip_prefix("user_")?.split_once("_account_")?;
+        let (account_uuid, session_id) = rest.split_once("_session_")?;
+        Some(Self {
+            device_id: device_id.to_owned(),
+            account_uuid: account_uuid.to_owned(),
+            session_id: session_id.to_owned(),
+        })
+    }
+}
+
+fn identifier(value: &Value) -> Option<String> {
+    (value.is_string() || value.is_number()).then(|| to_text(value))
+}
+
+/// Returns a member of the W3C `baggage` headers.
+fn baggage(headers: &HeaderMap, key: &str) -> Option<String> {
+    let (_, value) = headers
+        .get_all("baggage")
+        .iter()
+        .filter_map(|header| header.to_str().ok())
+        .flat_map(|header| header.split(','))
+        .filter_map(|member| member.split(';').next()?.split_once('='))
+        .find(|(name, _)| name.trim() == key)?;
+    Some(
+        percent_decode_str(value.trim())
+            .decode_utf8_lossy()
+            .into_owned(),
+    )
+}

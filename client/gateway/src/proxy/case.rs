@@ -1,0 +1,123 @@
+//! The provisional case of a new call, and the clues from which its record gets the final one.
+
+use axum::http::HeaderMap;
+use candor_ledger::entry::Subject;
+use candor_records::action::is_unique_id;
+use serde_json::{Map, Value, json};
+
+use crate::conversation::{CaseSource, ClueMaker, Clues, PENDING_FIELD};
+use crate::gateway::Gateway;
+use crate::headers::parse_decision;
+use crate::json::{non_null_fields, record_fields};
+use crate::providers::{ParsedRequest, record_name};
+use crate::trace::{CallerKey, TraceContext, new_span_id, new_trace_id, traceparent};
+
+const UUID_LEN: usize = 36;
+
+/// What is known about a call's case without asking the ledger.
+pub(super) struct ProvisionalCase {
+    /// Its decision is the final case, or else its trace ID, by which the call is found.
+    pub(super) trace: TraceContext,
+    /// The fields to journal with the call.
+    pub(super) fields: Map<String, Value>,
+}
+
+impl ProvisionalCase {
+    pub(super) fn new(
+        gateway: &Gateway,
+        caller: &CallerKey,
+        persons: &[String],
+        headers: &HeaderMap,
+        request: &ParsedRequest,
+    ) -> Self {
+        let maker = ClueMaker::new(&gateway.client, caller);
+        let session = request.session.as_deref();
+        let session_key = session.map(|id| gateway.client.session_key(id));
+        let stated_parent = traceparent(headers);
+        let explicit = parse_decision(headers).or_else(|| coding_agent_run(headers, session));
+
+        let (source, own_case) = match (&explicit, &session_key, &stated_parent) {
+            (Some(decision), ..) => (CaseSource::Explicit, decision_id(decision)),
+            (None, Some(key), _) => (
+                CaseSource::Session(key.clone()),
+                maker.session_case(key, persons),
+            ),
+            (None, None, Some(parent)) => (CaseSource::Trace, parent.trace_id.clone()),
+            (None, None, None) => (CaseSource::Random, new_trace_id()),
+        };
+
+        let requester = gateway
+            .traces
+            .find_requester(caller, persons, &request.history);
+        let remembered = requester.as_ref().map(|call| call.span_id.clone());
+        let mut trace = match (stated_parent, requester, &source) {
+            (Some(parent), ..) => TraceContext {
+                parent_span_id: Some(parent.span_id),
+                ..TraceContext::root(parent.trace_id)
+            },
+            // The first call of a run is the parent of all later calls.
+            (None, Some(call), CaseSource::Explicit | CaseSource::Random) => TraceContext {
+                parent_span_id: Some(call.parent_span_id.unwrap_or(call.span_id)),
+                span_id: new_span_id(),
+                ..call
+            },
+            (None, None, CaseSource::Explicit) => TraceContext::root(new_trace_id()),
+            _ => TraceContext::root(own_case.clone()),
+        };
+        if let Some(decision) = explicit {
+            trace.decision = decision;
+        }
+
+        let is_session_turn =
+            matches!(source, CaseSource::Session(_)) && request.api.is_inference();
+        let mut fields = non_null_fields(record_fields! {
+            CALL_ID: session_key.as_ref().filter(|_| is_session_turn),
+            // Programs also name sessions after their users.
+            CONVERSATION: session.filter(|id| is_random(id)).and_then(record_name).or_else(|| session_key.clone()),
+        });
+        let clues = Clues {
+            source,
+            own_case,
+            remembered,
+            fetches: request.stored_response.clone(),
+            ..maker.clues(&request.history)
+        };
+        fields.insert(PENDING_FIELD.to_owned(), json!(clues));
+        Self { trace, fields }
+    }
+}
+
+/// Returns the session of Codex or Claude Code as a case. Their logs go to the case with that ID.
+fn coding_agent_run(headers: &HeaderMap, session: Option<&str>) -> Option<String> {
+    let starts_with = |name: &str, prefix: &[u8]| {
+        headers
+            .get(name)
+            .is_some_and(|value| value.as_bytes().starts_with(prefix))
+    };
+    let is_agent = starts_with("originator", b"codex") || starts_with("user-agent", b"claude-cli/");
+    session
+        .filter(|id| is_agent && is_uuid(id))
+        .map(str::to_owned)
+}
+
+/// A header may name a case as `decision:<id>`.
+fn decision_id(text: &str) -> String {
+    match candor_records::parse_subject(text) {
+        Ok(Subject::Decision(id)) => id,
+        _ => text.to_owned(),
+    }
+}
+
+/// Whether a session's ID is a UUID or one of `OpenAI`'s.
+fn is_random(id: &str) -> bool {
+    let is_hex =
+        |digits: &str| is_unique_id(digits) && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_uuid(id) || id.strip_prefix("conv_").is_some_and(is_hex)
+}
+
+fn is_uuid(id: &str) -> bool {
+    id.len() == UUID_LEN
+        && id
+            .bytes()
+            .all(|byte| byte == b'-' || byte.is_ascii_hexdigit())
+}
