@@ -18,7 +18,7 @@ use crate::common::session::block_on;
 /// Set the `base_url` of your provider's client to `http://127.0.0.1:7480/v1`; no other
 /// change is needed. Each call is numbered and journaled to disk before it is forwarded, and
 /// reaches the ledger shortly after its response. List the calls with `candor record find --kind
-/// inference`.
+/// inference`. SIGHUP reloads the configuration and its key files.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
@@ -92,22 +92,7 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         None => {}
     }
 
-    let mut config = match (args.config, args.upstream) {
-        (Some(file), _) => Settings::read(&file)?,
-        (None, Some(upstream)) => Settings::for_upstream(upstream, args.cache.into()),
-        (None, None) => {
-            let message =
-                "no upstream given: pass `--upstream https://api.openai.com/v1` or `--config FILE`";
-            return Err(Usage(message.to_owned()).into());
-        }
-    };
-
-    config.listen = args.listen.unwrap_or(config.listen);
-    config.folder = args.folder.unwrap_or(config.folder);
-    for route in &mut config.routes {
-        route.store_content |= args.keep_contents;
-    }
-
+    let config = read_settings(&args)?;
     let scheme = if config.tls.is_some() {
         "https"
     } else {
@@ -119,9 +104,30 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
         let stop = candor_runtime::stop_signal()?;
         let on_ready =
             |address| eprintln!("gateway listening: set `base_url` to {scheme}://{address}/v1");
-        Ok(candor_gateway::serve(config, stop, on_ready).await?)
+        let reload = || read_settings(&args).map_err(|error| format!("{error:#}"));
+        Ok(candor_gateway::serve_reloading(config, reload, stop, on_ready).await?)
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Reads the configuration, and applies the options to it.
+fn read_settings(args: &Arguments) -> anyhow::Result<Settings> {
+    let mut config = match (&args.config, &args.upstream) {
+        (Some(file), _) => Settings::read(file)?,
+        (None, Some(upstream)) => Settings::for_upstream(upstream.clone(), args.cache.into()),
+        (None, None) => {
+            let message =
+                "no upstream given: pass `--upstream https://api.openai.com/v1` or `--config FILE`";
+            return Err(Usage(message.to_owned()).into());
+        }
+    };
+
+    config.listen = args.listen.unwrap_or(config.listen);
+    config.folder = args.folder.clone().unwrap_or(config.folder);
+    for route in &mut config.routes {
+        route.store_content |= args.keep_contents;
+    }
+    Ok(config)
 }
 
 fn print_status(folder: &Path, output: Output) -> anyhow::Result<ExitCode> {

@@ -58,20 +58,23 @@ impl GatewayError {
     }
 }
 
+/// One set of settings, with the state that outlasts a reload. A call keeps the value that it began
+/// with.
+#[derive(Clone)]
 pub(crate) struct Gateway {
     pub(crate) config: Settings,
     pub(crate) routes: Vec<Arc<ActiveRoute>>,
-    authenticator: Authenticator,
+    authenticator: Arc<Authenticator>,
     pub(crate) client: Client,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
     pub(crate) recorder: Arc<Recorder>,
     /// Cancelled once the gateway only drains its journal.
     pub(crate) stopping: CancellationToken,
-    pub(crate) cache: Cache,
-    pub(crate) traces: TraceIndex,
-    pub(crate) tool_requests: ToolRequests,
-    pub(crate) metrics: Metrics,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) traces: Arc<TraceIndex>,
+    pub(crate) tool_requests: Arc<ToolRequests>,
+    pub(crate) metrics: Arc<Metrics>,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
     /// One permit for each byte of a request body that may be in memory.
@@ -112,14 +115,14 @@ impl Gateway {
         let buffer = config.max_buffered_bytes.max(config.max_body_bytes);
         Ok(Self {
             routes,
-            authenticator,
+            authenticator: Arc::new(authenticator),
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
             recorder: Arc::new(recorder),
             stopping,
-            cache: Cache::new(client.clone()),
-            traces: TraceIndex::default(),
-            tool_requests: ToolRequests::default(),
-            metrics: Metrics::default(),
+            cache: Arc::new(Cache::new(client.clone())),
+            traces: Arc::default(),
+            tool_requests: Arc::default(),
+            metrics: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
             follow_ups,
@@ -127,6 +130,30 @@ impl Gateway {
             journal,
             config,
         })
+    }
+
+    /// Returns this gateway with other settings, and with its key files read again.
+    pub(crate) fn with_settings(&self, config: Settings) -> Result<Self, String> {
+        config.validate()?;
+
+        let mut routes = Vec::new();
+        for settings in &config.routes {
+            let mut route = ActiveRoute::open(settings.clone())?;
+            if let Some(previous) = self.route_named(&settings.name) {
+                route.inherit_state(previous);
+            }
+            routes.push(Arc::new(route));
+        }
+
+        Ok(Self {
+            config,
+            routes,
+            ..self.clone()
+        })
+    }
+
+    pub(crate) fn calls_in_flight(&self) -> usize {
+        self.config.max_in_flight - self.permits.available_permits()
     }
 
     pub(crate) fn route_named(&self, name: &str) -> Option<&Arc<ActiveRoute>> {

@@ -7,6 +7,8 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | `server` | accepts connections, with or without TLS |
+//! | `reload` | replaces the settings while calls continue |
+//! | `router` | passes each request to its handler |
 //! | `auth` | identifies callers by their Candor tokens |
 //! | `proxy` | handles a call, from the request to its journaled outcome |
 //! | `providers` | parses copies of requests and responses |
@@ -43,7 +45,9 @@ mod providers;
 mod proxy;
 #[cfg(test)]
 mod reference;
+mod reload;
 mod route;
+mod router;
 mod semantic;
 mod server;
 mod tool_requests;
@@ -66,3 +70,5 @@ pub use journal::{Backlog, Journal};
 pub use mcp::{StdioSettings, serve_stdio};
 pub use price::{ModelPrice, Money, Price};
 pub use server::serve;
+#[doc(hidden)]
+pub use server::serve_reloading;

@@ -32,6 +32,7 @@ pub(crate) struct Metrics {
     pub(crate) journal_max_bytes: Gauge,
     pub(crate) dead_letters: Gauge,
     pub(crate) rejected: CounterBy<1>,
+    pub(crate) reload_failed: Gauge,
     pub(crate) semantic_searches: CounterBy<2>,
     pub(crate) semantic_prompts: GaugeBy<1>,
     pub(crate) semantic_serving: GaugeBy<1>,
@@ -81,6 +82,9 @@ impl Default for Metrics {
                     by error `code`";
         let rejected = register(&mut registry, "rejected", help);
 
+        let help = "1 if the last reload failed, so that earlier settings are still in use";
+        let reload_failed = register(&mut registry, "reload_failed", help);
+
         Self {
             calls,
             duration,
@@ -92,6 +96,7 @@ impl Default for Metrics {
             journal_max_bytes,
             dead_letters,
             rejected,
+            reload_failed,
             semantic_searches: register(
                 &mut registry,
                 "semantic_searches",
@@ -129,6 +134,13 @@ fn register<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, he
 }
 
 impl Metrics {
+    /// Forgets the routes that a reload has removed. Each scrape sets the gauges of the others.
+    pub(crate) fn clear_route_gauges(&self) {
+        self.semantic_prompts.clear();
+        self.semantic_serving.clear();
+        self.semantic_loaded.clear();
+    }
+
     /// Renders the metrics in the `OpenMetrics` text format.
     pub(crate) fn to_text(&self) -> String {
         let mut text = String::new();

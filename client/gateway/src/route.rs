@@ -56,6 +56,20 @@ impl ActiveRoute {
         })
     }
 
+    /// Keeps what the route has learnt before a reload, as far as it still holds.
+    pub(crate) fn inherit_state(&mut self, previous: &Self) {
+        if self.settings.model_checksum == previous.settings.model_checksum {
+            self.has_other_weights = AtomicBool::new(previous.has_other_weights());
+        }
+
+        if let Some(matcher) = &mut self.matcher
+            && let Some(running) = &previous.matcher
+            && matcher.has_same_settings(running)
+        {
+            *matcher = Arc::clone(running);
+        }
+    }
+
     pub(crate) fn host(&self) -> Option<&str> {
         self.base.host_str()
     }

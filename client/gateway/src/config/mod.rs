@@ -71,7 +71,7 @@ pub struct Settings {
 }
 
 /// The PEM files of the gateway's server certificate.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsSettings {

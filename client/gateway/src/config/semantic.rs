@@ -7,7 +7,7 @@ use reqwest::Url;
 use serde::Deserialize;
 
 /// The rules by which a route serves the response to a similar prompt.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SemanticSettings {

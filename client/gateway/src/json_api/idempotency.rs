@@ -20,7 +20,7 @@ type Slot = Arc<tokio::sync::Mutex<Option<Digest>>>;
 /// The recent keys. Eviction is by generation, so that a key is remembered for a known number of
 /// later ones.
 #[derive(Default)]
-pub(super) struct IdempotencyKeys(Mutex<Generations>);
+pub(crate) struct IdempotencyKeys(Mutex<Generations>);
 
 #[derive(Default)]
 struct Generations {

@@ -14,7 +14,7 @@ use axum::routing::{MethodFilter, get, on};
 use percent_encoding::percent_decode_str;
 
 use self::call::ApiCall;
-use self::idempotency::IdempotencyKeys;
+pub(crate) use self::idempotency::IdempotencyKeys;
 use self::operation::ApiOperation;
 use self::problem::{Code, Problem};
 use crate::gateway::Gateway;
@@ -52,9 +52,8 @@ fn operations() -> [ApiOperation; 8] {
 }
 
 /// Returns the routes of all operations and of their description.
-pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
+pub(crate) fn router(gateway: &Arc<Gateway>, keys: &Arc<IdempotencyKeys>) -> Router {
     let operations = operations();
-    let keys = Arc::new(IdempotencyKeys::default());
 
     let description = openapi::describe(PREFIX, &operations);
     let response = ([(header::CONTENT_TYPE, "application/json")], description);
@@ -65,7 +64,7 @@ pub(crate) fn router(gateway: &Arc<Gateway>) -> Router {
         let path = format!("{PREFIX}{}", operation.declaration.path);
         let method = MethodFilter::try_from(operation.declaration.method.clone())
             .expect("invariant: the operations use GET and POST");
-        let state = (Arc::clone(gateway), Arc::clone(&keys), Arc::new(operation));
+        let state = (Arc::clone(gateway), Arc::clone(keys), Arc::new(operation));
         let handler = move |request: Request| {
             let (gateway, keys, operation) = state.clone();
             serve(gateway, keys, operation, request)

@@ -46,6 +46,7 @@ const SESSIONS_MAX: usize = 4_096;
 pub(crate) struct McpRoutes {
     gateway: Arc<Gateway>,
     routes: Vec<Arc<McpRoute>>,
+    /// Ends the streams on which clients only listen, which would otherwise delay the shutdown.
     stopping: CancellationToken,
 }
 
@@ -57,7 +58,7 @@ struct McpRoute {
     key: Option<HeaderValue>,
     http: reqwest::Client,
     /// The sessions by their keys. Only an idle one may be evicted, because it has no open call.
-    sessions: Mutex<HashMap<[u8; 32], SessionEntry>>,
+    sessions: Arc<Mutex<HashMap<[u8; 32], SessionEntry>>>,
 }
 
 struct SessionEntry {
@@ -74,24 +75,42 @@ struct AdmittedRequest {
 }
 
 impl McpRoutes {
-    pub(crate) fn open(gateway: &Arc<Gateway>) -> Result<Arc<Self>, String> {
+    pub(crate) fn open(
+        gateway: &Arc<Gateway>,
+        stopping: CancellationToken,
+    ) -> Result<Arc<Self>, String> {
+        let empty = Self {
+            gateway: Arc::clone(gateway),
+            routes: Vec::new(),
+            stopping,
+        };
+        empty.reopen(gateway)
+    }
+
+    /// Opens the routes of a gateway's settings. A server that stays keeps its sessions.
+    pub(crate) fn reopen(&self, gateway: &Arc<Gateway>) -> Result<Arc<Self>, String> {
         let sink = Sink {
             client: gateway.client.clone(),
             journal: Arc::clone(&gateway.journal),
             recorder: Arc::clone(&gateway.recorder),
             calls: gateway.metrics.calls.clone(),
         };
-        let routes = gateway
-            .config
-            .mcp
-            .iter()
-            .map(|settings| McpRoute::open(settings, &sink).map(Arc::new))
-            .collect::<Result<_, _>>()?;
+
+        let mut routes = Vec::new();
+        for settings in &gateway.config.mcp {
+            let mut route = McpRoute::open(settings, &sink)?;
+            if let Some(previous) = self.route_named(&settings.name)
+                && previous.url == route.url
+            {
+                route.sessions = Arc::clone(&previous.sessions);
+            }
+            routes.push(Arc::new(route));
+        }
 
         Ok(Arc::new(Self {
             gateway: Arc::clone(gateway),
             routes,
-            stopping: CancellationToken::new(),
+            stopping: self.stopping.clone(),
         }))
     }
 
@@ -107,11 +126,8 @@ impl McpRoutes {
         app
     }
 
-    /// Waits for `stop`, and then ends the streams on which clients only listen. They never end by
-    /// themselves, and so would delay the shutdown.
-    pub(crate) async fn end_streams_after(self: Arc<Self>, stop: impl Future<Output = ()>) {
-        stop.await;
-        self.stopping.cancel();
+    fn route_named(&self, name: &str) -> Option<&Arc<McpRoute>> {
+        self.routes.iter().find(|route| route.server.name == name)
     }
 }
 
@@ -157,10 +173,7 @@ async fn admit(
     let gateway = &mcp.gateway;
     let error = |code, message: &str| ApiError::new(Api::Other, code, message);
     let name = parts.uri.path().trim_end_matches('/').strip_prefix("/mcp/");
-    let route = mcp
-        .routes
-        .iter()
-        .find(|route| Some(route.server.name.as_str()) == name);
+    let route = name.and_then(|name| mcp.route_named(name));
 
     // Authorization comes first, so that a stranger cannot learn which servers exist.
     let route_callers = route.and_then(|route| route.callers.as_deref());
@@ -327,14 +340,16 @@ impl McpRoute {
             callers: settings.callers.clone(),
             key: key.transpose()?,
             http: http.build().map_err(|error| error.to_string())?,
-            sessions: Mutex::default(),
+            sessions: Arc::default(),
             url,
         })
     }
 
     /// Returns a session, which is new if it began before this gateway started.
     fn session(&self, key: [u8; 32], is_stateful: bool) -> Arc<Session> {
-        self.get_or_insert_session(key, Session::new(&self.server, is_stateful))
+        let session = self.get_or_insert_session(key, Session::new(&self.server, is_stateful));
+        session.set_server(&self.server);
+        session
     }
 
     /// Stores a session unless its key has one, and returns the stored one.

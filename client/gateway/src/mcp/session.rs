@@ -21,7 +21,8 @@ use crate::trace::new_trace_id;
 const OPEN_MAX: usize = 1_024;
 
 pub(super) struct Session {
-    server: Arc<Server>,
+    /// The latest settings, because a session can outlast a reload.
+    server: Mutex<Arc<Server>>,
     /// A random ID, because the protocol's own is a credential. It is `None` for HTTP without
     /// sessions, where clients share this state and a request ID is unique only in its exchange.
     id: Option<String>,
@@ -63,10 +64,18 @@ enum AwaitedMessage {
 impl Session {
     pub(super) fn new(server: &Arc<Server>, is_stateful: bool) -> Arc<Self> {
         Arc::new(Self {
-            server: Arc::clone(server),
+            server: Mutex::new(Arc::clone(server)),
             id: is_stateful.then(new_trace_id),
             state: Mutex::default(),
         })
+    }
+
+    pub(super) fn set_server(&self, server: &Arc<Server>) {
+        *self.server.lock() = Arc::clone(server);
+    }
+
+    fn server(&self) -> Arc<Server> {
+        Arc::clone(&self.server.lock())
     }
 
     pub(super) fn is_stateful(&self) -> bool {
@@ -152,7 +161,7 @@ impl Session {
                 digests: state.catalog.digests(message.at("/params/name")),
             }
         };
-        let call = self.server.begin(message, context, facts).await?;
+        let call = self.server().begin(message, context, facts).await?;
         Ok(Request::Call(Box::new(call)))
     }
 
@@ -222,7 +231,7 @@ impl Session {
             (AwaitedMessage::Task(digest(task)), "task_pending")
         } else {
             return self
-                .server
+                .server()
                 .end(*call, &ToolOutcome::from_response(response))
                 .await;
         };
@@ -258,7 +267,7 @@ impl Session {
     ) {
         let session = Arc::clone(self);
         tokio::spawn(async move {
-            tokio::time::sleep(session.server.wait).await;
+            tokio::time::sleep(session.server().wait).await;
             session.end_exchange(exchange, &outcome).await;
         });
     }
@@ -274,7 +283,7 @@ impl Session {
     async fn end(&self, requests: impl IntoIterator<Item = Request>, outcome: &ToolOutcome<'_>) {
         for request in requests {
             if let Request::Call(call) = request {
-                self.server.end(*call, outcome).await;
+                self.server().end(*call, outcome).await;
             }
         }
     }

@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request, header};
 use bytes::Bytes;
 use serde_json::Value;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -34,15 +34,18 @@ struct InternalCaller<'a> {
     judge_route: Option<Arc<ActiveRoute>>,
 }
 
-/// Works through the queue for ever.
-pub(crate) async fn run_follow_ups(gateway: Arc<Gateway>, mut queue: mpsc::Receiver<FollowUp>) {
+/// Works through the queue for ever, always with the latest settings.
+pub(crate) async fn run_follow_ups(
+    latest: watch::Receiver<Arc<Gateway>>,
+    mut queue: mpsc::Receiver<FollowUp>,
+) {
     let mut running = JoinSet::new();
     while let Some(follow_up) = queue.recv().await {
         if running.len() >= CONCURRENCY {
             running.join_next().await;
         }
 
-        let gateway = Arc::clone(&gateway);
+        let gateway = Arc::clone(&latest.borrow());
         running.spawn(async move {
             learn_from_call(&gateway, follow_up).await;
             gateway.metrics.semantic_pending.dec();

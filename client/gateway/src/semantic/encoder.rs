@@ -18,7 +18,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Encoder {
     url: Url,
-    key: Option<String>,
+    pub(super) key: Option<String>,
     model: String,
     timeout: Duration,
     failed_at: Mutex<Option<Instant>>,

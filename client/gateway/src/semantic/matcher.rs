@@ -78,6 +78,12 @@ impl Matcher {
         })
     }
 
+    pub(crate) fn has_same_settings(&self, other: &Self) -> bool {
+        self.settings == other.settings
+            && self.ttl == other.ttl
+            && self.encoder.key == other.encoder.key
+    }
+
     /// Returns the request's prompt, if it can be matched. `fields` is its exact cache key.
     pub(crate) fn prompt(
         &self,

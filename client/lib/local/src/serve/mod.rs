@@ -72,9 +72,13 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     locks::take_over(&directory).await?;
     prepare(&directory)?;
 
-    let mut gateway = Settings::read(Path::new(layout::GATEWAY_CONFIG))?;
-    gateway.routes.splice(..0, routes);
-    gateway.listen = options.listen.unwrap_or(gateway.listen);
+    let read_settings = || {
+        let mut gateway = Settings::read(Path::new(layout::GATEWAY_CONFIG))?;
+        gateway.routes.splice(..0, routes.clone());
+        gateway.listen = options.listen.unwrap_or(gateway.listen);
+        anyhow::Ok(gateway)
+    };
+    let gateway = read_settings()?;
     check_gateway(&gateway)?;
 
     let services = async {
@@ -86,16 +90,18 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
         // Dropping the set ends the console.
         let mut background = JoinSet::new();
         let console = console.map(|program| console::command(program, &gateway));
-        let serving = candor_gateway::serve(gateway.clone(), stop_signal()?, |address| {
-            on_start(Started {
-                address,
-                gateway,
-                has_console: console.is_some(),
+        let reload = || read_settings().map_err(|error| format!("{error:#}"));
+        let serving =
+            candor_gateway::serve_reloading(gateway.clone(), reload, stop_signal()?, |address| {
+                on_start(Started {
+                    address,
+                    gateway,
+                    has_console: console.is_some(),
+                });
+                if let Some(command) = console {
+                    background.spawn(console::run(command));
+                }
             });
-            if let Some(command) = console {
-                background.spawn(console::run(command));
-            }
-        });
         tokio::select! {
             biased;
             failed = run_anchor() => failed,
