@@ -14,13 +14,14 @@ use candor_ledger::digest::sha3_256;
 use candor_runtime::client::builder_for;
 use parking_lot::Mutex;
 use reqwest::Url;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::call::{Server, Sink};
 use super::context::{Context, RequestPermits};
 use super::message::{Messages, Refusal};
+use super::oauth::{self, METADATA_PATH, ResourceMetadata};
 use super::relay::{Exchange, error_response};
 use super::session::Session;
 use crate::api_error::{ApiError, ErrorCode};
@@ -57,6 +58,7 @@ struct McpRoute {
     /// The `Authorization` header from `key_file`.
     key: Option<HeaderValue>,
     http: reqwest::Client,
+    metadata: ResourceMetadata,
     /// The sessions by their keys. Only an idle one may be evicted, because it has no open call.
     sessions: Arc<Mutex<HashMap<[u8; 32], SessionEntry>>>,
 }
@@ -114,8 +116,10 @@ impl McpRoutes {
         }))
     }
 
-    /// Adds the routes to a gateway's. Without any, their paths are left to its first upstream.
+    /// Adds the routes to a gateway's. Without any, `/mcp` is left to its first upstream.
     pub(crate) fn add_to(self: &Arc<Self>, mut app: Router) -> Router {
+        let discovery = any(discover).with_state(Arc::clone(self));
+        app = app.route("/.well-known/{*name}", discovery.clone());
         if self.routes.is_empty() {
             return app;
         }
@@ -123,12 +127,72 @@ impl McpRoutes {
         for path in ["/mcp", "/mcp/", "/mcp/{*name}"] {
             app = app.route(path, any(handle).with_state(Arc::clone(self)));
         }
+
+        // A client that finds no metadata sends its credentials here. They are not for a provider.
+        for path in ["/authorize", "/register", "/token"] {
+            app = app.route(path, discovery.clone());
+        }
         app
+    }
+
+    fn public_url(&self, route: &McpRoute, request: &Parts) -> Option<Url> {
+        let has_tls = self.gateway.config.tls.is_some();
+        oauth::public_url(request, has_tls, &route.server.name)
+    }
+
+    /// Returns the OAuth metadata that a request is for, if its server has any.
+    async fn metadata(&self, request: &Parts) -> Option<Result<Value, String>> {
+        let path = request.uri.path().strip_prefix(METADATA_PATH)?;
+        let route = self.route_at(path)?;
+        // With a key of its own, the route would not forward the token of a login.
+        if request.method != Method::GET || route.key.is_some() {
+            return None;
+        }
+
+        let public = self.public_url(route, request)?;
+        route
+            .metadata
+            .get(&route.http, &route.url, &public)
+            .await
+            .transpose()
+    }
+
+    fn route_at(&self, path: &str) -> Option<&Arc<McpRoute>> {
+        self.route_named(path.trim_end_matches('/').strip_prefix("/mcp/")?)
     }
 
     fn route_named(&self, name: &str) -> Option<&Arc<McpRoute>> {
         self.routes.iter().find(|route| route.server.name == name)
     }
+}
+
+/// Handles OAuth discovery, for which clients send no token.
+async fn discover(State(mcp): State<Arc<McpRoutes>>, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let api_error = match mcp.metadata(&parts).await {
+        Some(Ok(metadata)) => {
+            // The response depends on the request's host, so no cache may share it.
+            let headers = [
+                (header::CONTENT_TYPE, "application/json"),
+                (header::CACHE_CONTROL, "no-store"),
+            ];
+            return (headers, metadata.to_string()).into_response();
+        }
+        Some(Err(problem)) => {
+            tracing::warn!(
+                path = parts.uri.path(),
+                problem,
+                "failed to relay the OAuth metadata of an MCP server"
+            );
+            let message = "the MCP server's OAuth metadata is unusable: see the gateway's log";
+            ApiError::new(Api::Other, ErrorCode::UpstreamUnreachable, message)
+        }
+        None => {
+            let message = "this path is not forwarded, and no MCP server has OAuth metadata at it";
+            ApiError::new(Api::Other, ErrorCode::OwnPath, message)
+        }
+    };
+    reject(&mcp.gateway, &parts.headers, body, api_error).await
 }
 
 /// Handles one request. The work runs in its own task, so that it outlives a caller that leaves.
@@ -172,8 +236,7 @@ async fn admit(
 ) -> Result<(Arc<McpRoute>, Option<String>, OwnedSemaphorePermit), ApiError> {
     let gateway = &mcp.gateway;
     let error = |code, message: &str| ApiError::new(Api::Other, code, message);
-    let name = parts.uri.path().trim_end_matches('/').strip_prefix("/mcp/");
-    let route = name.and_then(|name| mcp.route_named(name));
+    let route = mcp.route_at(parts.uri.path());
 
     // Authorization comes first, so that a stranger cannot learn which servers exist.
     let route_callers = route.and_then(|route| route.callers.as_deref());
@@ -244,7 +307,7 @@ impl AdmittedRequest {
             number: context.exchange,
             stopping: is_listening.then_some(&mcp.stopping),
         };
-        let Some((response, reply)) = exchange
+        let Some((mut response, reply)) = exchange
             .send(self.upstream_request(), messages, reply)
             .await
         else {
@@ -262,6 +325,11 @@ impl AdmittedRequest {
             session.close().await;
         }
 
+        if status.is_client_error()
+            && let Some(public) = mcp.public_url(route, parts)
+        {
+            oauth::redirect_challenges(response.headers_mut(), &public);
+        }
         exchange.relay(response, reply).await;
     }
 
@@ -340,6 +408,7 @@ impl McpRoute {
             callers: settings.callers.clone(),
             key: key.transpose()?,
             http: http.build().map_err(|error| error.to_string())?,
+            metadata: ResourceMetadata::default(),
             sessions: Arc::default(),
             url,
         })

@@ -90,6 +90,11 @@ impl<'a> Message<'a> {
         at(self.0, pointer)
     }
 
+    /// Returns a part that has a `result` or an `error` of its own, as a task does.
+    pub(super) fn member(self, pointer: &str) -> Self {
+        Self(self.at(pointer))
+    }
+
     pub(super) fn method(self) -> Option<&'a str> {
         self.at("/method").as_str()
     }

@@ -3,6 +3,7 @@
 //! | module | purpose |
 //! | --- | --- |
 //! | `http`, `relay` | the transport of a gateway route: streamable HTTP |
+//! | `oauth` | relays the discovery of a server's authorization server |
 //! | `stdio`, `journals` | the transport of `candor mcp`: a child process |
 //! | `session` | matches responses with requests, for both transports |
 //! | `call` | journals one call and builds its record |
@@ -18,6 +19,7 @@ mod http;
 mod journals;
 mod link;
 mod message;
+mod oauth;
 mod relay;
 mod session;
 mod stdio;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use candor_ledger::digest::TaggedDigest;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::time::Instant;
 
 use super::call::{JournaledCall, Server, SessionFacts, ToolOutcome, call_identity};
 use super::catalog::{Catalog, cursor_digest};
@@ -42,12 +43,16 @@ struct PendingRequest {
     exchange: u64,
     awaits: AwaitedMessage,
     request: Request,
+    /// The time of the last report that the call's task is still running.
+    last_progress: Option<Instant>,
 }
 
 enum Request {
     Call(Box<JournaledCall>),
     /// `tools/list`, with its cursor.
     List(Option<[u8; 32]>),
+    /// `tasks/get` or `tasks/cancel`, whose result may be the state of a task.
+    TaskState,
 }
 
 /// The message that continues a request. It holds digests, because IDs can have any size.
@@ -57,7 +62,7 @@ enum AwaitedMessage {
     Response(TaggedDigest),
     /// The same call again, with the input that the server asked for and this `requestState`.
     Input(TaggedDigest, TaggedDigest),
-    /// The client's `tasks/result` for this task.
+    /// This task's final state or, in protocol 2025-11-25, the client's `tasks/result` for it.
     Task(TaggedDigest),
 }
 
@@ -113,6 +118,10 @@ impl Session {
             }
             Some("tasks/result") => {
                 self.take_awaiting(AwaitedMessage::Task(digest(message.at("/params/taskId"))))
+            }
+            // Never refused, because only a poll can make room in a session that is full of tasks.
+            Some("tasks/get" | "tasks/cancel") if self.state.lock().open.len() < 2 * OPEN_MAX => {
+                Some(Request::TaskState)
             }
             Some("notifications/cancelled") => {
                 let id = message.at("/params/requestId");
@@ -191,6 +200,7 @@ impl Session {
             exchange,
             awaits: AwaitedMessage::Response(digest(id)),
             request,
+            last_progress: None,
         });
     }
 
@@ -202,6 +212,10 @@ impl Session {
 
         let messages = Messages::parse(bytes).unwrap_or_default();
         for message in messages.iter() {
+            if let Some("notifications/tasks" | "notifications/tasks/status") = message.method() {
+                self.on_task_state(message.member("/params")).await;
+            }
+
             // The server numbers its own requests, so their IDs collide with the client's.
             if message.method().is_some() {
                 continue;
@@ -213,6 +227,7 @@ impl Session {
                     let page = message.at("/result");
                     self.state.lock().catalog.add_page(cursor, page);
                 }
+                Some(Request::TaskState) => self.on_task_state(message.member("/result")).await,
                 None => {}
             }
         }
@@ -222,7 +237,12 @@ impl Session {
     async fn on_result(self: &Arc<Self>, call: Box<JournaledCall>, response: Message<'_>) {
         let result = response.at("/result");
         let state = at(result, "/requestState");
-        let task = at(result, "/task/taskId");
+        let task = if at(result, "/resultType") == "task" {
+            at(result, "/taskId")
+        } else {
+            // Protocol 2025-11-25.
+            at(result, "/task/taskId")
+        };
 
         let (awaits, cause) = if at(result, "/resultType") == "input_required" {
             let awaits = AwaitedMessage::Input(call.identity, digest(state));
@@ -242,8 +262,38 @@ impl Session {
             exchange,
             awaits,
             request: Request::Call(call),
+            last_progress: None,
         });
         self.end_exchange_later(exchange, ToolOutcome::unknown(cause));
+    }
+
+    /// Ends the call of a task that has ended, or gives it more time.
+    async fn on_task_state(&self, task: Message<'_>) {
+        let awaits = AwaitedMessage::Task(digest(task.at("/taskId")));
+        let outcome = match task.at("/status").as_str() {
+            Some("completed") if !task.at("/result").is_null() => ToolOutcome::from_response(task),
+            Some("failed") if !task.at("/error").is_null() => ToolOutcome::from_response(task),
+            Some("cancelled") => ToolOutcome::unknown("cancelled"),
+            // It is still running, or `tasks/result` will have its outcome.
+            _ => return self.note_progress(awaits),
+        };
+        self.end(self.take_awaiting(awaits), &outcome).await;
+    }
+
+    fn note_progress(&self, awaits: AwaitedMessage) {
+        let mut state = self.state.lock();
+        if let Some(open) = state.open.iter_mut().find(|open| open.awaits == awaits) {
+            open.last_progress = Some(Instant::now());
+        }
+    }
+
+    fn take_progress(&self, exchange: u64) -> Option<Instant> {
+        let mut state = self.state.lock();
+        let open = state
+            .open
+            .iter_mut()
+            .find(|open| open.exchange == exchange)?;
+        open.last_progress.take()
     }
 
     /// Ends the calls of an exchange that still have no result.
@@ -267,7 +317,11 @@ impl Session {
     ) {
         let session = Arc::clone(self);
         tokio::spawn(async move {
-            tokio::time::sleep(session.server().wait).await;
+            let wait = session.server().wait;
+            tokio::time::sleep(wait).await;
+            while let Some(time) = session.take_progress(exchange) {
+                tokio::time::sleep_until(time + wait).await;
+            }
             session.end_exchange(exchange, &outcome).await;
         });
     }
