@@ -2,8 +2,10 @@
 //!
 //! Label values come from the configuration or from fixed lists, never from callers.
 
+use std::collections::HashSet;
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,6 +28,7 @@ pub(crate) struct Metrics {
     pub(crate) duration: HistogramBy<2>,
     pub(crate) tokens: CounterBy<3>,
     pub(crate) ingested: CounterBy<1>,
+    pub(crate) ignored: IgnoredTelemetry,
     pub(crate) in_flight: Gauge,
     pub(crate) pending: Gauge,
     pub(crate) journal_bytes: Gauge,
@@ -39,6 +42,35 @@ pub(crate) struct Metrics {
     pub(crate) semantic_loaded: GaugeBy<1>,
     pub(crate) semantic_pending: Gauge,
     registry: Registry,
+}
+
+/// Counts the telemetry that is accepted but not recorded, and logs each of its senders once.
+#[derive(Default)]
+pub(crate) struct IgnoredTelemetry {
+    counts: CounterBy<1>,
+    logged: Mutex<HashSet<(&'static str, String)>>,
+}
+
+impl IgnoredTelemetry {
+    /// Senders choose their own names, so only this many are logged.
+    const SENDERS_MAX: usize = 256;
+
+    pub(crate) fn count(&self, signal: &'static str, service: Option<String>) {
+        self.counts
+            .get_or_create(&[("signal", signal.to_owned())])
+            .inc();
+
+        let service = service.unwrap_or_else(|| "unnamed".to_owned());
+        let mut logged = self.logged.lock();
+        if logged.len() < Self::SENDERS_MAX && logged.insert((signal, service.clone())) {
+            tracing::warn!(
+                signal,
+                service,
+                "some of this sender's telemetry is not recorded, because it is no known AI \
+                 activity or repeats one; `candor_gateway_ignored_telemetry_total` counts it"
+            );
+        }
+    }
 }
 
 impl Default for Metrics {
@@ -62,6 +94,12 @@ impl Default for Metrics {
         let help = "Ingested records, including duplicates, by endpoint in the label `door` \
                     (traces, logs, metrics, litellm, records, api)";
         let ingested = register(&mut registry, "told_records", help);
+
+        let help = "Spans and log records that became no record, by `signal` (traces, logs)";
+        let ignored = IgnoredTelemetry {
+            counts: register(&mut registry, "ignored_telemetry", help),
+            logged: Mutex::default(),
+        };
 
         let in_flight = register(&mut registry, "open_calls", "Calls in flight");
 
@@ -90,6 +128,7 @@ impl Default for Metrics {
             duration,
             tokens,
             ingested,
+            ignored,
             in_flight,
             pending,
             journal_bytes,
@@ -165,6 +204,8 @@ impl Metrics {
             duration,
             tokens,
             ingested,
+            ignored,
+            reload_failed: _,
             in_flight: _,
             pending: _,
             journal_bytes: _,
@@ -181,6 +222,7 @@ impl Metrics {
         duration.get_or_create(&labels()).observe(0.0);
         tokens.get_or_create(&labels()).inc();
         ingested.get_or_create(&labels()).inc();
+        ignored.counts.get_or_create(&labels()).inc();
         rejected.get_or_create(&labels()).inc();
         semantic_searches.get_or_create(&labels()).inc();
         for gauge in [semantic_prompts, semantic_serving, semantic_loaded] {

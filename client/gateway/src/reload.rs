@@ -91,8 +91,8 @@ impl Reloader {
 
         // Nothing can fail from here on.
         self.update_tasks(&gateway);
-        self.router
-            .send_replace(router::build(&gateway, &self.mcp, &self.idempotency_keys));
+        let router = router::build(&gateway, &self.mcp, &self.idempotency_keys);
+        drop(self.router.send_replace(router));
         self.gateway.send_replace(gateway);
         Ok(())
     }

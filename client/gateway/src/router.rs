@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::header;
-use axum::middleware::{Next, from_fn_with_state, map_response};
+use axum::middleware::{Next, from_fn, from_fn_with_state, map_response};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 
@@ -55,9 +55,15 @@ fn ingestion_and_proxy(gateway: &Arc<Gateway>) -> Router {
     let grpc = grpc
         .route_layer(restrict_to(|auth| &auth.ingesters))
         .route_layer(map_response(ingest::error_as_status));
-    http.route("/v1/ingest/litellm", post(ingest::litellm))
+    let http = http
+        .route_layer(restrict_to(|auth| &auth.ingesters))
+        .route_layer(from_fn(ingest::http_error_as_status));
+
+    Router::new()
+        .route("/v1/ingest/litellm", post(ingest::litellm))
         .route("/v1/ingest/records", post(ingest::records))
         .route_layer(restrict_to(|auth| &auth.ingesters))
+        .merge(http)
         .merge(grpc)
         .route(
             "/metrics",

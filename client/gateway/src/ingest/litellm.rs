@@ -5,7 +5,9 @@ use candor_records::parse_time;
 use candor_records::schema::{CaptureMethod, RecordKind, Status};
 use serde_json::{Map, Value, json};
 
-use super::{ParsedBatch, content, derived_subject, digest, non_empty_text, objects};
+use super::{
+    ParsedBatch, answering_version, content, derived_subject, digest, non_empty_text, objects,
+};
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
 
@@ -84,6 +86,7 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
         INPUT_HASH: request.as_deref().map(digest),
         LATENCY_MS: millis_between("startTime", "endTime"),
         MODEL: text("model").unwrap_or_else(|| "none".to_owned()),
+        MODEL_VERSION: answering_version(text("model").as_deref(), nested("response", "/model").as_deref()),
         OBSERVED_MODEL: nested("response", "/model"),
         OCCURRED: occurred.map(|time| time.to_string()),
         OPERATION: operation,

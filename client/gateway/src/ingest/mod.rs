@@ -15,6 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::model_identity::ModelIdentity;
 use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -29,8 +30,8 @@ mod otlp;
 pub(crate) mod records;
 
 pub(crate) use otlp::Signal;
+pub(crate) use otlp::errors::{error_as_status, http_error_as_status};
 use otlp::grpc;
-pub(crate) use otlp::grpc::error_as_status;
 use otlp::{ConversionContext, Encoding};
 
 /// The most rejected items that a response describes.
@@ -56,10 +57,7 @@ enum Transport {
 
 /// Handles an OTLP export over HTTP.
 pub(crate) async fn otlp_http(gateway: Arc<Gateway>, signal: Signal, request: Request) -> Response {
-    let encoding = match request.headers().get(header::CONTENT_TYPE) {
-        Some(value) if value.as_bytes().starts_with(b"application/json") => Encoding::Json,
-        _ => Encoding::Protobuf,
-    };
+    let encoding = Encoding::from_headers(request.headers());
     let reply = ingest_otlp(&gateway, signal, request, Transport::Http, encoding).await;
     reply.map(|body| encoding.response(body)).into_response()
 }
@@ -86,6 +84,7 @@ async fn ingest_otlp(
     encoding: Encoding,
 ) -> Result<Vec<u8>, ApiError> {
     let context = ConversionContext {
+        ignored: &gateway.metrics.ignored,
         prices: &gateway.config.prices,
         reports: gateway.traces.reports(),
         store_content: gateway.config.store_ingested_content,
@@ -263,6 +262,13 @@ fn parse_objects(text: &str) -> Result<Vec<Map<String, Value>>, String> {
 
 fn digest(text: &str) -> String {
     TaggedDigest::sha3(sha3_256(text.as_bytes())).to_string()
+}
+
+/// Returns the version of the model that answered, by which reports select calls.
+fn answering_version(requested: Option<&str>, observed: Option<&str>) -> Option<String> {
+    ModelIdentity::of_call(requested?, None, observed)
+        .version
+        .map(str::to_owned)
 }
 
 /// Derives a decision ID from a record's `source_id`, for a record that has no ID of its own. The

@@ -4,6 +4,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use serde_json::{Value, json};
 
 use crate::api_error::ErrorCode;
+use crate::json::parse_lenient;
 
 const PARSE_ERROR: i32 = -32_700;
 const INTERNAL_ERROR: i32 = -32_603;
@@ -35,8 +36,7 @@ impl Messages {
             return Some(Self::default());
         }
 
-        let lenient = || serde_json::from_str(&without_lone_surrogates(bytes)).ok();
-        let (values, is_batch) = match serde_json::from_slice(bytes).ok().or_else(lenient)? {
+        let (values, is_batch) = match parse_lenient(bytes).ok()? {
             Value::Array(values) => (values, true),
             single => (vec![single], false),
         };
@@ -129,37 +129,6 @@ pub(super) fn at<'a>(value: &'a Value, pointer: &str) -> &'a Value {
 /// Digests a value as compact JSON with sorted keys.
 pub(super) fn digest(value: &Value) -> TaggedDigest {
     TaggedDigest::sha3(sha3_256(value.to_string().as_bytes()))
-}
-
-/// Replaces what JavaScript accepts in a string but Rust does not. A program that cuts a text in the
-/// middle of an emoji sends half a surrogate pair.
-fn without_lone_surrogates(bytes: &[u8]) -> String {
-    const ESCAPE_LEN: usize = r"\uXXXX".len();
-
-    let text = String::from_utf8_lossy(bytes);
-    let code_unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
-
-    let mut repaired = String::with_capacity(text.len());
-    let mut rest = &*text;
-    while let Some(start) = rest.find('\\') {
-        let (before, escape) = rest.split_at(start);
-        let (len, replacement) = match (
-            code_unit(escape),
-            escape.get(ESCAPE_LEN..).and_then(code_unit),
-        ) {
-            // A high and a low surrogate form a valid pair.
-            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => (2 * ESCAPE_LEN, None),
-            (Some(0xd800..=0xdfff), _) => (ESCAPE_LEN, Some("\u{fffd}")),
-            // Skip the escaped character too, because it may be a backslash.
-            _ => (2, None),
-        };
-
-        let (original, after) = escape.split_at_checked(len).unwrap_or((escape, ""));
-        repaired.push_str(before);
-        repaired.push_str(replacement.unwrap_or(original));
-        rest = after;
-    }
-    repaired + rest
 }
 
 #[cfg(test)]

@@ -10,14 +10,14 @@ const TEXT: &str = include_str!("../../prices/list.tsv");
 /// its hosts and for its names in telemetry.
 #[rustfmt::skip]
 const PROVIDERS: [(&[&str], &str); 8] = [
-    (&["anthropic"], "anthropic api.anthropic.com"),
-    (&["aws"], "aws aws.bedrock bedrock bedrock-runtime.*.amazonaws.com"),
-    (&["azure", "openai", "anthropic"], "azure azure.ai.openai *.openai.azure.com *.cognitiveservices.azure.com *.services.ai.azure.com"),
-    (&["google", "anthropic"], "google gcp.gemini gcp.gen_ai gcp.vertex_ai generativelanguage.googleapis.com *aiplatform.googleapis.com"),
-    (&["groq"], "groq api.groq.com"),
-    (&["mistral"], "mistral mistral_ai mistralai api.mistral.ai"),
-    (&["openai"], "openai api.openai.com *.api.openai.com"),
-    (&["x-ai"], "x-ai x_ai xai api.x.ai"),
+    (&["anthropic"], "anthropic anthropic.messages api.anthropic.com"),
+    (&["aws"], "aws amazon-bedrock aws.bedrock bedrock bedrock-runtime.*.amazonaws.com"),
+    (&["azure", "openai", "anthropic"], "azure azure.ai.openai azure.chat azure.embeddings azure.responses *.openai.azure.com *.cognitiveservices.azure.com *.services.ai.azure.com"),
+    (&["google", "anthropic"], "google google.generative-ai google.vertex.chat vertex.anthropic.messages gcp.gemini gcp.gen_ai gcp.vertex_ai generativelanguage.googleapis.com *aiplatform.googleapis.com"),
+    (&["groq"], "groq groq.chat api.groq.com"),
+    (&["mistral"], "mistral mistral.chat mistral_ai mistralai api.mistral.ai"),
+    (&["openai"], "openai openai.chat openai.embedding openai.responses api.openai.com *.api.openai.com"),
+    (&["x-ai"], "x-ai x_ai xai xai.chat xai.responses api.x.ai"),
 ];
 
 /// The names under which providers report their usual service.

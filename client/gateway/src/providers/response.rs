@@ -130,6 +130,7 @@ impl FinishKind {
             | "pause_turn"
             | "unload" => Self::Limit,
             "blocklist"
+            | "content-filter"
             | "content_filter"
             | "content_filtered"
             | "error_toxic"

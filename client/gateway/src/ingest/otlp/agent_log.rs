@@ -13,7 +13,7 @@ use crate::json::record_fields;
 /// Stands for a name that is missing, or that is not safe to make permanent.
 const UNKNOWN: &str = "unknown";
 
-/// One log record of an agent.
+/// One log record or span of an agent.
 pub(super) struct Event<'a> {
     /// The event's name, without the agent's prefix.
     pub(super) name: &'a str,
@@ -36,7 +36,11 @@ impl Event<'_> {
             name.split('/').all(is_part) && version.bytes().all(|byte| byte.is_ascii_digit())
         };
         let model = self.attributes.text(&["model", "model_name"]);
-        model.filter(is_model).unwrap_or_else(|| UNKNOWN.to_owned())
+        // Claude Code appends the size of a larger context window, which is no part of the name.
+        model
+            .map(|name| name.trim_end_matches("[1m]").to_owned())
+            .filter(is_model)
+            .unwrap_or_else(|| UNKNOWN.to_owned())
     }
 
     pub(super) fn duration_ms(&self) -> Option<u64> {
@@ -53,11 +57,15 @@ impl Event<'_> {
         self.attributes.text(&["success"])?.parse().ok()
     }
 
+    /// Returns a text, unless the agent was told to withhold it.
+    pub(super) fn content(&self, attribute: &str) -> Option<String> {
+        let text = self.attributes.text(&[attribute]);
+        text.filter(|text| !matches!(text.as_str(), "[REDACTED]" | "<REDACTED>"))
+    }
+
     pub(super) fn prompt(&self) -> Draft {
-        let prompt = self.attributes.text(&["prompt"]);
         let fields = record_fields! { PROMPT_LENGTH: self.attributes.count(&["prompt_length"]) };
-        Draft::new(RecordKind::UserPrompt, fields)
-            .with_content(PROMPT, prompt.filter(|text| text != "[REDACTED]"))
+        Draft::new(RecordKind::UserPrompt, fields).with_content(PROMPT, self.content("prompt"))
     }
 
     /// Builds the record of a permission decision. It is never a `review`, and names no approver:

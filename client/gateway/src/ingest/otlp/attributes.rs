@@ -9,13 +9,17 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use serde_json::{Map, Value};
 
 use crate::ingest::non_empty_text;
+use crate::json::parse_lenient;
 
 /// The attributes that identify a person. Each becomes a pseudonym, so that any of them erases.
-const PERSONS: [&str; 6] = [
+const PERSONS: [&str; 9] = [
     "user.id",
     "enduser.id",
     "user.email",
     "user.account_id",
+    "user.account_uuid",
+    "ai.telemetry.metadata.userId",
+    "ai.telemetry.metadata.user_id",
     "gen_ai.user",
     "traceloop.association.properties.user_id",
 ];
@@ -39,6 +43,11 @@ impl Attributes {
         self.0.get(name).filter(|value| !value.is_null())
     }
 
+    /// Adds an attribute, unless the sender has set it.
+    pub(super) fn set_default(&mut self, name: &str, value: impl Into<Value>) {
+        self.0.entry(name.to_owned()).or_insert(value.into());
+    }
+
     pub(super) fn text(&self, names: &[&str]) -> Option<String> {
         names
             .iter()
@@ -58,7 +67,7 @@ impl Attributes {
     /// Parses an attribute that holds a structure, or its JSON text. Anything else is null.
     pub(super) fn json(&self, names: &[&str]) -> Value {
         let text = self.text(names).unwrap_or_default();
-        serde_json::from_str(&text).unwrap_or_default()
+        parse_lenient(text.as_bytes()).unwrap_or_default()
     }
 
     /// Returns the attributes whose names start with `prefix`, under the rest of their names.
@@ -108,7 +117,7 @@ fn member(attribute: KeyValue) -> (String, Value) {
     (attribute.key, to_json(attribute.value))
 }
 
-fn to_json(any: Option<AnyValue>) -> Value {
+pub(super) fn to_json(any: Option<AnyValue>) -> Value {
     match any.and_then(|any| any.value) {
         Some(any_value::Value::StringValue(text)) => text.into(),
         Some(any_value::Value::BoolValue(flag)) => flag.into(),

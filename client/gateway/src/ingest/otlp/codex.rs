@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::agent_log::Event;
 use super::draft::{ARGUMENTS, Draft, RESULT};
+use crate::ingest::answering_version;
 use crate::json::record_fields;
 use crate::price::TokenUsage;
 
@@ -114,6 +115,7 @@ fn response_draft(event: &Event<'_>) -> Option<Draft> {
 fn model_call(event: &Event<'_>, status: &str) -> Draft {
     let fields = record_fields! {
         MODEL: event.model(),
+        MODEL_VERSION: answering_version(Some(&event.model()), None),
         OPERATION: "responses",
         SERVICE_TIER: event.attributes.word(&["service_tier"]),
         STATUS: status,

@@ -84,7 +84,11 @@ impl Draft {
 
     /// Adds an error's message. It may quote anything, so it is a content.
     pub(super) fn with_error(mut self, message: Option<String>) -> Self {
-        if let Some(message) = message {
+        // A role names one content, and a span may repeat an attribute's message in its status.
+        let has_error = self.contents.iter().any(|(role, _)| *role == "error");
+        if let Some(message) = message
+            && !has_error
+        {
             self.contents.push(("error", message));
         }
         self

@@ -7,6 +7,7 @@ use super::agent_log::Event;
 use super::attributes::is_word;
 use super::draft::{ANSWER, ARGUMENTS, Draft};
 use super::inference::{ending, requested_tools};
+use crate::ingest::answering_version;
 use crate::json::record_fields;
 use crate::price::TokenUsage;
 
@@ -82,6 +83,7 @@ fn response_draft(event: &Event<'_>) -> Draft {
         .with_defaults(ending(attributes, &["finish_reasons"]))
         .with_defaults(requested_tools(&tools))
         .with_defaults(record_fields! {
+            MODEL_VERSION: answering_version(Some(&event.model()), first("modelVersion").as_deref()),
             OBSERVED_MODEL: first("modelVersion"),
             RESPONSE_ID: first("responseId"),
             STATUS: Status::Ok.name(),

@@ -4,21 +4,16 @@
 use std::convert::Infallible;
 use std::future::ready;
 
-use axum::body::{Body, to_bytes};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
-use serde_json::Value;
-use tonic::{Code, Status};
 
 /// A message starts with a flag for compression, and its length in four bytes.
 const PREFIX_LEN: usize = 5;
 const UNCOMPRESSED: u8 = 0;
 const COMPRESSED: u8 = 1;
-
-/// The gateway's own errors are much shorter.
-const ERROR_LEN_MAX: usize = 64 << 10;
 
 /// Returns the one message of a request, and whether it is compressed.
 pub(in crate::ingest) fn message(body: &Bytes) -> Result<(Bytes, bool), String> {
@@ -42,22 +37,4 @@ pub(in crate::ingest) fn response(message: &[u8]) -> Response {
     let body = Body::from_stream(tokio_stream::once(Ok::<_, Infallible>(frame)));
     let body = Body::new(body.with_trailers(ready(Some(Ok(trailers)))));
     ([(header::CONTENT_TYPE, "application/grpc")], body).into_response()
-}
-
-/// Turns one of the gateway's errors into a gRPC status. Exporters retry only `UNAVAILABLE`.
-pub(crate) async fn error_as_status(response: Response) -> Response {
-    let code = match response.status() {
-        StatusCode::OK => return response,
-        StatusCode::UNAUTHORIZED => Code::Unauthenticated,
-        StatusCode::FORBIDDEN => Code::PermissionDenied,
-        StatusCode::PAYLOAD_TOO_LARGE => Code::ResourceExhausted,
-        StatusCode::UNSUPPORTED_MEDIA_TYPE => Code::Unimplemented,
-        status if status.is_server_error() => Code::Unavailable,
-        _ => Code::InvalidArgument,
-    };
-
-    let body = to_bytes(response.into_body(), ERROR_LEN_MAX).await;
-    let error: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
-    let message = error.pointer("/error/message").and_then(Value::as_str);
-    Status::new(code, message.unwrap_or_default()).into_http()
 }

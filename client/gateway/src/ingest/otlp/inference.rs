@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ANSWER, Draft, REQUEST, SYSTEM_PROMPT};
-use crate::ingest::non_empty_text;
+use crate::ingest::{answering_version, non_empty_text};
 use crate::json::record_fields;
 use crate::price::TokenUsage;
 use crate::providers::{CONTENT_FILTER, is_refusal, record_name};
@@ -51,7 +51,9 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
     if observed.is_none() && invoked.is_some() {
         observed = text(&MODELS);
     }
-    let requested = text(&["gen_ai.request.model"]).or(invoked);
+    let requested = text(&["gen_ai.request.model"])
+        .or(invoked)
+        .or_else(|| text(&MODELS));
     let seconds =
         text(&["gen_ai.response.time_to_first_chunk"]).and_then(|text| text.parse::<f64>().ok());
     let tier = text(&[
@@ -60,7 +62,8 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
     ]);
     let fields = record_fields! {
         FIRST_CHUNK_MS: seconds.map(|seconds| (seconds * 1_000.0).round()),
-        MODEL: requested.or_else(|| text(&MODELS)).unwrap_or_else(|| "none".to_owned()),
+        MODEL: requested.as_deref().unwrap_or("none"),
+        MODEL_VERSION: answering_version(requested.as_deref(), observed.as_deref()),
         OBSERVED_MODEL: observed,
         PARAMS: parameters(attributes, &invocation),
         PERSON: non_empty_text(invocation.get("user")),

@@ -1,25 +1,25 @@
 //! OTLP: decodes the exports of OpenTelemetry's signals, and turns them into records.
 
-use axum::http::header;
-use axum::response::{IntoResponse as _, Response};
 use opentelemetry_proto::tonic::collector::logs::v1::{
     ExportLogsPartialSuccess, ExportLogsServiceResponse,
 };
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTracePartialSuccess, ExportTraceServiceResponse,
 };
-use prost::Message;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
+pub(super) use self::encoding::Encoding;
 use super::{ParsedBatch, shortened};
+use crate::metrics::IgnoredTelemetry;
 use crate::price::PriceRule;
 use crate::trace::ReportIndex;
 
 mod agent_log;
 mod attributes;
+mod claude_code;
 mod codex;
 mod draft;
+mod encoding;
+pub(super) mod errors;
 mod gemini;
 pub(super) mod grpc;
 mod inference;
@@ -27,6 +27,7 @@ mod logs;
 mod spans;
 #[cfg(test)]
 mod tests;
+mod vercel;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Signal {
@@ -35,14 +36,9 @@ pub(crate) enum Signal {
     Traces,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Encoding {
-    Json,
-    Protobuf,
-}
-
 /// The gateway's state that records depend on.
 pub(super) struct ConversionContext<'g> {
+    pub(super) ignored: &'g IgnoredTelemetry,
     pub(super) prices: &'g [PriceRule],
     pub(super) reports: &'g ReportIndex,
     pub(super) store_content: bool,
@@ -74,10 +70,10 @@ impl Signal {
         context: &ConversionContext<'_>,
     ) -> Result<ParsedBatch, String> {
         let (drafts, rejected) = match self {
-            Self::Logs => logs::convert(encoding.decode(body)?),
+            Self::Logs => logs::convert(encoding.decode(body)?, context.ignored),
             // Exporters send all signals to one address, and would log an error for each refusal.
             Self::Metrics => Default::default(),
-            Self::Traces => spans::convert(encoding.decode(body)?),
+            Self::Traces => spans::convert(encoding.decode(body)?, context.ignored),
         };
 
         let records = drafts.into_iter().map(|mut draft| {
@@ -115,30 +111,6 @@ impl Signal {
                     error_message,
                 }),
             }),
-        }
-    }
-}
-
-impl Encoding {
-    pub(super) fn response(self, body: Vec<u8>) -> Response {
-        let media_type = match self {
-            Self::Json => "application/json",
-            Self::Protobuf => "application/x-protobuf",
-        };
-        ([(header::CONTENT_TYPE, media_type)], body).into_response()
-    }
-
-    fn decode<M: Message + Default + DeserializeOwned>(self, body: &[u8]) -> Result<M, String> {
-        match self {
-            Self::Json => serde_json::from_slice(body).map_err(|error| error.to_string()),
-            Self::Protobuf => M::decode(body).map_err(|error| error.to_string()),
-        }
-    }
-
-    fn encode(self, message: &(impl Message + Serialize)) -> Vec<u8> {
-        match self {
-            Self::Json => serde_json::to_vec(message).unwrap_or_default(),
-            Self::Protobuf => message.encode_to_vec(),
         }
     }
 }

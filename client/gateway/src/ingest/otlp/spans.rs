@@ -10,8 +10,9 @@ use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
 
 use super::attributes::{Attributes, is_word};
 use super::draft::{ARGUMENTS, Draft, INPUT, OUTPUT, RESULT};
-use super::inference;
+use super::{claude_code, inference, vercel};
 use crate::json::record_fields;
+use crate::metrics::IgnoredTelemetry;
 
 /// Attribute prefixes that mark a span as AI activity.
 const AI_PREFIXES: [&str; 5] = [
@@ -49,7 +50,10 @@ struct ParsedSpan {
 }
 
 /// Returns the records of an export, and the reason for each span that is rejected.
-pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<String>) {
+pub(super) fn convert(
+    request: ExportTraceServiceRequest,
+    ignored: &IgnoredTelemetry,
+) -> (Vec<Draft>, Vec<String>) {
     let mut drafts = Vec::new();
     let mut rejected = Vec::new();
     for group in request.resource_spans {
@@ -67,6 +71,7 @@ pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<St
             .collect();
         for parsed in &valid {
             let Some(mut draft) = parsed.draft(&resource) else {
+                ignored.count("traces", resource.word(&["service.name"]));
                 continue;
             };
 
@@ -85,6 +90,8 @@ pub(super) fn convert(request: ExportTraceServiceRequest) -> (Vec<Draft>, Vec<St
             drafts.push(draft);
         }
     }
+
+    claude_code::add_tool_outcomes(&mut drafts);
     (drafts, rejected)
 }
 
@@ -95,7 +102,8 @@ pub(super) fn is_id(id: &[u8], len: usize) -> bool {
 
 impl ParsedSpan {
     fn new(mut span: Span) -> Self {
-        let attributes = Attributes::new(std::mem::take(&mut span.attributes));
+        let mut attributes = Attributes::new(std::mem::take(&mut span.attributes));
+        vercel::translate(&mut attributes);
         Self { span, attributes }
     }
 
@@ -107,15 +115,20 @@ impl ParsedSpan {
     fn draft(&self, resource: &Attributes) -> Option<Draft> {
         let Self { span, attributes } = self;
         let source = resource.text(&["service.name"]);
-        // The spans of coding agents repeat their logs, with fewer details.
+        // The spans of these coding agents repeat their logs, with fewer details.
         let is_coding_agent =
             attributes.has_any_prefix(&["codex."]) || source.as_deref() == Some("gemini-cli");
-        if is_coding_agent || !attributes.has_any_prefix(&AI_PREFIXES) {
+        let is_claude_code = span.name.starts_with(claude_code::PREFIX);
+        if is_coding_agent || !(is_claude_code || attributes.has_any_prefix(&AI_PREFIXES)) {
             return None;
         }
 
         let operation = attributes.text(&OPERATIONS).map(|name| name.to_lowercase());
-        let draft = self.operation_draft(operation.as_deref())?;
+        let draft = if is_claude_code {
+            claude_code::convert_span(span, attributes)
+        } else {
+            self.operation_draft(operation.as_deref())?
+        };
 
         let failure = span
             .status
@@ -126,6 +139,14 @@ impl ParsedSpan {
             error_type = Some("other".to_owned());
         }
         let message = failure.map(|status| status.message.clone());
+
+        let status = if error_type.is_some() {
+            Status::Error
+        } else if vercel::is_unfinished(attributes) {
+            Status::Incomplete
+        } else {
+            Status::Ok
+        };
 
         let start = span.start_time_unix_nano;
         let end = span.end_time_unix_nano;
@@ -143,12 +164,19 @@ impl ParsedSpan {
                 PARENT_SPAN_ID: has_parent.then(|| hex::encode(&span.parent_span_id)),
                 SOURCE: source,
                 SPAN_ID: hex::encode(&span.span_id),
-                STATUS: if error_type.is_some() { Status::Error.name() } else { Status::Ok.name() },
+                STATUS: status.name(),
                 TRACE_ID: trace_id,
             });
 
         // A span that is sent again is recognised within its subject, so this must never change.
-        draft.subject = attributes.text(&["candor.decision"]).unwrap_or(trace_id);
+        let mut decision = attributes.text(&["candor.decision"]);
+        if is_claude_code {
+            // Its log records are in this case too.
+            decision = decision
+                .or_else(|| resource.text(&["candor.decision"]))
+                .or_else(|| attributes.word(&["session.id"]));
+        }
+        draft.subject = decision.unwrap_or(trace_id);
         Some(draft)
     }
 

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::*;
@@ -36,6 +37,7 @@ fn logs(events: &[Value]) -> String {
 
 fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &ReportIndex) -> ParsedBatch {
     let context = ConversionContext {
+        ignored: &IgnoredTelemetry::default(),
         prices: &[],
         reports,
         store_content: true,
