@@ -1,4 +1,4 @@
-//! `candor dev`: a local cluster of real processes, with a five-step demo.
+//! `candor dev`: a local cluster of real processes, with a demo.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -22,11 +22,9 @@ const INTERRUPTED: u8 = 130;
 /// configuration, and starts each node as a separate process on localhost. It also runs
 /// `candor anchor` with its index, and a watcher that replays the ledger and cosigns its heads.
 ///
-/// The demo has five steps, with measured timings: (1) replay a trace of real inferences through
-/// the cache; (2) kill the leader with SIGKILL under load; (3) change one byte in a copy of the
-/// ledger, which the auditor detects; (4) verify the original evidence using only public keys; (5)
-/// rewrite a record and sign the ledger again with the cluster's keys, which a watcher detects. The
-/// command fails if any step has an unexpected result.
+/// The demo records a decision and a conversation in the tenant `demo`, serves a repeat from the
+/// cache, kills the leader, finds a violation, verifies a report offline, catches forgeries, and
+/// erases the customer's data. The command fails if any step has an unexpected result.
 ///
 /// The cluster then serves until Ctrl-C and restarts any node that exits. To try that, run `kill -9
 /// $(cat .candor-dev/node-1.pid)`.
@@ -53,6 +51,9 @@ pub(crate) struct Arguments {
     /// Exit after the demo instead of serving.
     #[arg(long)]
     exit: bool,
+    /// Also print the demo's measurements, and the auditor's commands and verdicts.
+    #[arg(long, conflicts_with = "no_demo")]
+    verbose: bool,
     /// Skip the demo and serve immediately. A new cluster then has an empty cache.
     #[arg(long, conflicts_with_all = ["exit", "price_in"])]
     no_demo: bool,
@@ -104,6 +105,7 @@ impl Arguments {
         options.base_port = self.base_port;
 
         options.demo = !self.no_demo;
+        options.verbose = self.verbose;
         options.prices = self.price_in.zip(self.price_out);
         options.sample_data =
             self.sample_data || (self.console && !self.no_demo && !self.no_sample_data);

@@ -115,6 +115,7 @@ const DIRECTION: &[(&str, &[&str])] = &[
             "candor-mock-upstream",
             "candor-node",
             "candor-records",
+            "candor-report",
             "candor-runtime",
             "candor-services",
             "candor-storage",

@@ -47,11 +47,13 @@ fn wait_for(child: &mut Child, folder: &Path, what: &str, condition: impl Fn() -
 
 fn check_demo_steps(printed: &str) {
     for (step, words) in [
-        ("step 1", ["saved", "p50"]),
-        ("step 2", ["found in the ledger", "are identical"]),
-        ("step 3", ["exit 1", "entry "]),
-        ("step 4", ["exit 0", "answer Yes"]),
-        ("step 5", ["report     misbehaviour", "audit misbehaviour"]),
+        ("step 1", ["is declined", "Why was my loan declined?"]),
+        ("step 2", ["the same answer", "saved"]),
+        ("step 3", ["took over", "identical on every node"]),
+        ("step 4", ["violation", "0.58"]),
+        ("step 5", ["PROVED", "report.html"]),
+        ("step 6", ["is rejected", "caught by a watcher"]),
+        ("step 7", ["can no longer be read", "still verifies"]),
     ] {
         let lines = printed.lines().skip_while(|line| !line.starts_with(step));
         let is_next = |(at, line): &(usize, &str)| *at == 0 || line.starts_with("  ");
@@ -61,11 +63,6 @@ fn check_demo_steps(printed: &str) {
             .map(|(_, line)| line)
             .collect();
         let text = lines.join("\n");
-        assert!(
-            (2..=10).contains(&lines.len()),
-            "{step} has {} lines:\n{printed}",
-            lines.len()
-        );
         for word in words {
             assert!(
                 text.contains(word),
@@ -100,33 +97,11 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     let printed = read(folder, "out");
     check_demo_steps(&printed);
     assert!(
-        printed.contains("100\n") || printed.contains("hits       100"),
+        printed.contains("100 of 517") && printed.lines().count() <= 30,
         "{printed}"
     );
 
-    let to_try = commands(&printed);
-    assert_eq!(to_try.len(), 3, "{printed}");
-    let mut tried = Vec::new();
-    for line in &to_try {
-        let output = shell(folder, line);
-        assert!(output.status.success(), "{line}\n{}", output_text(&output));
-        tried.push(output_text(&output));
-    }
-
-    assert!(
-        tried[0].contains(" WRITE ") && tried[0].contains("verified=true"),
-        "{}",
-        tried[0]
-    );
-    assert!(
-        tried[0].contains("Chain integrity: VALID ("),
-        "{}",
-        tried[0]
-    );
-
-    let families = "  signatures  Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f\n  cosigned    nodes ";
-    assert!(tried[0].contains(families), "{}", tried[0]);
-    assert!(tried[2].contains("PROVED"), "{}", tried[2]);
+    check_suggested_commands(folder, &printed);
     cache_commands(folder);
     audit_commands(&installed, folder);
     check_killed_node_restarts(&mut serving.0, folder);
@@ -155,18 +130,48 @@ fn runs_the_demo_serves_stops_reopens_and_suggests_working_commands() {
     // Reopen the cluster from another directory: the earlier results are now hits.
     let elsewhere = tempfile::tempdir().unwrap();
     let again = candor(elsewhere.path())
-        .args(["dev", "--exit", "--dir"])
+        .args(["dev", "--exit", "--verbose", "--dir"])
         .arg(folder.join(".candor-dev"))
         .output()
         .unwrap();
     let printed = output_text(&again);
     assert!(again.status.success(), "{printed}");
     check_demo_steps(&printed);
-    assert!(printed.contains("hits       517"), "{printed}");
+    for detail in [
+        "hits       517",
+        "p50",
+        "are identical",
+        "audit misbehaviour",
+    ] {
+        assert!(printed.contains(detail), "{detail}: {printed}");
+    }
     for line in commands(&printed) {
         let output = shell(elsewhere.path(), &line);
         assert!(output.status.success(), "{line}\n{}", output_text(&output));
     }
+}
+
+fn check_suggested_commands(folder: &Path, printed: &str) {
+    let to_try = commands(printed);
+    assert_eq!(to_try.len(), 3, "{printed}");
+    let mut tried = Vec::new();
+    for line in &to_try {
+        let output = shell(folder, line);
+        assert!(output.status.success(), "{line}\n{}", output_text(&output));
+        tried.push(output_text(&output));
+    }
+
+    let [verdict, timeline, history]: [String; 3] = tried.try_into().unwrap();
+    assert!(
+        history.contains(" WRITE ") && history.contains("verified=true"),
+        "{history}"
+    );
+    assert!(history.contains("Chain integrity: VALID ("), "{history}");
+
+    let families = "  signatures  Ed25519, ML-DSA-65, SLH-DSA-SHA2-128f\n  cosigned    nodes ";
+    assert!(history.contains(families), "{history}");
+    assert!(verdict.contains("PROVED"), "{verdict}");
+    assert!(timeline.contains("Governed? No."), "{timeline}");
 }
 
 /// Creates a cluster directory for `--fresh` to delete, and returns a subdirectory of it.

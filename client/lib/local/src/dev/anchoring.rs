@@ -56,6 +56,22 @@ pub(super) fn node_urls(cluster: &Cluster) -> Vec<String> {
     cluster.nodes().map(url).collect()
 }
 
+/// Sends the anchor's log to its file. Call this once, after the nodes have started.
+pub(super) fn start_log(folder: &DevDirectory, reporter: &dyn Reporter) -> anyhow::Result<()> {
+    let log = folder.path("logs/anchor.log");
+    let file = File::options().create(true).append(true).open(&log);
+    reporter.log_anchor_to(file.with_context(|| format!("cannot write `{}`", log.display()))?);
+    Ok(())
+}
+
+pub(super) fn index_address(folder: &DevDirectory) -> String {
+    address(folder, INDEX_PORT_OFFSET)
+}
+
+fn address(folder: &DevDirectory, offset: u16) -> String {
+    format!("127.0.0.1:{}", folder.base_port().saturating_add(offset))
+}
+
 impl Anchoring {
     /// Writes the keys and configurations that are missing. The cluster must be initialized.
     pub(super) async fn prepare(
@@ -63,9 +79,8 @@ impl Anchoring {
         cluster: &Cluster,
         auditor: &Auditor,
     ) -> anyhow::Result<Self> {
-        let address = |offset| format!("127.0.0.1:{}", folder.base_port().saturating_add(offset));
-        let watcher_address = address(WATCHER_PORT_OFFSET);
-        let index_address = address(INDEX_PORT_OFFSET);
+        let watcher_address = address(folder, WATCHER_PORT_OFFSET);
+        let index_address = index_address(folder);
 
         let config_file = folder.path("anchor.toml");
         if !config_file.exists() {
@@ -93,9 +108,6 @@ impl Anchoring {
     /// Runs both until the future is dropped. The cluster serves without them, so a failure of the
     /// anchor is only reported, and the watcher is restarted.
     pub(super) async fn run(mut self, reporter: &dyn Reporter) -> anyhow::Result<Infallible> {
-        let log = self.watcher.service().root.join("logs/anchor.log");
-        let file = File::options().create(true).append(true).open(&log);
-        reporter.log_anchor_to(file.with_context(|| format!("cannot write `{}`", log.display()))?);
         self.watcher.spawn()?;
 
         let anchor = async {

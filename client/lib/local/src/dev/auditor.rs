@@ -54,11 +54,6 @@ impl Auditor {
         })
     }
 
-    /// Formats a `candor audit` command line.
-    pub(crate) fn audit_command_line(&self, arguments: &[&str]) -> String {
-        self.candor_command_line(&[&["audit"], arguments].concat())
-    }
-
     /// Formats a `candor` command line.
     pub(crate) fn candor_command_line(&self, arguments: &[&str]) -> String {
         command_line(&self.invocation, arguments)

@@ -186,13 +186,6 @@ impl DevDirectory {
         self.root.join(name)
     }
 
-    /// Returns whether `candor` commands find this cluster without `--config`.
-    pub(crate) fn is_default(&self) -> bool {
-        let existing = Path::new(candor_client::DEV_CONFIG).canonicalize();
-        let ours = self.path("client.toml").canonicalize();
-        matches!((existing, ours), (Ok(existing), Ok(ours)) if existing == ours)
-    }
-
     /// Returns the client configuration of `service-a`.
     pub(crate) fn client_settings(&self, timeout: Duration) -> anyhow::Result<Config> {
         let mut config = Config::read(&self.path("client.toml"))?;

@@ -1,4 +1,4 @@
-//! The cluster of `candor dev`: real processes, a five-step demo, and the programs beside them.
+//! The cluster of `candor dev`: real processes, a demo, and the programs beside them.
 //!
 //! The current executable must be `candor`: nodes and the watcher are started from it.
 
@@ -20,13 +20,9 @@ mod console;
 mod demo;
 mod directory;
 mod gateway;
-mod load;
 pub(crate) mod programs;
-mod rewrite;
 mod sample;
-mod summary;
 mod supervisor;
-mod tamper;
 
 use anchoring::Anchoring;
 use auditor::Auditor;
@@ -56,13 +52,16 @@ pub struct Options {
     pub fresh: bool,
     /// Runs the demo.
     pub demo: bool,
+    /// Adds the demo's measurements and commands to its results.
+    #[doc(hidden)]
+    pub verbose: bool,
     /// The prices of prompt and output tokens, with which the demo reports the cost saved.
     pub prices: Option<(Price, Price)>,
     /// Loads the sample data.
     pub sample_data: bool,
     /// Serves until stopped, instead of ending after the demo and the sample data.
     pub serve: bool,
-    /// Runs the anchor and a watcher while serving.
+    /// Runs the anchor and a watcher while serving, and for the demo's report.
     pub anchor: bool,
     /// Runs a gateway while serving.
     pub gateway: bool,
@@ -140,6 +139,9 @@ impl<'a> Dev<'a> {
         let folder = DevDirectory::open(&options.dir, requested, options.fresh)?;
         let cluster = folder.cluster()?;
         anchoring::add_tokens(&folder)?;
+        if options.demo {
+            demo::add_tokens(&folder)?;
+        }
         if options.sample_data {
             sample::add_tokens(&folder, &cluster)?;
         }
@@ -188,6 +190,10 @@ impl<'a> Dev<'a> {
             self.folder.mark_initialized()?;
         }
 
+        if self.options.anchor {
+            anchoring::start_log(&self.folder, self.reporter)?;
+        }
+
         // A reopened cluster must elect a leader first.
         self.cluster.leader().await?;
         if self.options.demo {
@@ -203,23 +209,13 @@ impl<'a> Dev<'a> {
 
     async fn run_demo(&mut self) -> anyhow::Result<()> {
         let mut demo = demo::Demo {
+            options: self.options,
             folder: &self.folder,
             cluster: &mut self.cluster,
             auditor: &self.auditor,
             reporter: self.reporter,
         };
-
-        let subject = demo
-            .replay(self.options.prices)
-            .await
-            .context("demo step 1")?;
-        demo.kill_leader().await.context("demo step 2")?;
-        demo.tamper(&subject).await.context("demo step 3")?;
-        demo.verify(&subject).await.context("demo step 4")?;
-        demo.rewrite().await.context("demo step 5")?;
-
-        let summary = summary::text(&self.folder, &self.auditor, &subject, self.options.serve);
-        self.reporter.result(&summary)
+        Box::pin(demo.run()).await
     }
 
     /// Runs the requested services beside the nodes, until `stop` completes or one of them ends.

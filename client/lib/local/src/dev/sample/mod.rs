@@ -16,8 +16,8 @@ use candor_services::human::HumanDuration;
 use candor_storage::file::AtomicWrite;
 use serde::{Deserialize, Serialize};
 
+use super::Reporter;
 use super::directory::DevDirectory;
-use super::{Reporter, demo};
 use crate::replay::trace;
 use crate::{Cluster, complete_lines};
 
@@ -30,6 +30,9 @@ mod year;
 use year::{Actor, Year};
 
 const STATE_FILE: &str = "sample.json";
+
+/// The record that the demo of 0.2.0 added to the user's tenant.
+const FORMER_DEMO_SUBJECT: &str = "decision:demo-loan";
 
 const RETENTION: &str = include_str!("retention.toml");
 const FAIRNESS: &str = include_str!("fairness.toml");
@@ -122,7 +125,7 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
             // The tenant's register is written by the first client.
             Body::RecordAdd(record) => {
                 record.kind != candor_ledger::entry::tenant::KIND
-                    && entry.subject != demo::loan_subject()
+                    && entry.subject.to_string() != FORMER_DEMO_SUBJECT
             }
             Body::Write(write) => {
                 let mut models = demo_requests.iter().map(|request| &request.model_name);
