@@ -125,7 +125,7 @@ pub use record::erase::outcome::{
 };
 pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
-pub use record::import::{ExportSurvey, Repetition};
+pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
 pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 #[doc(hidden)]
 pub use record::packed::{

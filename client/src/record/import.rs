@@ -22,9 +22,11 @@ use crate::request::record::NewRecord;
 
 mod erased;
 mod returns;
+mod unmatched;
 
 pub use returns::{ExportSurvey, Repetition};
 use returns::{Series, SeriesId, series_id};
+pub use unmatched::UnmatchedOutcomes;
 
 /// Cached cases and records, at about a kilobyte each. Beyond this, the ledger is searched again.
 const KNOWN_MAX: usize = 60_000;

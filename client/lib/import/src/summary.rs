@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
-use candor_client::NewRecord;
+use candor_client::{NewRecord, UnmatchedOutcomes};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::Ambiguity;
@@ -48,6 +48,7 @@ pub struct Summary {
     /// Records that equal one which another value has replaced: those added again, and the others.
     returned: RowProblems,
     outdated: RowProblems,
+    pub(crate) unmatched: UnmatchedOutcomes,
     /// What the user must settle, by file.
     pub questions: Vec<(usize, Ambiguity)>,
     pub notes: BTreeSet<String>,
@@ -91,6 +92,7 @@ impl Summary {
             changed: RowProblems::default(),
             returned: RowProblems::default(),
             outdated: RowProblems::default(),
+            unmatched: UnmatchedOutcomes::default(),
             questions: Vec::new(),
             notes: BTreeSet::new(),
             files: inputs.iter().map(|input| input.name.clone()).collect(),
@@ -144,8 +146,8 @@ impl Summary {
         self.outdated.add(position, describe_record(record));
     }
 
-    /// Names the rows that repeat a replaced value, however many other notes there are.
-    pub(crate) fn note_repetitions(&mut self) {
+    /// Names the rows that repeat a replaced value or lack a decision, however many other notes there are.
+    pub(crate) fn add_final_notes(&mut self) {
         let returned = self.name_rows(&self.returned).map(|rows| {
             format!("values that have returned to an earlier one are added again: {rows}")
         });
@@ -157,7 +159,10 @@ impl Summary {
             )
         });
 
-        for note in returned.into_iter().chain(outdated) {
+        for note in [returned, outdated, self.unmatched.warning()]
+            .into_iter()
+            .flatten()
+        {
             self.reporter.notice(&format!("note: {note}"));
             self.notes.insert(note);
         }

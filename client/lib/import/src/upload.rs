@@ -126,7 +126,7 @@ impl Upload<'_> {
     async fn run(mut self) -> anyhow::Result<Summary> {
         let uploaded = self.add_all().await;
         self.progress.finish();
-        self.summary.note_repetitions();
+        self.summary.add_final_notes();
         if let Err(error) = uploaded {
             let _ = self.lock.release().await;
             return Err(self.with_resume_hint(error));
@@ -256,6 +256,7 @@ impl Upload<'_> {
             let position = source.position;
             match disposition {
                 Disposition::Add => {
+                    self.summary.unmatched.observe(&checker.ledger, &record);
                     batch.push(record, source);
                     continue;
                 }
