@@ -10,6 +10,7 @@ use pyo3::prelude::*;
 use crate::call::SIGNAL_POLL_INTERVAL;
 use crate::connection::Connection;
 use crate::errors::spool_exception;
+use crate::local::LedgerShare;
 use crate::process::{self, PerProcess, ProcessOwned};
 use crate::records::RawRecord;
 use crate::termination;
@@ -23,6 +24,7 @@ pub(crate) struct Buffer {
     /// The time that a flush on SIGTERM may take, or `None` to leave that signal alone.
     sigterm_timeout: Option<Duration>,
     spool: PerProcess<Spool>,
+    ledger: LedgerShare,
 }
 
 #[pymethods]
@@ -42,6 +44,7 @@ impl Buffer {
             max_bytes,
             sigterm_timeout: sigterm_timeout.map(to_duration),
             spool: PerProcess::new(),
+            ledger: LedgerShare::default(),
         };
         buffer.spool(py)?;
         Ok(buffer)
@@ -131,11 +134,12 @@ impl Buffer {
 
     fn close(&self, py: Python<'_>) -> PyResult<()> {
         let Some(spool) = self.spool.existing() else {
-            return Ok(());
+            return self.ledger.release(py);
         };
         termination::stop_if_terminating();
         py.detach(|| spool.value.close())
-            .map_err(|error| spool_exception(py, error))
+            .map_err(|error| spool_exception(py, error))?;
+        self.ledger.release(py)
     }
 
     /// Must be called in the child after a fork.
@@ -147,14 +151,16 @@ impl Buffer {
 }
 
 impl Buffer {
-    // § Returns this process's spool, which is opened on first use.
+    /// Returns this process's spool, which is opened on first use.
     fn spool(&self, py: Python<'_>) -> PyResult<Arc<ProcessOwned<Spool>>> {
         if let Some(spool) = self.spool.existing() {
             return Ok(spool);
         }
 
+        let connection = self.connection.get();
+        let client = connection.client(py)?;
         let spool = self.spool.get(|| {
-            let client = self.connection.get().client(py)?;
+            self.ledger.copy_from(&connection.ledger);
             let spool = Spool::open(&self.path, self.max_bytes, client, process::handle()?);
             spool.map_err(|error| spool_exception(py, error))
         })?;

@@ -1,12 +1,13 @@
 //! The SDK's operations, each usable from blocking code and from `asyncio`.
 
 use std::future::Future;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use candor_client::{
     AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, ErasureTarget, Error,
-    FieldsWithParameters, GetOptions, Lookup, NewRecord, Search, TlsFiles, WaitFor,
+    FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup, NewRecord, Search,
+    TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
@@ -21,10 +22,17 @@ use rand::rngs::SysRng;
 use crate::call::{self, Call};
 use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
+use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
 use crate::records::{self, RawRecord, parse_subject};
 use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
-use crate::rows;
+use crate::{cases, rows};
+
+/// Returns whether a connection without arguments has a configuration to read.
+#[pyfunction]
+pub(crate) fn has_default_config() -> bool {
+    candor_client::find_config(None).is_ok()
+}
 
 /// A connection to a cluster, with a separate SDK client for each process.
 #[pyclass(frozen, module = "candor")]
@@ -34,11 +42,16 @@ pub(crate) struct Connection {
     tls: Option<TlsFiles>,
     is_async: bool,
     client: PerProcess<Client>,
+    /// The absolute path of the local ledger, if the configuration belongs to one.
+    #[pyo3(get)]
+    directory: Option<PathBuf>,
+    pub(crate) ledger: LedgerShare,
 }
 
 #[pymethods]
 impl Connection {
-    /// Reads the configuration without connecting.
+    /// Reads the configuration without connecting. With `create`, `config` is the directory of a
+    /// local ledger that need not exist yet.
     #[new]
     fn new(
         py: Python<'_>,
@@ -46,10 +59,31 @@ impl Connection {
         endpoint: Option<String>,
         timeout: Option<f64>,
         is_async: bool,
+        create: bool,
     ) -> PyResult<Self> {
         let raise = |error: Error| to_exception(py, &error);
-        let path =
+        let mut path =
             candor_client::find_config(config.as_deref()).map_err(|error| raise(error.into()))?;
+        let directory = if create {
+            config
+        } else {
+            path.parent()
+                .filter(|parent| LedgerDirectory::exists(parent))
+                .map(Path::to_owned)
+        };
+
+        // Joining `.` gives the empty parent of a bare file name a meaning.
+        let directory = directory
+            .map(|directory| std::path::absolute(directory.join(".")))
+            .transpose()?;
+        let ledger = LedgerShare::default();
+        if let Some(directory) = &directory {
+            let opened = ledger.open(py, directory)?;
+            if create {
+                path = opened.config_file();
+            }
+        }
+
         let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
         let tls = candor_client::Connection::read(&path)
             .map_err(|error| raise(error.into()))?
@@ -75,6 +109,8 @@ impl Connection {
             tls,
             is_async,
             client: PerProcess::new(),
+            directory,
+            ledger,
         };
 
         // Report an invalid configuration now rather than at the first call.
@@ -94,8 +130,9 @@ impl Connection {
     }
 
     /// Drops this process's client. Calls in flight and spools have their own handles on it.
-    fn close(&self) {
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
         self.client.clear();
+        self.ledger.release(py)
     }
 
     /// Returns a decision's `input_hash` as this client writes it to the ledger.
@@ -396,6 +433,26 @@ impl Connection {
         })
     }
 
+    /// See [`cases::labels`].
+    fn labels<'py>(
+        &self,
+        py: Python<'py>,
+        decisions: Vec<Bound<'py, Recorded>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let decisions: Vec<_> = decisions
+            .iter()
+            .map(|recorded| recorded.get().to_sdk().entry)
+            .collect();
+        self.run(py, async move |client: Client| {
+            cases::labels(&client, &decisions).await
+        })
+    }
+
+    /// Waits until searches see every record that is committed.
+    fn read_barrier<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| client.read_barrier().await)
+    }
+
     fn describe_hold<'py>(
         &self,
         py: Python<'py>,
@@ -411,16 +468,28 @@ impl Connection {
 impl Connection {
     /// Returns the client of the current process.
     pub(crate) fn client(&self, py: Python<'_>) -> PyResult<Client> {
+        if let Some(directory) = &self.directory
+            && self.ledger.get().is_none()
+        {
+            // A call after `close` must not put a new ledger in the place of one that was deleted.
+            Config::read(&directory.join("client.toml"))
+                .map_err(|error| to_exception(py, &error.into()))?;
+            self.ledger.open(py, directory)?;
+        }
+
         let make = || {
             let runtime = process::handle()?;
             let _guard = runtime.enter();
 
             // Read from the OS: a userspace generator would repeat its output after a fork.
-            let environment = Environment::real().with_random(|bytes| {
+            let mut environment = Environment::real().with_random(|bytes| {
                 SysRng
                     .try_fill_bytes(bytes)
                     .expect("invariant: the OS provides random bytes");
             });
+            if let Some(ledger) = self.ledger.get() {
+                environment = environment.with_local_ledger(LocalLedger::clone(&ledger));
+            }
 
             let mut builder = ClientBuilder::from(self.settings.clone())
                 .privacy_policy(self.privacy.clone())
@@ -443,7 +512,15 @@ impl Connection {
         T: for<'any> IntoPyObject<'any> + Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let call = call(self.client(py)?);
+        let call = Box::pin(call(self.client(py)?));
+        let ledger = self.ledger.get();
+        let call = async move {
+            let result = call.await;
+            // Until here, `close` has left the ledger open for this call.
+            drop(ledger);
+            result
+        };
+
         if self.is_async {
             return py
                 .import("candor._asyncio")?

@@ -1,6 +1,6 @@
 //! Converts SDK errors into the exceptions that `candor/errors.py` defines.
 
-use candor_client::{Error, Fault};
+use candor_client::{ConfigError, Error, Fault};
 use candor_journal::SpoolError;
 use candor_ledger::fingerprint::FieldError;
 use pyo3::prelude::*;
@@ -33,7 +33,7 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     };
 
     let exception = py.import("candor.errors").and_then(|errors| {
-        let arguments = (error.to_string(), error.code(), fault, request_id);
+        let arguments = (describe(error), error.code(), fault, request_id);
         let exception = errors.getattr(name)?.call1(arguments)?;
         if error.is_erased() {
             exception.setattr("_is_erased", true)?;
@@ -43,6 +43,20 @@ pub(crate) fn to_exception(py: Python<'_>, error: &Error) -> PyErr {
     match exception {
         Ok(exception) => PyErr::from_value(exception),
         Err(import_error) => import_error,
+    }
+}
+
+/// Adds a hint if nothing listens on this machine, which a newcomer meets first.
+fn describe(error: &Error) -> String {
+    match error {
+        Error::Unavailable { last } if last.contains("http://127.0.0.1:") && last.contains("refused") => {
+            format!("{error}; start the cluster, as with `candor dev`, or use `candor.open(DIRECTORY)`")
+        }
+        Error::Config(ConfigError::NotFound) => {
+            "no client configuration found: use `candor.open(DIRECTORY)`, set `$CANDOR_CONFIG`, or run \
+             `candor dev`; `CANDOR_DISABLED=1` turns recording off".to_owned()
+        }
+        _ => error.to_string(),
     }
 }
 

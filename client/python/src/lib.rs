@@ -5,10 +5,12 @@ use pyo3::prelude::*;
 
 mod buffer;
 mod call;
+mod cases;
 mod connection;
 mod errors;
 mod fields;
 mod frames;
+mod local;
 mod process;
 mod records;
 mod results;
@@ -23,7 +25,7 @@ mod _candor {
     #[pymodule_export]
     use crate::call::{Call, Completions};
     #[pymodule_export]
-    use crate::connection::Connection;
+    use crate::connection::{Connection, has_default_config};
     #[pymodule_export]
     use crate::fields::Fields;
     #[pymodule_export]

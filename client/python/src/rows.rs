@@ -2,7 +2,7 @@
 
 use candor_client::{
     ChangeOptions, Client, Error, ExportSurvey, ImportCheck, ImportedFile, NewRecord, Recorded,
-    Repetition,
+    Repetition, UnmatchedOutcomes,
 };
 use candor_records::schema::RecordKind;
 
@@ -25,6 +25,7 @@ struct Selection {
     file: ImportedFile,
     merge: bool,
     accepted: Vec<Row>,
+    unmatched: UnmatchedOutcomes,
     /// The number of accepted rows that lost contents to an earlier erasure.
     redacted: usize,
 }
@@ -43,6 +44,7 @@ pub(crate) async fn add(
         file: ImportedFile::new(0, None),
         merge,
         accepted: Vec::new(),
+        unmatched: UnmatchedOutcomes::default(),
         redacted: 0,
     };
 
@@ -63,6 +65,7 @@ pub(crate) async fn add(
     }
 
     let mut warnings = Vec::from_iter(describe_outdated(&outdated));
+    warnings.extend(selection.unmatched.warning());
     if selection.redacted > 0 {
         warnings.push(format!(
             "rows recorded without contents, because an erasure covers them: {}",
@@ -101,6 +104,7 @@ impl Selection {
 
             self.check.accept(&record, file);
             self.check.survey(&mut self.survey, &record, file, true);
+            self.unmatched.observe(&self.check, &record);
             new.push((position, record));
         }
 

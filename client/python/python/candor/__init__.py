@@ -2,14 +2,11 @@
 
     import candor
 
-    client = candor.Client()
-    fields = candor.request_fields(request, "2024-07-18")
-    output = client.get_verified(fields)
-    if output is None:
-        output = call_llm(request)
-        client.set_attested(fields, output, ttl=3600)
+    client = candor.open("ledger")
+    client.add("loan-17", {"model": "credit-risk", "prediction": "declined", "person": "anna"})
+    print(client.auditlog("decision:loan-17"))
 
-`candor dev` starts a local cluster for trying this out.
+`candor.Client()` connects to a cluster instead.
 """
 
 from candor._buffered import BufferedClient, SpoolStatus
@@ -17,8 +14,10 @@ from candor._candor import VERSION as _VERSION
 from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
 from candor._decision import Decision, current_decision
+from candor._disabled import NotRecorded
 from candor._erasure import Erasure, HoldChange, Remaining, WaitingErasure
-from candor._logger import AIAuditLogger, AuditEntry
+from candor._logger import AIAuditLogger, AuditEntry, UnrecordedEntry
+from candor._models import RecordedModel
 from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
 from candor.errors import (
     CandorError,
@@ -38,6 +37,9 @@ from candor.errors import (
 
 __version__: str = _VERSION
 
+# Not in `__all__`, so that `from candor import *` leaves the built-in `open` alone.
+open = Client.open
+
 __all__ = [
     "HARDWARE_UNDISCLOSED",
     "AIAuditLogger",
@@ -56,9 +58,11 @@ __all__ = [
     "Fields",
     "HoldChange",
     "Misbehaviour",
+    "NotRecorded",
     "OutcomeUnknown",
     "Record",
     "Recorded",
+    "RecordedModel",
     "Refused",
     "Rejected",
     "Remaining",
@@ -67,6 +71,7 @@ __all__ = [
     "SpoolStatus",
     "Unavailable",
     "Unproven",
+    "UnrecordedEntry",
     "WaitingErasure",
     "current_decision",
     "request_fields",

@@ -9,10 +9,11 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from candor._candor import Buffer, after_fork
 from candor._client import Client
+from candor._disabled import DisabledBuffer
 from candor._exit import ExitHooks
 from candor._requests import Identifier, Record, to_record
 from candor.errors import SpoolError, Unavailable
@@ -77,6 +78,12 @@ class BufferedClient:
         self._exit_hooks = exit_hooks
         # True if a wait for the ledger has timed out on the way out, and no record was added since.
         self._has_given_up = False
+        if self.client.is_disabled:
+            self._buffer = cast(Buffer, DisabledBuffer())
+            self._exit_hooks = False
+            _open.add(self)
+            return
+
         sigterm_timeout = close_timeout if exit_hooks else None
         self._buffer = Buffer(self.client._connection, self.spool, max_bytes, sigterm_timeout)
         _open.add(self)

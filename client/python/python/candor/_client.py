@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import os
+import weakref
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
@@ -10,8 +12,11 @@ from typing import Any, TypeVar, cast
 
 from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
+from candor._decision_frame import DecisionFrame
+from candor._disabled import DisabledConnection, is_disabled
 from candor._erasure import Erasure, HoldChange, to_erasure, to_hold_change
 from candor._frames import FrameBuilder, add_content, to_roles, unless_erased
+from candor._outcomes import to_outcomes
 from candor._requests import (
     FieldsLike,
     Identifier,
@@ -35,6 +40,7 @@ _Self = TypeVar("_Self", bound="_Base")
 
 class _Base:
     _is_async: bool
+    _is_disabled = False
 
     def __init__(
         self,
@@ -48,30 +54,71 @@ class _Base:
         Args:
             address: A node to try before the configured ones, such as `candor://host:7401`. The
                 schemes `candors`, `grpcs` and `https` use TLS.
-            config: The path of a `client.toml`. Defaults to `$CANDOR_CONFIG`, then
-                `.candor-dev/client.toml`. This file names the trusted keys, so a server cannot
-                choose them.
+            config: The path of a `client.toml`, or of an existing local ledger. Defaults to
+                `$CANDOR_CONFIG`, then `.candor-dev/client.toml`. This file names the trusted keys,
+                so a server cannot choose them.
             timeout: The time limit of each call, in seconds.
 
         Raises:
             ConfigError: The configuration is missing or invalid.
         """
-        path = None if config is None else Path(config)
-        self._arguments = (address, path, timeout)
-        self._connection = Connection(path, to_endpoint(address), timeout, self._is_async)
+        self._connect(address, None if config is None else Path(config), timeout)
+
+    @classmethod
+    def open(
+        cls: type[_Self], directory: str | os.PathLike[str], *, timeout: float | None = None
+    ) -> _Self:
+        """Opens or creates the ledger in a directory, with nothing started beforehand.
+
+        Processes that open the same directory share its ledger. Its server runs in the background
+        until the last of them has closed its client or has ended.
+
+        Raises:
+            ConfigError: The directory holds other files, or the server cannot start.
+        """
+        client = cls.__new__(cls)
+        client._connect(None, Path(directory).expanduser().absolute(), timeout, create=True)
+        return client
+
+    def _connect(
+        self,
+        address: str | None,
+        config: Path | None,
+        timeout: float | None,
+        *,
+        create: bool = False,
+    ) -> None:
+        self._arguments = (address, config, timeout)
         self._unconfirmed = Unconfirmed()
+        self._is_disabled = is_disabled()
+        if self._is_disabled:
+            self._connection = cast(Connection, DisabledConnection(self._is_async))
+            return
+
+        self._connection = Connection(config, to_endpoint(address), timeout, self._is_async, create)
+        if self._is_local:
+            _local_clients.add(self)
+
+    @property
+    def _is_local(self) -> bool:
+        """A script or a test reads what it has just written, so reads of a local ledger wait."""
+        return self._connection.directory is not None
+
+    @property
+    def is_disabled(self) -> bool:
+        """Whether this client records nothing, because `$CANDOR_DISABLED` was set at its start."""
+        return self._is_disabled
 
     def __getstate__(self) -> tuple[str | None, Path | None, float | None]:
         """Pickles only the constructor arguments, so a copy opens its own connection."""
         return self._arguments
 
     def __setstate__(self, arguments: tuple[str | None, Path | None, float | None]) -> None:
-        address, config, timeout = arguments
-        self._arguments = arguments
-        self._connection = Connection(config, to_endpoint(address), timeout, self._is_async)
-        self._unconfirmed = Unconfirmed()
+        self._connect(*arguments)
 
     def __repr__(self) -> str:
+        if self.is_disabled:
+            return f"{type(self).__name__}(disabled)"
         endpoints = self._connection.endpoints
         return f"{type(self).__name__}(tenant={self.tenant!r}, endpoints={endpoints!r})"
 
@@ -93,6 +140,16 @@ class _Base:
     def fingerprint(self, fields: FieldsLike) -> str:
         """Returns the fingerprint under which the result for `fields` is cached."""
         return self._connection.fingerprint(to_fields(fields))
+
+
+_local_clients: weakref.WeakSet[_Base] = weakref.WeakSet()
+
+
+@atexit.register
+def _close_local_clients() -> None:
+    """Waits for the servers to end, so that the next command can copy their directories."""
+    for client in list(_local_clients):
+        client.close()
 
 
 class Client(_Base):
@@ -132,6 +189,8 @@ class Client(_Base):
 
         `subject` is a fingerprint, `decision:<id>` or `model:<name>/<version>`.
         """
+        if self._is_local:
+            self._connection.read_barrier()
         return cast(AuditTrail, self._connection.auditlog(subject))
 
     def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
@@ -140,6 +199,8 @@ class Client(_Base):
         With `wait_for_witness`, waits that many seconds for witnesses to cosign the subject's
         entries, and then raises `Unavailable`.
         """
+        if self._is_local:
+            self._connection.read_barrier()
         return cast(str, self._connection.evidence(subject, wait_for_witness))
 
     @keyword_alias("says", "fields")
@@ -199,6 +260,8 @@ class Client(_Base):
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
         filters += [to_bound(since, "since"), to_bound(until, "until")]
+        if self._is_local:
+            self._connection.read_barrier()
         page = cast("SearchPage | None", self._connection.find(filters, None, lost_keys))
         while page is not None:
             yield from page.entries
@@ -307,10 +370,47 @@ class Client(_Base):
             builder.add(entry)
             if len(builder.entries) == limit:
                 break
+        self._read_contents(builder)
+        return builder.build(self._connection.retracted(builder.entries))
+
+    def add_outcomes(self, ids: Any, truth: Any, *, occurred: Any) -> list[Recorded]:
+        """Records the true result of each decision, and returns the records that were new.
+
+        A missing truth is skipped, and so is an outcome that was added before. It warns of IDs that
+        have no decision.
+
+        Args:
+            ids: The decision IDs.
+            truth: The true result of each, in the terms of the model's predictions.
+            occurred: The date or time at which it became known: one for all, or one for each.
+
+        Raises:
+            FieldError: A row is invalid. None was added.
+            CandorError: Some rows could not be added.
+        """
+        records = to_outcomes(self._connection, ids, truth, occurred)
+        return all_recorded(self._connection.add_rows(records, False))
+
+    def find_decisions(self, *, contents: Sequence[str] = (), **filters: Any) -> Any:
+        """Returns decisions with their outcomes as a pandas `DataFrame`, oldest first.
+
+        Each ID has one row: its newest decision that matches the filters of `find`, and is not
+        retracted. `prediction`, the case's `result` after reviews, and its `truth` have one type,
+        so that they compare. See `find_dataframe` for `contents`.
+        """
+        if not self._is_local:
+            self._connection.read_barrier()
+        frame = DecisionFrame(contents, list(self.find(kind="decision", **filters)))
+        for batch in frame.batches():
+            frame.join(batch, self._connection.labels(batch))
+
+        self._read_contents(frame)
+        return frame.finish()
+
+    def _read_contents(self, builder: FrameBuilder) -> None:
         for row, seq, role in builder.contents():
             with unless_erased():
                 add_content(row, role, self.read(seq, role))
-        return builder.build(self._connection.retracted(builder.entries))
 
     def _change_hold(self, record: Record) -> HoldChange:
         recorded = _single_result(self._send([record], True, False))
@@ -355,10 +455,14 @@ class AsyncClient(_Base):
 
     async def auditlog(self, subject: str) -> AuditTrail:
         """See `Client.auditlog`."""
+        if self._is_local:
+            await self._connection.read_barrier()
         return cast(AuditTrail, await self._connection.auditlog(subject))
 
     async def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
         """See `Client.evidence`."""
+        if self._is_local:
+            await self._connection.read_barrier()
         return cast(str, await self._connection.evidence(subject, wait_for_witness))
 
     @keyword_alias("says", "fields")
@@ -404,6 +508,8 @@ class AsyncClient(_Base):
         version = to_version(model_version)
         filters = [*_to_identifiers(decision, trace_id, person), model, version, actor, kind]
         filters += [to_bound(since, "since"), to_bound(until, "until")]
+        if self._is_local:
+            await self._connection.read_barrier()
         page = cast("SearchPage | None", await self._connection.find(filters, None, lost_keys))
         while page is not None:
             for entry in page.entries:
@@ -474,10 +580,31 @@ class AsyncClient(_Base):
             builder.add(entry)
             if len(builder.entries) == limit:
                 break
+        await self._read_contents(builder)
+        return builder.build(await self._connection.retracted(builder.entries))
+
+    async def add_outcomes(self, ids: Any, truth: Any, *, occurred: Any) -> list[Recorded]:
+        """See `Client.add_outcomes`."""
+        records = to_outcomes(self._connection, ids, truth, occurred)
+        return all_recorded(await self._connection.add_rows(records, False))
+
+    async def find_decisions(self, *, contents: Sequence[str] = (), **filters: Any) -> Any:
+        """See `Client.find_decisions`."""
+        if not self._is_local:
+            await self._connection.read_barrier()
+        frame = DecisionFrame(
+            contents, [entry async for entry in self.find(kind="decision", **filters)]
+        )
+        for batch in frame.batches():
+            frame.join(batch, await self._connection.labels(batch))
+
+        await self._read_contents(frame)
+        return frame.finish()
+
+    async def _read_contents(self, builder: FrameBuilder) -> None:
         for row, seq, role in builder.contents():
             with unless_erased():
                 add_content(row, role, await self.read(seq, role))
-        return builder.build(await self._connection.retracted(builder.entries))
 
     async def _change_hold(self, record: Record) -> HoldChange:
         recorded = _single_result(await self._send([record], True, False))

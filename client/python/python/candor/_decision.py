@@ -17,6 +17,7 @@ from typing import Any
 
 from candor._capture import Capture
 from candor._requests import Identifier
+from candor._warnings import warn
 from candor.errors import FieldError
 
 _log = logging.getLogger("candor")
@@ -83,6 +84,21 @@ class Content:
             self._parts.append(text)
         else:
             self._parts.clear()
+
+    def attach(
+        self, role: str, is_stored: bool, fields: dict[str, Any], contents: dict[str, str]
+    ) -> None:
+        """Adds the digest to a record's fields, and the text to its contents."""
+        fields[f"{role}_hash"] = self.digest
+        if is_stored and (text := self.text) is not None:
+            contents[role] = text
+        elif is_stored:
+            fields["contents"] = "too-long"
+
+    def warn_of_losses(self, role: str, is_stored: bool) -> None:
+        self.capture.warn_of_losses()
+        if is_stored and self.text is None:
+            warn(f"the {role} has more than 2 MiB, so only its hash is recorded")
 
     @property
     def digest(self) -> str:

@@ -24,7 +24,7 @@ class FrameBuilder:
         try:
             import pandas  # type: ignore[import-not-found,import-untyped,unused-ignore]
         except ImportError as error:
-            raise ImportError("`find_dataframe` needs pandas: `pip install pandas`") from error
+            raise ImportError("this call needs pandas: `pip install pandas`") from error
         self._pandas = pandas
         self._roles = to_roles(roles, "contents")
         self.entries: list[Recorded] = []
@@ -42,7 +42,10 @@ class FrameBuilder:
             stored = entry.entry["body"].get("content", {}) if self._roles else {}
             # Contents that were added over plain gRPC may have no key, which `read` needs.
             if "key" in stored:
-                yield from ((row, entry.seq, role) for role in self._roles if role in stored)
+                yield from ((row, entry.seq, role) for role in self._roles_among(stored))
+
+    def _roles_among(self, stored: dict[str, Any]) -> list[str]:
+        return [role for role in self._roles if role in stored]
 
     def build(self, retracted: Iterable[int]) -> Any:
         pandas = self._pandas

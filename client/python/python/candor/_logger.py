@@ -8,7 +8,7 @@ import hashlib
 import math
 import os
 import secrets
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timezone
 from decimal import Decimal
@@ -20,6 +20,8 @@ from candor._candor import Recorded
 from candor._capture import Capture
 from candor._client import Client
 from candor._decision import Content, Decision, Observation, link_to_enclosing
+from candor._destination import Destination
+from candor._models import RecordedModel
 from candor._objects import is_service
 from candor._observe import Observer
 from candor._requests import Identifier, Record, format_time, source_id, to_json, to_time
@@ -62,16 +64,21 @@ class AuditEntry:
     """The record's field `input_hash`. Under a tenant key it is keyed, and so differs."""
 
 
-class AIAuditLogger:
+class UnrecordedEntry(AuditEntry):
+    """A decision that was made while recording is off. It is false."""
+
+    def __bool__(self) -> bool:
+        return False
+
+
+class AIAuditLogger(Destination):
     """Records the decisions of one model version in the ledger.
 
     It uses `client`, or a new `Client()` with the default configuration. With `spool`, a directory
     or a `BufferedClient`, it works in buffered mode and does not wait for the cluster.
-    """
 
-    # Defaults for loggers that an earlier release pickled.
-    buffer: BufferedClient | None = None
-    _owns_buffer = False
+    Without a configuration it can be created and can decorate, but raises `ConfigError` in a call.
+    """
 
     def __init__(
         self,
@@ -87,16 +94,11 @@ class AIAuditLogger:
         self.model_version = model_version
         self.risk_tier = risk_tier
         self.environment = environment
-        if isinstance(spool, BufferedClient):
-            if client not in (None, spool.client):
-                raise invalid("client", "differs from that of the `BufferedClient` in `spool`")
-            self.buffer, client = spool, spool.client
-        self.client = client or Client()
-        if spool is not None and not isinstance(spool, BufferedClient):
-            self.buffer, self._owns_buffer = BufferedClient(spool, client=self.client), True
+        Destination.__init__(self, client, spool)
 
     def __repr__(self) -> str:
-        spool = "" if self.buffer is None else f", spool={str(self.buffer.spool)!r}"
+        path = self._spool if self._open_buffer is None else self._open_buffer.spool
+        spool = "" if path is None else f", spool={str(path)!r}"
         return (
             f"AIAuditLogger({self.model_id!r}, {self.model_version!r}, "
             f"risk_tier={self.risk_tier!r}, environment={self.environment!r}{spool})"
@@ -173,7 +175,7 @@ class AIAuditLogger:
                 self._unconfirmed.remember(_identify(call), attempt)
             raise
         link_to_enclosing(self._link, decision, person)
-        return AuditEntry(
+        return self._entry_type(
             decision_id=decision,
             trace_id=fields["trace_id"],
             model_id=self.model_id,
@@ -275,15 +277,46 @@ class AIAuditLogger:
         observer = Observer(new_decision, prediction, sources, ignored)
         return observer.wrap if function is None else observer.wrap(function)
 
+    def wrap(
+        self, model: Any, *, store_input: bool = True, fields: Mapping[str, Any] | None = None
+    ) -> RecordedModel:
+        """Wraps a fitted scikit-learn model or pipeline, so that each row is a decision.
+
+            model = logger.wrap(pipeline)
+            model.predict(X, ids=loans["id"], persons=loans["customer"])
+
+        `predict`, `predict_proba`, `predict_log_proba` and `decision_function` return the model's
+        result once all rows are recorded, and otherwise raise a `CandorError`. `ids`, which default
+        to random ones, and `persons` have a value for each row. Every call is recorded anew.
+
+        The prediction, its probability as `confidence`, and of two classes the second's probability
+        as `score` are permanent. The row is erasable content.
+
+        Args:
+            model: An object with the method `predict`.
+            store_input: Whether to store each row, or only its digest.
+            fields: Further fields of every decision, such as `{"category": "loan"}`.
+        """
+        if isinstance(model, RecordedModel) or not hasattr(model, "predict"):
+            raise invalid("model", "expected an object with `predict` that is not wrapped yet")
+        if fields and "person" in fields:
+            raise invalid("fields", "cannot have `person`: pass `persons` to each call")
+        return RecordedModel(model, self, store_input, dict(fields or {}))
+
     def flush(self, timeout: float | None = 30.0) -> None:
         """In buffered mode, waits until the ledger has the decisions. See `BufferedClient`."""
-        if self.buffer is not None:
-            self.buffer.flush(timeout)
+        if self._open_buffer is not None:
+            self._open_buffer.flush(timeout)
 
     def close(self) -> None:
         """Closes the `BufferedClient`, if this logger created it."""
-        if self.buffer is not None and self._owns_buffer:
-            self.buffer.close()
+        if self._open_buffer is not None and self._owns_buffer:
+            self._open_buffer.close()
+
+    @property
+    def _entry_type(self) -> type[AuditEntry]:
+        # A test double of the client may lack the attribute, or have every one.
+        return UnrecordedEntry if getattr(self.client, "is_disabled", None) is True else AuditEntry
 
     @functools.cached_property
     def _unconfirmed(self) -> Bounded[tuple[str, datetime, float | None]]:
@@ -339,13 +372,8 @@ class AIAuditLogger:
         own.update(status=seen.status, error_type=seen.error_type, person=decision.person)
         contents: dict[str, str] = {"error": seen.error} if seen.error else {}
         for role, content in (("input", seen.input), ("output", seen.output)):
-            if content is None:
-                continue
-            own[f"{role}_hash"] = content.digest
-            if stored[role] and (text := content.text) is not None:
-                contents[role] = text
-            elif stored[role]:
-                own["contents"] = "too-long"
+            if content is not None:
+                content.attach(role, stored[role], own, contents)
         fields = {**decision.fields, **{name: it for name, it in own.items() if it is not None}}
         recorded_hash = self._add(Record(decision.decision_id, fields, contents=contents), False)
         try:
@@ -357,7 +385,7 @@ class AIAuditLogger:
             # Warnings are errors here, but the program's own exception comes first.
             if seen.error_type is None:
                 raise
-        return AuditEntry(
+        return self._entry_type(
             decision_id=to_identifier(decision.decision_id, "decision_id") or "",
             trace_id=own["trace_id"],
             model_id=self.model_id,
@@ -394,11 +422,8 @@ def _identify(call: tuple[str | None, datetime | None, bool, dict[str, Any]]) ->
 
 def _warn_of_losses(stored: dict[str, bool], seen: Observation) -> None:
     for role, content in (("input", seen.input), ("output", seen.output)):
-        if content is None:
-            continue
-        content.capture.warn_of_losses()
-        if stored[role] and content.text is None:
-            warn(f"the {role} has more than 2 MiB, so only its hash is recorded")
+        if content is not None:
+            content.warn_of_losses(role, stored[role])
 
 
 def _encode_input(value: Any) -> tuple[str, str, str]:

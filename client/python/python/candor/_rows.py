@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from candor._candor import Connection, FrameMapper, Recorded
+from candor._disabled import DisabledConnection, refuse_holds
 from candor._requests import RawRecord, Record, to_raw_record, to_record_fields
 from candor._values import encode, encode_plain, invalid, simplify, to_identifier
 from candor._warnings import check_names, check_subject, warn
@@ -17,7 +18,7 @@ from candor.errors import CandorError, FieldError
 
 
 def to_records(
-    connection: Connection,
+    connection: Connection | DisabledConnection,
     frame: Any,
     id_column: str,
     id_prefix: str,
@@ -27,6 +28,10 @@ def to_records(
 ) -> list[RawRecord]:
     """Converts all rows, or raises `FieldError` for the first that is invalid."""
     names, rows = _rows_of(frame, [id_column, *columns.values()])
+    if isinstance(connection, DisabledConnection):
+        refuse_holds([kind])
+        return []
+
     labels = {str(name): name for name in names}
     chosen = {field: None if name is None else str(name) for field, name in columns.items()}
     try:

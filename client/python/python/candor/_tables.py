@@ -15,19 +15,19 @@ def unpack(value: Any) -> dict[Any, Any] | list[Any] | None:
     # Attributes are looked up on the class, because rows and proxies answer to any name.
     kind = type(value)
     if hasattr(kind, "_fields") and hasattr(kind, "_asdict"):  # named tuples, SQLAlchemy
-        return _by_name(value._fields, value)
+        return by_name(value._fields, value)
     if kind.__module__ == "sqlite3" and hasattr(kind, "keys"):
-        return _by_name(value.keys(), value)
+        return by_name(value.keys(), value)
     if hasattr(kind, "itertuples"):
         return _unpack_pandas_frame(value)
     if hasattr(kind, "iloc") and _has_labels(value.index):
-        return _by_name(value.index, value.tolist())
+        return by_name(value.index, value.tolist())
     if hasattr(kind, "iter_rows") and hasattr(kind, "get_columns"):  # Polars
-        return _by_name(value.columns, value.get_columns())
+        return by_name(value.columns, value.get_columns())
     if kind.__module__.startswith("polars.") and hasattr(kind, "to_list"):
         return list(value.to_list())
     if hasattr(kind, "to_pydict") and hasattr(kind, "column_names"):  # Arrow
-        return _by_name(value.column_names, value.columns)
+        return by_name(value.column_names, value.columns)
     if hasattr(kind, "to_pylist"):
         return list(value.to_pylist())
     if hasattr(kind, "dtype") and (names := getattr(value.dtype, "names", None)):  # NumPy
@@ -51,7 +51,7 @@ def _unpack_pandas_frame(frame: Any) -> dict[Any, Any] | list[Any]:
     is_index_a_column = all(name in frame.columns for name in frame.index.names)
     if _has_labels(frame.index) and not is_index_a_column:
         frame = frame.reset_index(allow_duplicates=True)
-    return _by_name(frame.columns, (column.tolist() for _, column in frame.items()))
+    return by_name(frame.columns, (column.tolist() for _, column in frame.items()))
 
 
 def _has_labels(index: Any) -> bool:
@@ -59,7 +59,7 @@ def _has_labels(index: Any) -> bool:
     return len(index) > 0 and (index.name is not None or index.dtype.kind not in "iu")
 
 
-def _by_name(names: Iterable[Any], values: Iterable[Any]) -> dict[Any, Any] | list[Any]:
+def by_name(names: Iterable[Any], values: Iterable[Any]) -> dict[Any, Any] | list[Any]:
     """Returns a list with a dict for each value if a name repeats, as after a join."""
     pairs = list(zip(names, values, strict=True))
     named = dict(pairs)
