@@ -40,7 +40,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
-          path: target/dist/candor-*
+          path: target/dist/candor*
           if-no-files-found: error
 
   draft:
@@ -55,11 +55,11 @@ jobs:
       - uses: actions/download-artifact@v5
         with:
           merge-multiple: true
-      - run: sha256sum candor-* > SHA256SUMS
+      - run: sha256sum candor* > SHA256SUMS
       - uses: actions/attest-build-provenance@v3
         with:
           subject-checksums: SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes candor-* SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --generate-notes candor* SHA256SUMS
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
