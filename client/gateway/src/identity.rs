@@ -2,7 +2,8 @@
 //!
 //! `object_store` finds and refreshes the credentials, as it does for buckets, and signs for AWS.
 
-use axum::http::{HeaderMap, HeaderValue, Method, Request, header};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Request, header};
 use bytes::Bytes;
 use object_store::aws::{AmazonS3Builder, AwsAuthorizer, AwsCredentialProvider};
 use object_store::gcp::{GcpCredentialProvider, GoogleCloudStorageBuilder};
@@ -48,7 +49,7 @@ impl Identity {
     /// Adds the headers that authenticate this request.
     pub(crate) async fn authorize(
         &self,
-        method: &Method,
+        caller: &Parts,
         url: &Url,
         body: &Bytes,
         headers: &mut HeaderMap,
@@ -59,7 +60,7 @@ impl Identity {
                 region,
             } => {
                 let mut request = Request::builder()
-                    .method(method)
+                    .method(&caller.method)
                     .uri(url.as_str())
                     .body(body.clone().into())?;
 
@@ -75,7 +76,7 @@ impl Identity {
                 request.headers_mut().extend(headers_to_sign);
 
                 let credential = credentials.get_credential().await?;
-                AwsAuthorizer::new(&credential, "bedrock", region)
+                AwsAuthorizer::new(&credential, aws_service(url, &caller.headers), region)
                     .try_authorize(&mut request, None)?;
                 headers.extend(request.into_parts().0.headers);
             }
@@ -88,4 +89,17 @@ impl Identity {
         }
         Ok(())
     }
+}
+
+/// Returns the service to sign for. Behind a private name, only the caller's own signature tells it.
+fn aws_service(url: &Url, caller: &HeaderMap) -> &'static str {
+    const MANTLE: &str = "bedrock-mantle";
+
+    let mut labels = url.host_str().unwrap_or_default().split('.');
+    let signature = caller
+        .get(header::AUTHORIZATION)
+        .and_then(|value| value.to_str().ok());
+    let is_mantle = labels.any(|label| label == MANTLE)
+        || signature.is_some_and(|text| text.contains(&format!("/{MANTLE}/aws4_request")));
+    if is_mantle { MANTLE } else { "bedrock" }
 }

@@ -86,8 +86,8 @@ impl ActiveRoute {
             .or_else(|| region(&self.settings, &self.base))
     }
 
-    /// Builds the upstream URL of a request. Only the path and the query differ from the base URL,
-    /// so no request can direct the route's key to another host.
+    /// Builds the upstream URL of a request. Its host follows from the base URL, so no request can
+    /// direct the route's key to another party.
     pub(crate) fn url(&self, path: &str, parameters: &[&str], headers: &HeaderMap) -> Url {
         let base = self.base.path().trim_end_matches('/');
         // `OpenAI`'s base URLs include the version. Those of Anthropic and Gemini do not.
@@ -102,7 +102,10 @@ impl ActiveRoute {
         } else {
             without_segments(path, "/v1").unwrap_or(path)
         };
-        let mut url = self.base.clone();
+
+        let mut url = self
+            .control_plane_url(path)
+            .unwrap_or_else(|| self.base.clone());
         url.set_path(&format!("{base}{}", without_overlap(base, path)));
 
         // A request's parameter overrides the base URL's of the same name.
@@ -123,6 +126,19 @@ impl ActiveRoute {
             .join("&");
         url.set_query(Some(query.as_str()).filter(|query| !query.is_empty()));
         url
+    }
+
+    /// Bedrock describes inference profiles on another host than it runs them, and clients that are
+    /// given one endpoint send both requests to it.
+    fn control_plane_url(&self, path: &str) -> Option<Url> {
+        let rest = self.host()?.strip_prefix("bedrock-runtime")?;
+        if !path.starts_with("/inference-profiles/") || !rest.ends_with(".amazonaws.com") {
+            return None;
+        }
+
+        let mut url = self.base.clone();
+        url.set_host(Some(&format!("bedrock{rest}"))).ok()?;
+        Some(url)
     }
 
     /// Compares the checksum that a response reports with the route's, and returns it if it differs.
@@ -250,6 +266,31 @@ mod tests {
             assert!(is_own_path(path), "{path}");
         }
         assert!(!is_own_path("/v1/traces/ingest") && !is_own_path("/v1/files/logs"));
+    }
+
+    #[test]
+    fn only_an_inference_profile_is_read_from_bedrocks_control_plane() {
+        let runtime = "bedrock-runtime.eu-west-1.amazonaws.com";
+        for (host, path, expected) in [
+            (
+                runtime,
+                "/inference-profiles/p",
+                "bedrock.eu-west-1.amazonaws.com",
+            ),
+            (runtime, "/model/p/converse", runtime),
+            (
+                "bedrock-runtime.example",
+                "/inference-profiles/p",
+                "bedrock-runtime.example",
+            ),
+        ] {
+            let mut settings = Settings::for_upstream(format!("https://{host}"), CacheMode::Off);
+            let route = ActiveRoute::open(settings.routes.remove(0)).unwrap();
+            assert_eq!(
+                route.url(path, &[], &HeaderMap::new()).host_str(),
+                Some(expected)
+            );
+        }
     }
 
     #[test]

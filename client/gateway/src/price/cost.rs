@@ -19,7 +19,8 @@ impl Usage<'_> {
             amount: None,
             source: "unknown".to_owned(),
         };
-        if self.tokens.input.is_none() && self.tokens.output.is_none() {
+        let has_no_tokens = self.tokens.input.is_none() && self.tokens.output.is_none();
+        if has_no_tokens || self.has_uncounted_output {
             return unknown();
         }
 
@@ -69,6 +70,7 @@ mod tests {
             reasoning: None,
         },
         has_media: false,
+        has_uncounted_output: false,
         service_tier: None,
         // 2026-11-01.
         occurred: Micros(1_793_491_200_000_000),
@@ -140,6 +142,10 @@ mod tests {
             "unknown"
         );
         assert_eq!(changed(|usage| usage.observed = Some("mine")), "unknown");
+        assert_eq!(
+            changed(|usage| usage.has_uncounted_output = true),
+            "unknown"
+        );
 
         let in_euros = [toml::from_str("model = 'x'\ninput = 1\noutput = 1").unwrap()];
         assert_eq!(cost(mini, &in_euros), "unknown");

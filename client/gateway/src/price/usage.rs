@@ -72,6 +72,7 @@ impl TokenUsage {
 
 /// Everything that decides the cost of a call.
 #[derive(Clone, Copy, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(crate) struct Usage<'a> {
     /// The provider's host or name.
     pub(crate) provider: Option<&'a str>,
@@ -86,6 +87,8 @@ pub(crate) struct Usage<'a> {
     pub(crate) tokens: TokenUsage,
     /// Whether some tokens are of audio, images or video.
     pub(crate) has_media: bool,
+    /// Whether the model wrote an unknown number of tokens.
+    pub(crate) has_uncounted_output: bool,
     pub(crate) service_tier: Option<&'a str>,
     pub(crate) occurred: Micros,
 }

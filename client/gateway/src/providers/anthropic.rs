@@ -107,7 +107,12 @@ impl Provider for Anthropic {
         let index = event.count("index").unwrap_or(0);
         let delta = event.at("delta");
         match event.kind() {
-            "message_start" => read_message(event.at("message"), response),
+            "message_start" => {
+                read_message(event.at("message"), response);
+                if !response.has_finish_reasons() {
+                    response.forget_output_tokens();
+                }
+            }
             "content_block_start" => read_block(index, event.at("content_block"), response),
             "content_block_delta" => match delta.text("partial_json") {
                 Some(piece) => response.add_arguments((0, index), piece),

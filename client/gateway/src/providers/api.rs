@@ -8,6 +8,7 @@ use super::azure::Azure;
 use super::bedrock::Bedrock;
 use super::endpoint::{Endpoint, Operation};
 use super::gemini::Gemini;
+use super::interactions;
 use super::ollama::Ollama;
 use super::openai::OpenAi;
 use super::provider::Provider;
@@ -104,6 +105,12 @@ impl Api {
         !matches!(self.operation(), Operation::Auxiliary | Operation::Unknown)
     }
 
+    /// Checks whether a request may use the gateway's cloud role, which can usually do much more
+    /// than call models.
+    pub(crate) fn may_use_identity(self, method: &Method, path: &str) -> bool {
+        self.is_inference() || Endpoint::new(path, None).prepares_model_call(method)
+    }
+
     /// Checks whether the gateway knows the endpoint, and so can tell that a call succeeded.
     pub(crate) fn is_known(self) -> bool {
         self.operation() != Operation::Unknown
@@ -126,7 +133,11 @@ impl Api {
 
     /// Frames an error body so that the provider's SDKs raise it in the middle of a stream.
     pub(crate) fn error_event(self, body: &Value) -> Vec<u8> {
-        self.provider().error_event(body)
+        match self {
+            Self::Known(_, Operation::Interactions) => interactions::error_event(body),
+            Self::Known(ProviderId::Gemini, Operation::Chat) => OpenAi.error_event(body),
+            _ => self.provider().error_event(body),
+        }
     }
 
     pub(super) fn provider(self) -> &'static dyn Provider {

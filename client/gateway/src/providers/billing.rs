@@ -17,7 +17,8 @@ const COUNTED: &str = "\
     candidatesTokenCount completion_tokens ephemeral_1h_input_tokens ephemeral_5m_input_tokens \
     firstByteLatency inputTokenCount inputTokens input_tokens invocationLatency outputTokenCount \
     outputTokens output_tokens promptTokenCount prompt_tokens reasoning_tokens thinking_tokens \
-    thoughtsTokenCount totalTokenCount totalTokens total_tokens";
+    thoughtsTokenCount totalTokenCount totalTokens total_cached_tokens total_input_tokens \
+    total_output_tokens total_thought_tokens total_tokens";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Billing {
@@ -25,6 +26,8 @@ pub(crate) struct Billing {
     pub(crate) figures: BTreeMap<String, u64>,
     pub(crate) service_tier: Option<String>,
     pub(crate) region: Option<String>,
+    /// True if a stream ended before its final count of output tokens.
+    pub(crate) has_uncounted_output: bool,
 }
 
 impl Billing {
@@ -73,7 +76,7 @@ impl Billing {
             // Gemini lists the tokens of each modality.
             for item in object.list(name) {
                 if let Some(modality) = item.text("modality")
-                    && modality != "TEXT"
+                    && !modality.eq_ignore_ascii_case("text")
                 {
                     self.read_below(&format!("{prefix}{name}.{modality}."), item);
                 }

@@ -1,5 +1,7 @@
 //! The endpoint that a request addresses, and the operations that endpoints perform.
 
+use axum::http::Method;
+
 /// Resources whose `POST` requests store or count something without running a model.
 const AUXILIARY_RESOURCES: [&str; 24] = [
     "apply-template",
@@ -29,19 +31,24 @@ const AUXILIARY_RESOURCES: [&str; 24] = [
 ];
 
 /// Further resources that can be read or deleted.
-const STORED_RESOURCES: [&str; 4] = ["chat", "messages", "models", "responses"];
+const STORED_RESOURCES: [&str; 5] = ["chat", "interactions", "messages", "models", "responses"];
 
 /// The kind of work that an endpoint does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     Chat,
+    /// The Responses API's summary of a conversation.
+    Compact,
     Completions,
     /// Bedrock's common format for all models.
     Converse,
+    /// Answers to closed questions, with their probabilities.
+    Decisions,
     Embeddings,
     GenerateContent,
     StreamGenerateContent,
     Images,
+    Interactions,
     /// Bedrock with a model's own format.
     Invoke,
     Messages,
@@ -59,11 +66,14 @@ impl Operation {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Chat => "chat",
+            Self::Compact => "compact",
             Self::Completions => "completions",
             Self::Converse => "converse",
+            Self::Decisions => "decisions",
             Self::Embeddings => "embeddings",
             Self::GenerateContent | Self::StreamGenerateContent => "generate_content",
             Self::Images => "images",
+            Self::Interactions => "interactions",
             Self::Invoke => "invoke",
             Self::Messages => "messages",
             Self::Responses => "responses",
@@ -110,6 +120,9 @@ impl<'a> Endpoint<'a> {
             .position(|segment| is_version(segment))
             .map_or(0, |index| index + 1);
         match segments.get(after_version..).unwrap_or_default() {
+            ["projects", _, "locations", _, rest @ ..] if rest.first() == Some(&"interactions") => {
+                rest
+            }
             ["openai" | "api", rest @ ..] | rest => rest,
         }
     }
@@ -130,6 +143,22 @@ impl<'a> Endpoint<'a> {
         self.resource()
             .first()
             .is_some_and(|first| STORED_RESOURCES.contains(first))
+    }
+
+    /// Checks for the requests with which clients prepare a model call. None changes anything.
+    pub(super) fn prepares_model_call(&self, method: &Method) -> bool {
+        match (method.as_str(), self.segments.as_slice()) {
+            ("GET", ["inference-profiles", _])
+            | (
+                "POST",
+                ["guardrail", _, "version", _, "apply"]
+                | [.., "messages", "count_tokens"]
+                | [.., "responses", "input_tokens"]
+                | [.., "count-tokens" | "count-tokens:rawPredict"],
+            ) => true,
+            ("POST", [.., last]) => last.ends_with(":countTokens"),
+            _ => false,
+        }
     }
 
     /// Classifies a `POST` to an endpoint that no provider parses.

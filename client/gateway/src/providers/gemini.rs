@@ -1,4 +1,4 @@
-//! Google's Gemini API, also as Vertex AI serves it.
+//! Google's Gemini API, also as Vertex AI serves it, and Mistral's models there.
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use candor_records::schema::Status;
@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, has_only, is_blank, sum};
 use super::history::History;
+use super::interactions;
 use super::openai::{self, OpenAi};
 use super::provider::{Provider, RequestFacts, ResponseFormat, bearer};
 use super::repeatable::{
@@ -43,10 +44,17 @@ impl Provider for Gemini {
             .segments
             .iter()
             .any(|segment| matches!(*segment, "v1alpha" | "v1beta"));
-        let is_openai =
-            endpoint.segments.contains(&"openai") || openai::operation(endpoint).is_some();
-        let is_gemini = (has_version || headers.contains_key("x-goog-api-key")) && !is_openai;
-        is_gemini.then(|| endpoint.unparsed_operation())
+        let is_google = has_version || headers.contains_key("x-goog-api-key");
+        match endpoint.resource() {
+            _ if endpoint.segments.contains(&"openai") => None,
+            ["interactions"] => Some(Operation::Interactions),
+            ["interactions", ..] => Some(endpoint.unparsed_operation()),
+            ["decisions"] if is_google => Some(Operation::Decisions),
+            _ if is_google && openai::operation(endpoint).is_none() => {
+                Some(endpoint.unparsed_operation())
+            }
+            _ => None,
+        }
     }
 
     fn key_header(&self, key: &str) -> (HeaderName, String) {
@@ -93,6 +101,19 @@ impl Provider for Gemini {
         endpoint: &Endpoint<'_>,
         body: &Value,
     ) -> RequestFacts {
+        match operation {
+            // Mistral rejects options that it does not know, and always reports its tokens.
+            Operation::Chat => {
+                return RequestFacts {
+                    accepts_usage_option: false,
+                    ..OpenAi.read_request(operation, endpoint, body)
+                };
+            }
+            Operation::Decisions => return RequestFacts::not_understood(),
+            Operation::Interactions => return interactions::read_request(body),
+            _ => {}
+        }
+
         let settings = member(body, "generationConfig");
         RequestFacts {
             format: match endpoint.parameter("alt") {
@@ -112,6 +133,8 @@ impl Provider for Gemini {
             Operation::GenerateContent | Operation::StreamGenerateContent => {
                 read_content(body, response);
             }
+            Operation::Decisions => interactions::read_decision(body, response),
+            Operation::Interactions => interactions::read_body(body, response),
             Operation::Embeddings if body.has("predictions") => read_predictions(body, response),
             Operation::Embeddings => {
                 read_common(body, response);
@@ -128,7 +151,10 @@ impl Provider for Gemini {
     }
 
     fn read_event(&self, operation: Operation, event: &Value, response: &mut ParsedResponse) {
-        self.read_body(operation, event, response);
+        match operation {
+            Operation::Interactions => interactions::read_event(event, response),
+            _ => self.read_body(operation, event, response),
+        }
     }
 }
 
@@ -136,12 +162,14 @@ impl Provider for Gemini {
 /// in model names, so only known methods count.
 fn model_and_operation<'a>(endpoint: &Endpoint<'a>) -> Option<(&'a str, Operation)> {
     let (model, method) = endpoint.segments.last()?.rsplit_once(':')?;
+    let is_mistral_chat = endpoint.segments.contains(&"mistralai") && !model.contains("ocr");
     let operation = match method {
         "generateContent" => Operation::GenerateContent,
         "streamGenerateContent" => Operation::StreamGenerateContent,
         "embedContent" | "batchEmbedContents" => Operation::Embeddings,
         // Vertex AI serves all kinds of models under this method.
         "predict" if model.contains("embedding") => Operation::Embeddings,
+        "rawPredict" | "streamRawPredict" if is_mistral_chat => Operation::Chat,
         "cancel" | "computeTokens" | "countTokens" => Operation::Auxiliary,
         "asyncBatchEmbedContent"
         | "batchGenerateContent"

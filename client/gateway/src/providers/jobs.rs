@@ -8,6 +8,7 @@ use super::anthropic::Anthropic;
 use super::billing::Billing;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::Fields as _;
+use super::gemini::Gemini;
 use super::openai::OpenAi;
 use super::provider::Provider;
 use super::response::{Ending, ParsedResponse};
@@ -54,7 +55,8 @@ impl JobResults {
                 Some(EventSplitter::new(Framing::Lines))
             }
             // A background response, which is not split into lines.
-            ("GET", ["responses", _]) | ("POST", ["responses", _, "cancel"]) => None,
+            ("GET", ["interactions" | "responses", _])
+            | ("POST", ["interactions" | "responses", _, "cancel"]) => None,
             _ => return None,
         };
         Some(Self {
@@ -120,12 +122,23 @@ fn parse_background_response(body: &[u8]) -> Option<JobResult> {
         let data = crate::events::field(body, "data");
         let last = data.filter(|data| data.starts_with(b"{")).last()?;
         let mut event: Value = serde_json::from_slice(last).ok()?;
-        Some(event.get_mut("response")?.take())
+        let members = event.as_object_mut()?;
+        members
+            .remove("response")
+            .or_else(|| members.remove("interaction"))
     };
     let body = serde_json::from_slice(body).ok().or_else(from_last_event)?;
 
     let is_running = matches!(body.text("status"), None | Some("queued" | "in_progress"));
-    if !body.enables("background") || is_running {
+    if is_running {
+        return None;
+    }
+
+    // An interaction does not say whether it ran in the background. Its case counts each ID once.
+    if body.at("usage").has("total_input_tokens") {
+        return parse_result(&Gemini, Operation::Interactions, &body, None);
+    }
+    if !body.enables("background") {
         return None;
     }
     parse_result(&OpenAi, Operation::Responses, &body, None)

@@ -14,6 +14,7 @@ mod endpoint;
 mod fields;
 mod gemini;
 mod history;
+mod interactions;
 mod jobs;
 mod ollama;
 mod openai;
@@ -26,6 +27,7 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod tools;
+mod usage_option;
 mod verbatim;
 
 pub(crate) use api::{Api, CREDENTIAL_HEADERS, CREDENTIAL_PARAMETERS};

@@ -5,6 +5,7 @@ use serde_json::Value;
 
 use super::endpoint::{Endpoint, Operation};
 use super::history::History;
+use super::repeatable::NOT_UNDERSTOOD;
 use super::response::ParsedResponse;
 
 /// The wire format of one provider's API.
@@ -63,6 +64,16 @@ pub(super) struct RequestFacts {
     /// The reason, if any, why the response must not be cached in any mode.
     pub(super) bypass_reason: Option<&'static str>,
     pub(super) history: History,
+}
+
+impl RequestFacts {
+    /// Describes a request whose response is never cached.
+    pub(super) fn not_understood() -> Self {
+        Self {
+            bypass_reason: Some(NOT_UNDERSTOOD),
+            ..Self::default()
+        }
+    }
 }
 
 /// The response format that the caller requested.

@@ -16,7 +16,7 @@ use super::provider::{RequestFacts, ResponseFormat};
 use super::repeatable::{CACHE_OFF, NOT_UNDERSTOOD};
 use super::response::ParsedResponse;
 use super::session::{end_user, session_id};
-use super::verbatim;
+use super::{usage_option, verbatim};
 use crate::config::CacheMode;
 
 /// The fields parsed from a request's path, headers and body.
@@ -71,16 +71,16 @@ impl ParsedRequest {
         let facts = if operation.is_cacheable() && body.is_object() {
             provider.read_request(operation, &endpoint, &body)
         } else {
-            RequestFacts {
-                bypass_reason: Some(NOT_UNDERSTOOD),
-                ..RequestFacts::default()
-            }
+            RequestFacts::not_understood()
         };
 
         let model_in_path = provider
             .model_in_path(&endpoint)
             .map(|model| percent_decode_str(model).decode_utf8_lossy());
-        let model = model_in_path.as_deref().or_else(|| body.text("model"));
+        let mut model = model_in_path.as_deref().or_else(|| body.text("model"));
+        if operation == Operation::Interactions {
+            model = model.or_else(|| body.text("agent"));
+        }
 
         let control = CacheControl::parse(headers);
         let is_repeatable = operation == Operation::Embeddings || facts.is_deterministic;
@@ -104,7 +104,9 @@ impl ParsedRequest {
             session: session_id(headers, &endpoint, &body),
             history: facts.history,
             stored_response: match endpoint.resource() {
-                ["responses", id, ..] if !matches!(*id, "compact" | "input_tokens") => {
+                ["interactions" | "responses", id, ..]
+                    if !matches!(*id, "compact" | "input_tokens") =>
+                {
                     record_name(id)
                 }
                 _ => None,
@@ -123,15 +125,13 @@ impl ParsedRequest {
     }
 
     /// Returns `body` with `stream_options.include_usage` added, if it requests a chat or text
-    /// completion stream without `stream_options`.
+    /// completion stream without setting that option.
     pub(crate) fn with_usage_option(&self, body: &[u8]) -> Option<Bytes> {
         if !self.accepts_usage_option {
             return None;
         }
 
-        let prefix = body.trim_ascii_end().strip_suffix(b"}")?;
-        let suffix: &[u8] = br#","stream_options":{"include_usage":true}}"#;
-        Some([prefix, suffix].concat().into())
+        usage_option::add(body).map(Bytes::from)
     }
 
     /// Builds the cache key from the path and from every part of the body that can change the

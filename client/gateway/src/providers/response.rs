@@ -118,22 +118,26 @@ impl FinishKind {
     fn from_reason(reason: &str) -> Self {
         match reason.to_ascii_lowercase().as_str() {
             "complete" | "completed" | "end_turn" | "finish" | "eos" | "eos_token"
-            | "function_call" | "stop" | "stop_sequence" | "tool_calls" | "tool_use" => {
-                Self::Natural
-            }
+            | "function_call" | "requires_action" | "stop" | "stop_sequence" | "tool_calls"
+            | "tool_use" => Self::Natural,
             "compaction"
+            | "continuation"
             | "length"
             | "load"
             | "max_tokens"
             | "model_context_window_exceeded"
             | "model_length"
             | "pause_turn"
+            | "repetition"
+            | "requires_continuation"
+            | "server_timeout"
             | "unload" => Self::Limit,
             "blocklist"
             | "content-filter"
             | "content_filter"
             | "content_filtered"
             | "error_toxic"
+            | "escalation"
             | "guardrail_intervened"
             | "image_prohibited_content"
             | "image_recitation"
@@ -141,18 +145,21 @@ impl FinishKind {
             | "language"
             | "model_armor"
             | "prohibited_content"
+            | "pup_limited_disabled"
             | "recitation"
             | "refusal"
             | "safety"
             | "spii" => Self::Refusal,
             "error"
             | "failed"
+            | "image_other"
             | "malformed_function_call"
             | "malformed_model_output"
             | "malformed_response"
             | "malformed_tool_use"
             | "missing_thought_signature"
             | "no_image"
+            | "other"
             | "schema_enforcement_failed"
             | "too_many_tool_calls"
             | "unexpected_tool_call" => Self::Error,
@@ -242,6 +249,10 @@ impl ParsedResponse {
 
     /// Merges token counts. Streams report running totals, so a later count replaces an earlier one.
     pub(super) fn count_tokens(&mut self, new: TokenUsage) {
+        if new.output.is_some() {
+            self.billing.has_uncounted_output = false;
+        }
+
         let old = self.tokens;
         self.tokens = TokenUsage {
             input: new.input.or(old.input),
@@ -251,6 +262,13 @@ impl ParsedResponse {
             cache_written_1h: new.cache_written_1h.or(old.cache_written_1h),
             reasoning: new.reasoning.or(old.reasoning),
         };
+    }
+
+    /// Forgets the count of output tokens, because it is only a running total.
+    pub(super) fn forget_output_tokens(&mut self) {
+        self.tokens.output = None;
+        self.tokens.reasoning = None;
+        self.billing.has_uncounted_output = true;
     }
 
     pub(super) fn add_output(&mut self, output: Output) {

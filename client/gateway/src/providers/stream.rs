@@ -10,6 +10,7 @@ use super::endpoint::Operation;
 use super::fields::Fields as _;
 use super::response::{ParsedResponse, Progress};
 use crate::events::{self, EventSplitter, Framing, base_media_type};
+use crate::json::parse_lenient;
 
 /// One event of a stream, exactly as the provider sent it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl ParsedResponse {
             return response;
         }
 
-        match serde_json::from_slice(without_bom(body)) {
+        match parse_lenient(without_bom(body)) {
             Ok(body) => {
                 response.read_error(operation, &body);
                 api.provider().read_body(operation, &body, &mut response);
@@ -145,6 +146,11 @@ impl StreamParser {
         } else {
             self.read_frame(rest)
         };
+
+        // The provider may have generated, and billed, any amount since its last report.
+        if !self.response.is_complete && !self.response.has_finish_reasons() {
+            self.response.forget_output_tokens();
+        }
         (frame, self.response.finalize())
     }
 
@@ -215,7 +221,7 @@ impl StreamParser {
     fn read_json(&mut self, json: &[u8]) -> Option<Value> {
         let operation = self.api.operation();
         let may_be_opaque = matches!(operation, Operation::Auxiliary | Operation::Unknown);
-        match serde_json::from_slice(json) {
+        match parse_lenient(json) {
             Ok(event) => {
                 self.response.read_error(operation, &event);
                 self.api

@@ -184,6 +184,7 @@ impl Call {
             observed,
             tokens,
             has_media: billing.has_media(),
+            has_uncounted_output: billing.has_uncounted_output,
             service_tier: billing.service_tier.as_deref(),
             occurred: self.occurred,
         }

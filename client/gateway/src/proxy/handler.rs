@@ -92,12 +92,6 @@ async fn admit(gateway: &Gateway, parts: &Parts) -> Result<Admission, ApiError> 
 }
 
 fn check_path(api: Api, route: &ActiveRoute, method: &Method, path: &str) -> Result<(), ApiError> {
-    let token_count_suffixes = ["/count-tokens", "/count-tokens:rawPredict", ":countTokens"];
-    let is_model_call = api.is_inference()
-        || token_count_suffixes
-            .iter()
-            .any(|suffix| path.ends_with(suffix));
-
     let (code, message) = if !stays_below_base(path) {
         let message = "invalid path: it must not contain `.` or `..` segments, or backslashes";
         (ErrorCode::InvalidPath, message)
@@ -106,8 +100,7 @@ fn check_path(api: Api, route: &ActiveRoute, method: &Method, path: &str) -> Res
         let message = "this path is not forwarded: send telemetry to `/v1/traces` or `/v1/logs` at \
                        the gateway's own address, without a route";
         (ErrorCode::OwnPath, message)
-    } else if route.identity.is_some() && !is_model_call {
-        // A cloud role can usually do much more than call models.
+    } else if route.identity.is_some() && !api.may_use_identity(method, path) {
         let message = "a route with an `identity` forwards only model calls and token counts";
         (ErrorCode::Forbidden, message)
     } else {

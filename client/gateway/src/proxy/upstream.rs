@@ -68,7 +68,7 @@ pub(super) async fn send(
     let method = &call.request.method;
     let mut headers = request_headers(call);
     if let Some(identity) = &call.route.identity {
-        identity.authorize(method, &url, &body, &mut headers).await.map_err(|error| {
+        identity.authorize(&call.request, &url, &body, &mut headers).await.map_err(|error| {
             tracing::error!(route = call.route.settings.name, problem = %error, "cannot get the route's cloud credentials");
             let message = "the gateway cannot get the credentials of its cloud identity";
             ApiError::new(call.parsed.api, ErrorCode::NoIdentity, message)

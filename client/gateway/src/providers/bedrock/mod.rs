@@ -33,7 +33,9 @@ impl Provider for Bedrock {
         Some(match endpoint.segments.as_slice() {
             ["model", _, "converse" | "converse-stream"] => Operation::Converse,
             ["model", _, "invoke" | "invoke-with-response-stream"] => Operation::Invoke,
-            ["model", _, "count-tokens"] => Operation::Auxiliary,
+            ["model", _, "count-tokens"]
+            | ["guardrail", _, "version", _, "apply"]
+            | ["inference-profiles", _] => Operation::Auxiliary,
             ["async-invoke" | "guardrail", ..] => Operation::Unknown,
             _ => return None,
         })
@@ -187,7 +189,10 @@ fn read_other_family(body: &Value, response: &mut ParsedResponse) {
 }
 
 fn read_guardrail(body: &Value, response: &mut ParsedResponse) {
-    if body.text("amazon-bedrock-guardrailAction") == Some("INTERVENED") {
+    // `ApplyGuardrail` has the second form.
+    if body.text("amazon-bedrock-guardrailAction") == Some("INTERVENED")
+        || body.text("action") == Some("GUARDRAIL_INTERVENED")
+    {
         response.fail(CONTENT_FILTER);
     }
 }

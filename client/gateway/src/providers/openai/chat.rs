@@ -62,7 +62,7 @@ pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
         format,
         accepts_usage_option: is_stream
             && body.at("stream") == true
-            && body.get("stream_options").is_none(),
+            && body.at("stream_options").get("include_usage").is_none(),
         is_deterministic: is_greedy(body) || is_seeded(body),
         bypass_reason: cacheable.err(),
         history: history(body.list("messages")),

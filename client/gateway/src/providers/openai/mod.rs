@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, record_name};
 use super::provider::{Provider, RequestFacts, error_type};
-use super::response::{Output, ParsedResponse};
+use super::repeatable::NOT_UNDERSTOOD;
+use super::response::{CONTENT_FILTER, Output, ParsedResponse};
 use crate::price::TokenUsage;
 
 pub(super) struct OpenAi;
@@ -31,6 +32,12 @@ impl Provider for OpenAi {
     fn read_request(&self, operation: Operation, _: &Endpoint<'_>, body: &Value) -> RequestFacts {
         match operation {
             Operation::Responses => responses::read_request(body),
+            Operation::Compact => RequestFacts {
+                bypass_reason: Some(NOT_UNDERSTOOD),
+                ..responses::read_request(body)
+            },
+            // Its input is material to judge, and no conversation that it continues.
+            Operation::Decisions => RequestFacts::not_understood(),
             _ => chat::read_request(operation, body),
         }
     }
@@ -39,6 +46,22 @@ impl Provider for OpenAi {
         match operation {
             Operation::Chat | Operation::Completions => chat::read(body, response),
             Operation::Responses => responses::read_body(body, response),
+            // Its output repeats earlier items, so no tool call in it is new.
+            Operation::Compact => {
+                read_common(body, response);
+                response.is_complete = body.has("output");
+            }
+            Operation::Decisions => {
+                read_common(body, response);
+                response.is_complete = body.has("answers");
+                if body
+                    .list("answers")
+                    .iter()
+                    .any(|answer| answer.kind() == "refusal")
+                {
+                    response.fail(CONTENT_FILTER);
+                }
+            }
             Operation::Embeddings => {
                 read_common(body, response);
                 let vectors = body.list("data");
@@ -81,10 +104,13 @@ impl Provider for OpenAi {
 /// Recognises the endpoints that run a model.
 pub(super) fn operation(endpoint: &Endpoint<'_>) -> Option<Operation> {
     Some(match endpoint.resource() {
-        [.., "chat", "completions"] => Operation::Chat,
+        // vLLM answers a batch of conversations with one choice for each.
+        [.., "chat", "completions"] | [.., "chat", "completions", "batch"] => Operation::Chat,
+        ["decisions"] => Operation::Decisions,
         ["completions"] => Operation::Completions,
         ["embeddings"] | ["models", "embeddings"] => Operation::Embeddings,
         ["responses"] => Operation::Responses,
+        ["responses", "compact"] => Operation::Compact,
         ["images", "generations" | "edits" | "variations"] => Operation::Images,
         ["audio", "speech"] => Operation::Speech,
         ["audio", "transcriptions" | "translations"] => Operation::Transcriptions,

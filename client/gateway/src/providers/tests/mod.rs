@@ -6,6 +6,7 @@
 )]
 
 mod clouds;
+mod operations;
 mod requests;
 mod responses;
 mod tool_calls;

@@ -370,7 +370,25 @@ fn usage_is_requested_only_where_the_provider_accepts_the_option() {
         assert_eq!(amend(path, stream), None, "{path}");
     }
 
-    for body in [r#"{"stream": false}"#, expected] {
+    let with_options = |options: &str| format!(r#"{{"stream_options": {options} ,"stream":true}}"#);
+    for (options, amended) in [
+        ("null", r#"{"include_usage":true}"#),
+        ("{ }", r#"{"include_usage":true}"#),
+        (r#"{"a": 1.0}"#, r#"{"include_usage":true,"a": 1.0}"#),
+    ] {
+        assert_eq!(
+            amend(CHAT, &with_options(options)).unwrap(),
+            with_options(amended)
+        );
+    }
+
+    let declined = with_options(r#"{"include_usage":false}"#);
+    for body in [
+        r#"{"stream": false}"#,
+        expected,
+        &declined,
+        &with_options("7"),
+    ] {
         assert_eq!(amend(CHAT, body), None, "{body}");
     }
 }
