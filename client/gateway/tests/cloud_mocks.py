@@ -91,6 +91,10 @@ class Handler(BaseHTTPRequestHandler):
             self.send(kind, self.server.stored[self.path].encode())
         elif self.path.startswith("/model/") and self.is_signed():
             self.bedrock()
+        elif self.path.startswith("/guardrail/") and self.is_signed():
+            self.send_json({"action": "GUARDRAIL_INTERVENED" if b"block" in self.body else "NONE"})
+        elif self.path == "/anthropic/v1/messages" and self.is_signed("bedrock-mantle"):
+            self.send_json(CLAUDE)
         elif self.headers["authorization"] == f"Bearer token-{self.server.tokens}":
             self.vertex()
         else:
@@ -98,7 +102,7 @@ class Handler(BaseHTTPRequestHandler):
 
     do_GET = do_POST
 
-    def is_signed(self) -> bool:
+    def is_signed(self, service: str = "bedrock") -> bool:
         """Checks the signature with botocore's own signer."""
         pattern = r"AWS4-HMAC-SHA256 Credential=(\S+), SignedHeaders=(\S+), Signature=(\w+)"
         found = re.fullmatch(pattern, self.headers["authorization"])
@@ -106,9 +110,9 @@ class Handler(BaseHTTPRequestHandler):
             return False
         headers = {name: self.headers[name] for name in found[2].split(";")}
         url = f"http://{self.headers['host']}{self.path}"
-        request = AWSRequest("POST", url, headers, self.body)
+        request = AWSRequest(self.command, url, headers, self.body)
         request.context["timestamp"] = self.headers["x-amz-date"]
-        signer = SigV4Auth(ROLE, "bedrock", REGION)
+        signer = SigV4Auth(ROLE, service, REGION)
         # Otherwise botocore would take the body's digest on trust.
         is_whole = signer.payload(request) == headers["x-amz-content-sha256"]
         text = signer.string_to_sign(request, signer.canonical_request(request))

@@ -6,6 +6,11 @@ import json
 import sys
 from typing import Any
 
+TASK_ENDS: dict[str, Any] = {
+    "completed": {"result": {"content": []}},
+    "failed": {"error": {"code": -1}},
+}
+
 
 def call(number: Any, tool: str, arguments: Any = None, **params: Any) -> dict[str, Any]:
     """Builds a tool call."""
@@ -40,6 +45,13 @@ def respond(message: dict[str, Any]) -> list[dict[str, Any]]:
         return [{**reply, "result": {"resultType": "input_required", "requestState": "s"}}]
     if action == "defer":
         return [{**reply, "result": {"task": {"taskId": "t", "status": "working"}}}]
+    if action == "start":
+        task = {"resultType": "task", "taskId": params["arguments"]["end"], "status": "working"}
+        return [{**reply, "result": task}]
+    if action == "tasks/get":
+        status = params.get("status", params["taskId"])
+        state = {"taskId": params["taskId"], "status": status, **TASK_ENDS.get(status, {})}
+        return [{**reply, "result": state}]
     if action == "garble":
         return [{**reply, "result": {}}]
     # The server's own request has the same ID as the call.

@@ -105,6 +105,20 @@ class Bedrock(Case):
         embedding = {"status": "ok", "model": arn, "tokens": {"input": 8}}
         self.assert_records(converse, converse, invoke, invoke, embedding)
 
+    def test_guardrails_and_mantle_are_signed_for_their_own_services(self) -> None:
+        for text in ("Hi", "block"):
+            self.client.apply_guardrail(
+                guardrailIdentifier="g",
+                guardrailVersion="1",
+                source="INPUT",
+                content=[{"text": {"text": text}}],
+            )
+        mantle = anthropic.AnthropicBedrockMantle(
+            base_url=self.url("aws") + "/anthropic", aws_region=REGION, default_headers=self.headers
+        )
+        mantle.messages.create(model=HAIKU, max_tokens=9, messages=[])
+        self.assert_records({"status": "ok", "model": None}, {"status": "refused"}, USED)
+
     def test_failures_reach_the_caller_and_are_recorded_as_what_they_are(self) -> None:
         self.client.converse(**self.ask("block"))
         with self.assertRaisesRegex(ClientError, "ValidationException"):

@@ -36,6 +36,10 @@ CONVERSATION = [
     call(9, "ask", inputResponses={}, requestState="s"),
     call(10, "defer"),
     request(11, "tasks/result", taskId="t"),
+    *(call(end, "start", {"end": end}) for end in ("completed", "failed", "cancelled")),
+    request("early", "tasks/get", taskId="completed", status="working"),
+    *(request(end, "tasks/get", taskId=end) for end in ("cancelled", "failed", "completed")),
+    request("again", "tasks/get", taskId="completed"),
 ]
 
 OUTCOMES = [
@@ -47,6 +51,9 @@ OUTCOMES = [
     ("hang", "incomplete", "cancelled"),
     ("ask", "ok", None),
     ("defer", "ok", None),
+    ("start", "ok", None),
+    ("start", "error", "rpc_error:-1"),
+    ("start", "incomplete", "cancelled"),
 ]
 
 
@@ -118,6 +125,31 @@ class Http(Case):
         *calls, resumed = calls_of(self.decision)
         self.check_conversation(calls, "http")
         self.assertEqual(outcomes([resumed]), [("resumed", "ok", None)])
+
+    def test_a_client_discovers_the_login_for_the_url_that_it_calls(self) -> None:
+        def challenge(exchange: Exchange) -> None:
+            exchange.send_response(401)
+            location = f"{self.server.url}/metadata"
+            exchange.send_header("www-authenticate", f'Bearer resource_metadata="{location}"')
+            exchange.end_headers()
+
+        metadata = {
+            "resource": f"{self.server.url}/mcp",
+            "authorization_servers": [self.server.url],
+        }
+        self.server.scripts.put(challenge)
+        self.server.scripts.put(challenge)
+        self.server.scripts.put(lambda exchange: exchange.send_json(metadata))
+
+        refused = self.http.post(self.url, json=request(0, "initialize"))
+        location = refused.headers["www-authenticate"].split('"')[1]
+        self.assertEqual(self.http.get(location).json(), metadata | {"resource": self.url})
+
+        for path in ("/.well-known/oauth-authorization-server", "/token"):
+            self.assertEqual(self.http.get(httpx.URL(self.url).join(path)).status_code, 404)
+        self.assertEqual(
+            [sent.path for sent in self.server.requests], ["/mcp", "/mcp", "/metadata"]
+        )
 
     def test_no_call_reaches_the_server_without_being_in_the_journal(self) -> None:
         hidden = json.dumps({**call(1, "pay"), "method": "ping", "Method": "tools/call"})

@@ -11,6 +11,7 @@ from typing import Any
 
 import httpx
 from gateway import TIMEOUT_S, Gateway, records, route, run
+from google.rpc.status_pb2 import Status
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from scripted import Scripted, completion
 
@@ -104,6 +105,18 @@ class Telemetry(unittest.TestCase):
         run("erase", "--person", address, "--reason", "gdpr-17", "--approver", "dpo")
         shown = run("record", "show", self.case, "--contents")
         self.assertEqual([text for text in ("tidy my desk", address) if text in shown], [])
+
+    def test_an_error_is_a_status_and_what_is_ignored_is_counted(self) -> None:
+        url = self.gateway.url + "/traces"
+        binary = httpx.post(url, content=b"\xff", timeout=TIMEOUT_S)
+        text = httpx.post(url, json={"resourceSpans": 7}, timeout=TIMEOUT_S)
+        self.assertEqual((binary.status_code, Status.FromString(binary.content).code), (400, 3))
+        self.assertEqual((text.status_code, text.json()["code"]), (400, 3))
+
+        self.post("/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [{}, {}]}]}]})
+        metrics = httpx.get(self.gateway.url.replace("/v1", "/metrics"), timeout=TIMEOUT_S)
+        self.assertIn('ignored_telemetry_total{signal="logs"} 2', metrics.text)
+        self.assertEqual((self.gateway.folder / "log").read_text().count("is not recorded"), 1)
 
 
 if __name__ == "__main__":

@@ -210,3 +210,143 @@ fn an_agents_failures_are_not_ok_and_nothing_personal_is_permanent() {
     );
     assert!(!json!(found).to_string().contains("ann"));
 }
+
+#[test]
+fn no_valid_spelling_of_an_attribute_costs_an_export() {
+    let call = span(
+        1,
+        0,
+        &json!({ "gen_ai.request.model": "m", "other": "VALUE" }),
+    );
+    let body = traces(&[call]);
+    let expected = records(Signal::Traces, &body, &ReportIndex::default());
+    assert_eq!(column(&expected, "model"), "m");
+
+    for value in [
+        "null",
+        r#"{"arrayValue": {}}"#,
+        r#"{"kvlistValue": {"values": [{"value": {"kvlistValue": {"values": null}}}]}}"#,
+        r#"{"doubleValue": "NaN"}"#,
+        r#"{"doubleValue": "-1.5"}"#,
+        r#"{"intValue": 1e21}"#,
+        r#"{"intValue": "1e3"}"#,
+        r#"{"bytesValue": "-_8"}"#,
+        r#"{"stringValue": "\ud83d"}"#,
+        r#"{"laterValue": {"a": 1}}"#,
+    ] {
+        let changed = body.replace(r#"{"stringValue":"VALUE"}"#, value);
+        assert_ne!(changed, body);
+        assert_eq!(
+            records(Signal::Traces, &changed, &ReportIndex::default()),
+            expected,
+            "{value}"
+        );
+    }
+    assert!(records(Signal::Logs, "{}", &ReportIndex::default()).is_empty());
+}
+
+#[test]
+fn claude_codes_events_and_spans_state_the_same_calls() {
+    let call = json!({ "model": "claude-haiku-4-5[1m]", "request_id": "req_1", "input_tokens": 5, "cache_read_tokens": "20", "output_tokens": 3 });
+    let parameters = r#"{"mcp_server_name": "crm", "mcp_tool_name": "refund", "note": "secret"}"#;
+    let events = [
+        ("user_prompt", json!({ "prompt": "<REDACTED>" })),
+        ("api_request", call.clone()),
+        ("api_refusal", json!({ "request_id": "req_1" })),
+        (
+            "api_error",
+            json!({ "error": "secret", "status_code": 529 }),
+        ),
+        (
+            "tool_decision",
+            json!({ "tool_name": "Bash", "decision": "reject" }),
+        ),
+        (
+            "tool_result",
+            json!({ "tool_name": "mcp_tool", "tool_parameters": parameters, "success": "false" }),
+        ),
+        ("added_next_year", json!({ "plugin.name": "secret" })),
+    ];
+    let events = events.map(|(name, mut attributes)| {
+        attributes["event.name"] = name.into();
+        attributes["session.id"] = "run-1".into();
+        json!({
+            "body": { "stringValue": format!("claude_code.{name}") },
+            "timeUnixNano": "1767225599250000000", "attributes": listed(&attributes),
+        })
+    });
+    let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": events }] }] });
+
+    let logged = records(Signal::Logs, &body.to_string(), &ReportIndex::default());
+    assert_eq!(
+        column(&logged, "kind"),
+        "user_prompt inference agent_step inference tool_permission tool agent_step"
+    );
+    assert_eq!(
+        column(&logged, "status"),
+        "- refused refused error - error -"
+    );
+    assert_eq!(column(&logged, "tool"), "- - - - Bash refund -");
+    assert_eq!(logged[0].get("input_hash"), None);
+    assert_eq!(logged[1]["cost"], "0.000022");
+    assert!(!json!(logged).to_string().contains("secret"));
+
+    let named = |name: &str, id, parent, attributes: Value| {
+        let mut span = span(id, parent, &attributes);
+        span["name"] = format!("claude_code.{name}").into();
+        span
+    };
+    let body = traces(&[
+        named("llm_request", 1, 9, call),
+        named("tool.execution", 2, 3, json!({ "success": "false" })),
+        named("tool", 3, 9, json!({ "tool_name": "Read" })),
+        named(
+            "tool.blocked_on_user",
+            4,
+            5,
+            json!({ "decision": "reject" }),
+        ),
+        named("tool", 5, 9, json!({ "tool_name": "Bash" })),
+        named("tool", 6, 9, json!({ "tool_name": "Edit" })),
+    ]);
+    let traced = records(Signal::Traces, &body, &ReportIndex::default());
+    assert_eq!(
+        column(&traced, "status"),
+        "ok error error refused refused unknown"
+    );
+    for name in ["model", "provider_request_id", "tokens", "cost"] {
+        assert_eq!(traced[0][name], logged[1][name], "{name}");
+    }
+}
+
+#[test]
+fn only_the_inner_spans_of_vercels_sdk_are_model_calls() {
+    let operations = [
+        ("streamText", "stop"),
+        ("streamText.doStream", "tool-calls"),
+        ("streamText.doStream", "error"),
+        ("streamText.doStream", ""),
+        ("toolCall", ""),
+        ("embed", ""),
+        ("embed.doEmbed", ""),
+    ];
+    let spans: Vec<_> = (1..).zip(operations).map(|(id, (operation, reason))| {
+        let attributes = json!({
+            "ai.operationId": format!("ai.{operation}"), "ai.response.finishReason": reason,
+            "ai.model.id": "gpt-4o", "ai.model.provider": "openai.chat", "ai.usage.inputTokens": 4_000,
+            "ai.response.toolCalls": r#"[{"toolName": "refund"}]"#, "ai.toolCall.name": "refund",
+            "ai.telemetry.functionId": "clerk", "ai.telemetry.metadata.userId": "ann",
+        });
+        span(id, 0, &attributes)
+    }).collect();
+
+    let found = records(Signal::Traces, &traces(&spans), &ReportIndex::default());
+    assert_eq!(
+        column(&found, "kind"),
+        "agent inference inference inference tool agent_step inference"
+    );
+    assert_eq!(column(&found, "status"), "ok ok error incomplete ok ok ok");
+    assert_eq!(column(&found, "cost"), "- 0.01 0.01 0.01 - - 0.01");
+    assert_eq!(found[1]["requested_tools"][0], found[4]["tool"]);
+    assert!(found.iter().all(|record| record["person"] == "ann"));
+}
