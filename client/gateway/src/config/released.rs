@@ -81,7 +81,7 @@ pub struct Route {
     /// Whether to store requests and responses as encrypted contents.
     #[serde(default, rename = "store_content", alias = "keep_contents")]
     pub keep_contents: bool,
-    /// Whether to request token counts for streams that have no `stream_options`. The caller does
+    /// Whether to request token counts for streams that have no `include_usage`. The caller does
     /// not receive the extra event. Some older servers reject the option.
     #[serde(
         default = "enabled",

@@ -59,7 +59,7 @@ pub struct RouteSettings {
     /// Whether to store requests and responses as encrypted contents.
     #[serde(default, alias = "keep_contents")]
     pub store_content: bool,
-    /// Whether to request token counts for streams that have no `stream_options`.
+    /// Whether to request token counts for streams that have no `include_usage`.
     #[serde(default = "enabled", alias = "count_streams")]
     pub request_stream_usage: bool,
     /// The seconds that the provider may send nothing, unless the caller announces a longer time.
