@@ -10,6 +10,7 @@ use candor_ledger::canonical::Value;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 
+use crate::copies;
 use crate::label::Label;
 use crate::retraction::Retraction;
 use crate::review::{self, Review};
@@ -62,6 +63,19 @@ impl<'e> Case<'e> {
     /// Returns the [records](Self::records) of one kind.
     pub fn records_of(&self, kind: RecordKind) -> impl DoubleEndedIterator<Item = Record<'e>> {
         self.records().filter(move |record| record.is_a(kind))
+    }
+
+    /// Returns the records of model calls and tool calls that another observer has recorded too,
+    /// each with the record that counts in its place, unless that is in another case.
+    pub fn copies(&self) -> BTreeMap<Seq, Option<Seq>> {
+        copies::find(&self.records().collect::<Vec<_>>())
+    }
+
+    /// Returns the records of one kind without the [copies](Self::copies), so each call once.
+    pub fn actions(&self, kind: RecordKind) -> impl DoubleEndedIterator<Item = Record<'e>> {
+        let copies = self.copies();
+        self.records_of(kind)
+            .filter(move |record| !copies.contains_key(&record.entry.seq))
     }
 
     /// Returns the pseudonyms of the persons concerned.

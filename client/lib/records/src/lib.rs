@@ -10,6 +10,7 @@ use candor_schemas as schemas;
 pub mod action;
 mod aliases;
 pub mod case;
+mod copies;
 pub mod digests;
 mod fields;
 #[cfg(feature = "files")]

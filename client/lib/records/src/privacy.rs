@@ -10,6 +10,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_schemas::personal::CONTENT_DIGESTS;
 use serde_json::{Map, Value};
 
+use crate::action::Marks;
 use crate::fields::{FieldType, snake_case};
 pub use crate::names::encode_name;
 use crate::names::{self, ACCOUNTABLE};
@@ -196,6 +197,9 @@ impl PrivacyPolicy {
         let is_permanent = match (name, field_type) {
             _ if storage == Storage::Pseudonym => true,
             _ if turn::is_link_field(kind, name, value) => true,
+            _ if Marks::is_field(name, value, |id| is_identifier(id) && !is_personal_text(id)) => {
+                true
+            }
             // The SDK treats it like `person`.
             (USER_FIELD, Some(FieldType::Person)) if value.is_string() => {
                 return Storage::Pseudonym;

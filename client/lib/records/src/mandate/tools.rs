@@ -15,9 +15,10 @@ use super::judgement::Question::WithinBounds;
 use super::judgement::{Answer, Finding};
 use super::phrases::join_list;
 use super::uses::ModelUse;
-use crate::names;
+use crate::action::names_tool;
 use crate::schema::{RecordKind, Status, field};
 use crate::view::{LATE_HOURS, Record, Revision};
+use crate::{copies, names};
 
 /// The tools that a mandate allows.
 #[derive(Clone, Debug)]
@@ -188,6 +189,16 @@ pub(super) fn objections(
         }
     }
 
+    let requester_terms = |call| requester(call, &uses_by_span).and_then(ModelUse::terms);
+    let approval_of = |call| requester_terms(call).map(|(approval, _)| approval);
+    let has_one_list = tools_by_approval.len() == 1 && possible_lists.is_empty();
+    let only_list = tools_by_approval.keys().copied().find(|_| has_one_list);
+    let fuller = if revision >= Revision::V3 {
+        fuller_records(&calls)
+    } else {
+        BTreeMap::new()
+    };
+
     let mut findings = Vec::new();
     for call in &calls {
         // A call that was refused did not run.
@@ -195,8 +206,16 @@ pub(super) fn objections(
             continue;
         }
 
+        // A copy is left to the fuller record, unless that is held to fewer lists.
+        if let Some(fuller) = fuller.get(&call.entry.seq)
+            && approval_of(*fuller)
+                .is_none_or(|approval| approval_of(*call).or(only_list) == Some(approval))
+        {
+            continue;
+        }
+
         // Without a known requester, every list of the case applies.
-        let requester_terms = requester(*call, &uses_by_span).and_then(ModelUse::terms);
+        let requester_terms = requester_terms(*call);
         for (approval, tools) in &tools_by_approval {
             if requester_terms.is_none_or(|(seq, _)| seq == *approval) {
                 findings.extend(judge_call(*call, *approval, tools, revision));
@@ -237,6 +256,30 @@ pub(super) fn objections(
         }
     }
     findings
+}
+
+/// Returns, for each copy, the timely record of the same call that states all that the copy does.
+fn fuller_records<'a>(calls: &[Record<'a>]) -> BTreeMap<Seq, Record<'a>> {
+    let by_seq: BTreeMap<_, _> = calls.iter().map(|call| (call.entry.seq, *call)).collect();
+    let fuller = |(seq, counted): (Seq, Option<Seq>)| {
+        let copy = by_seq.get(&seq)?;
+        let counted = *by_seq.get(&counted?)?;
+        let server = counted.get(field::MCP_SERVER);
+
+        // Any writer can state a record, so one of another actor must not rename the tool.
+        let trusted_server = server.filter(|_| counted.entry.actor == copy.entry.actor);
+        let states_all = names_tool(
+            copy.get(field::TOOL)?,
+            counted.get(field::TOOL)?,
+            trusted_server,
+        ) && copy
+            .get(field::MCP_SERVER)
+            .is_none_or(|name| Some(name) == server)
+            && counted.get(field::STATUS) != Some(Status::Refused)
+            && counted.entry.time <= deadline(copy.entry.time, LATE_HOURS);
+        states_all.then_some((seq, counted))
+    };
+    copies::find(calls).into_iter().filter_map(fuller).collect()
 }
 
 fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {

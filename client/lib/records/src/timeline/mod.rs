@@ -222,6 +222,9 @@ impl Timeline<'_> {
         if self.revision != Revision::V1 {
             mark_retracted(&case, &mut chapters);
         }
+        if self.revision >= Revision::V3 {
+            mark_copies(&case, &mut chapters);
+        }
         chapters
     }
 
@@ -395,6 +398,19 @@ fn add_stated_reviews(case: &Case<'_>, chapters: &mut [Chapter]) {
     }
 }
 
+fn mark_copies(case: &Case<'_>, chapters: &mut [Chapter]) {
+    let copies = case.copies();
+    for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+        if let Some(counted) = copies.get(&step.seq) {
+            step.headline.insert_str(0, "reported again: ");
+            let place = counted.map_or("the proxy's record".to_owned(), |seq| {
+                format!("entry {seq}")
+            });
+            step.details.insert(0, ("counted in".to_owned(), place));
+        }
+    }
+}
+
 fn mark_retracted(case: &Case<'_>, chapters: &mut [Chapter]) {
     for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
         if let Some(seq) = case.retracted().get(&step.seq) {
@@ -556,6 +572,10 @@ impl RecordEntry<'_> {
     }
 
     fn shows(&self, field: &str) -> bool {
+        if self.revision >= Revision::V3 && field == field::CANDOR_ACTION.name() {
+            return false;
+        }
+
         let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
         !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
     }

@@ -16,6 +16,7 @@ use crate::view::Revision;
 mod added_records;
 mod answering_model;
 mod cases;
+mod copies;
 mod documents;
 mod retractions;
 mod tools;
