@@ -59,7 +59,7 @@ pub(crate) struct Latencies(HashMap<u64, u64>);
 
 /// Returns a segment's stored totals.
 pub(crate) fn stored(segment: &Segment) -> anyhow::Result<Vec<Total>> {
-    segment.derive("totals", &(), || {
+    segment.derive("totals", &segment.copies, || {
         let rows = segment.read(&["occurred", "time"])?;
         let mut times: Vec<_> = (0..rows.len()).filter_map(rows.occurred()).collect();
         times.sort_unstable();
@@ -129,7 +129,10 @@ fn compute(
     let is_exact = (0..rows.len()).filter_map(&latencies).count() <= EXACT_LATENCIES_MAX;
     let occurred = rows.occurred();
     let mut totals = BTreeMap::<_, Total>::new();
-    for row in 0..rows.len() {
+    for (row, seq) in rows.seqs().iter().enumerate() {
+        if segment.is_copy(*seq) {
+            continue;
+        }
         let (Some(kind @ (RecordKind::Decision | RecordKind::Inference)), Some(time)) =
             (kinds.get(row).and_then(RecordKind::parse), occurred(row))
         else {

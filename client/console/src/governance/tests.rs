@@ -369,3 +369,38 @@ fn the_queue_holds_each_required_review_until_it_is_made_or_retracted() {
         assert_eq!(queue(restarted, "decision").await, "claimed flagged");
     });
 }
+
+#[test]
+fn a_call_that_a_later_segment_repeats_counts_once_in_stored_totals_and_views() {
+    with_ledger(async |ledger| {
+        let call = |capture: &str| {
+            json!({"id": "chat", "kind": "inference", "model": capture, "capture": capture,
+                "response_id": "chatcmpl-0123456789"})
+        };
+        let state = async |replica: &Replica| {
+            let tables = tables(replica).await;
+            let listed = tables
+                .query("SELECT model FROM calls", Vec::new(), None)
+                .await
+                .unwrap();
+            let parts = tables.snapshot.parts();
+            let totals = parts.flat_map(|part| crate::totals::stored(part).unwrap());
+            let counted: u32 = totals.map(|total| total.calls).sum();
+            format!("{} | {counted}", rows(&listed, "model").join(" "))
+        };
+
+        ledger.add(call("telemetry"));
+        ledger.fill_segment();
+        let replica = ledger.replica().await;
+        assert_eq!(state(&replica).await, "telemetry | 1");
+
+        ledger.add(call("gateway"));
+        ledger.seal();
+        replica.refresh().await.unwrap();
+        assert_eq!(state(&replica).await, "gateway | 1");
+        ledger.fill_segment();
+        for _ in 0..2 {
+            assert_eq!(state(&ledger.replica().await).await, "gateway | 1");
+        }
+    });
+}

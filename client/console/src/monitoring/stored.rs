@@ -40,7 +40,8 @@ pub(super) struct Observation {
 /// Returns a segment's decisions and calls. `first` is the replica's first entry.
 pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Observations> {
     // A record's mandate is an earlier entry, so only pruning changes it.
-    segment.derive("uses", &(env!("CARGO_PKG_VERSION"), first.0), || {
+    let basis = (env!("CARGO_PKG_VERSION"), first.0, &segment.copies);
+    segment.derive("uses", &basis, || {
         let mut uses: BTreeMap<SeriesKey, BTreeMap<Observation, u32>> = BTreeMap::new();
         let kinds: &[_] = if models.approvals.has_mandate() {
             &[RecordKind::Decision.name(), RecordKind::Inference.name()]
@@ -53,6 +54,10 @@ pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Re
             let Some(record) = Record::of(&entry) else {
                 return Ok(());
             };
+            if segment.is_copy(entry.seq.0) {
+                return Ok(());
+            }
+
             for (series, observation) in observations(record, models) {
                 *uses
                     .entry(series)

@@ -16,6 +16,7 @@ use tokio::task::block_in_place;
 
 mod checks;
 mod columns;
+mod copies;
 pub(crate) mod derived;
 mod files;
 pub(crate) mod filter;
@@ -30,6 +31,7 @@ pub(crate) mod store;
 mod tests;
 
 pub(crate) use checks::{CheckResult, Rechecker};
+use copies::Copies;
 use derived::Key;
 use retractions::Retractions;
 use rows::{EntryRow, schema, table};
@@ -61,6 +63,7 @@ struct RefreshState {
     /// When the tail was last written to disk, and the first entry that was not included.
     written: Option<(Instant, u64)>,
     retractions: Retractions,
+    copies: Copies,
 }
 
 impl Replica {
@@ -77,6 +80,7 @@ impl Replica {
             proved: Frontier::new(),
             written: None,
             retractions: Retractions::default(),
+            copies: Copies::default(),
         };
         Ok(Self {
             follower: Follower::new(client.clone()),
@@ -133,10 +137,12 @@ impl Replica {
             segments: progress.segments.as_slice().into(),
             tail: Arc::clone(tail),
             retracted: Arc::default(),
+            copies: Arc::default(),
             checkpoint,
             derived: Arc::clone(&self.store.derived),
         };
         block_in_place(|| progress.retractions.apply(&mut snapshot))?;
+        block_in_place(|| progress.copies.apply(&mut snapshot))?;
         progress.segments = snapshot.segments.to_vec();
         progress.tail = Arc::clone(&snapshot.tail);
 

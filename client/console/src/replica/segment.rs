@@ -41,6 +41,8 @@ pub(crate) struct Segment {
     rows: Rows,
     /// The retracted records, in order. [`Self::read`] leaves them out.
     pub(super) retracted: Vec<u64>,
+    /// The records that repeat another observer's call, in order. Only counts leave them out.
+    pub(crate) copies: Vec<u64>,
     derived: Arc<Derived>,
 }
 
@@ -99,6 +101,7 @@ impl Segment {
             outline: verified.outline,
             rows: Rows::File(Arc::new(file)),
             retracted: Vec::new(),
+            copies: Vec::new(),
             derived: Arc::clone(derived),
         })
     }
@@ -110,6 +113,7 @@ impl Segment {
             outline: Outline::from_rows(&rows, &derived.tenant),
             rows: Rows::Tail(rows),
             retracted: Vec::new(),
+            copies: Vec::new(),
             derived: Arc::clone(derived),
         }
     }
@@ -121,6 +125,7 @@ impl Segment {
             outline: self.outline.clone(),
             rows: self.rows.clone(),
             retracted: retracted.to_vec(),
+            copies: self.copies.clone(),
             derived: Arc::clone(&self.derived),
         };
 
@@ -134,6 +139,19 @@ impl Segment {
         Ok(segment)
     }
 
+    /// Returns the same entries, of which these records are copies.
+    pub(super) fn with_copies(&self, copies: &[u64]) -> Self {
+        Self {
+            retracted: self.retracted.clone(),
+            copies: copies.to_vec(),
+            ..self.with_derived(&self.derived)
+        }
+    }
+
+    pub(crate) fn is_copy(&self, seq: u64) -> bool {
+        self.copies.binary_search(&seq).is_ok()
+    }
+
     /// Returns the same entries, to be read for the tenant of these derived files.
     pub(super) fn with_derived(&self, derived: &Arc<Derived>) -> Self {
         Self {
@@ -141,6 +159,7 @@ impl Segment {
             outline: self.outline.clone(),
             rows: self.rows.clone(),
             retracted: Vec::new(),
+            copies: Vec::new(),
             derived: Arc::clone(derived),
         }
     }

@@ -22,6 +22,8 @@ pub(crate) struct Snapshot {
     pub(crate) tail: Arc<Segment>,
     /// The retracted records, in order.
     pub(crate) retracted: Arc<[u64]>,
+    /// The records that repeat another observer's call, in order.
+    pub(crate) copies: Arc<[u64]>,
     pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
     pub(crate) derived: Arc<Derived>,
 }
@@ -53,6 +55,7 @@ impl Snapshot {
             segments: self.segments.iter().map(convert).collect(),
             tail: convert(&self.tail),
             retracted: Arc::default(),
+            copies: Arc::default(),
             checkpoint: Arc::clone(&self.checkpoint),
             derived,
         }

@@ -1,4 +1,4 @@
-//! The SQL function `retracted(seq)`, which tells whether an imported record was retracted.
+//! The SQL functions `retracted(seq)` and `is_copy(seq)`, which look an entry up in a list.
 
 use std::sync::Arc;
 
@@ -7,23 +7,23 @@ use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
-/// `retracted` is in order.
-pub(super) fn function(retracted: Arc<[u64]>) -> ScalarUDF {
+/// `marked` is in order.
+pub(super) fn function(name: &str, marked: Arc<[u64]>) -> ScalarUDF {
     let inputs = vec![DataType::UInt64];
     let output = DataType::Boolean;
-    let evaluate = Arc::new(move |arguments: &[ColumnarValue]| evaluate(&retracted, arguments));
-    create_udf("retracted", inputs, output, Volatility::Immutable, evaluate)
+    let evaluate = Arc::new(move |arguments: &[ColumnarValue]| evaluate(&marked, arguments));
+    create_udf(name, inputs, output, Volatility::Immutable, evaluate)
 }
 
-fn evaluate(retracted: &[u64], arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
+fn evaluate(marked: &[u64], arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let arrays = ColumnarValue::values_to_arrays(arguments)?;
     let [seqs] = arrays.as_slice() else {
-        return exec_err!("expected `retracted(seq)`");
+        return exec_err!("expected one argument, `seq`");
     };
 
     let seqs = seqs.as_primitive::<UInt64Type>().iter();
     let matches: BooleanArray = seqs
-        .map(|seq| Some(retracted.binary_search(&seq?).is_ok()))
+        .map(|seq| Some(marked.binary_search(&seq?).is_ok()))
         .collect();
     Ok(ColumnarValue::Array(Arc::new(matches)))
 }

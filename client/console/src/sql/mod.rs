@@ -22,6 +22,7 @@ use tokio::sync::{Mutex, OnceCell, Semaphore};
 pub(crate) mod field;
 pub(crate) mod guard;
 mod judged;
+mod marked;
 pub(crate) mod names;
 pub(crate) mod output;
 pub(crate) mod persons;
@@ -29,7 +30,6 @@ mod planner;
 #[cfg(test)]
 mod reference;
 mod results;
-mod retracted;
 pub(crate) mod saved;
 mod segments;
 #[cfg(test)]
@@ -41,7 +41,8 @@ use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 use segments::Segments;
 
-/// The views of `entries`: name, record kind and description. They leave out retracted records.
+/// The views of `entries`: name, record kind and description. They leave out retracted records
+/// and copies.
 const VIEWS: [(&str, &str, &str); 8] = [
     ("agents", "agent", "Agent runs."),
     ("calls", "inference", "Model calls."),
@@ -127,9 +128,13 @@ impl Engine {
             context.register_udf(function);
         }
 
-        let retracted = retracted::function(Arc::clone(&snapshot.retracted));
+        let retracted = marked::function("retracted", Arc::clone(&snapshot.retracted));
         let is_retracted = retracted.call(vec![col("seq")]);
         context.register_udf(retracted);
+
+        let copies = marked::function("is_copy", Arc::clone(&snapshot.copies));
+        let is_copy = copies.call(vec![col("seq")]);
+        context.register_udf(copies);
 
         let mut entries = all_entries(&context, snapshot)?;
         if let Some(tenant) = tenant {
@@ -159,6 +164,9 @@ impl Engine {
             let mut records = from.clone().filter(col("kind").eq(lit(kind)))?;
             if !snapshot.retracted.is_empty() {
                 records = records.filter(!is_retracted.clone())?;
+            }
+            if !snapshot.copies.is_empty() {
+                records = records.filter(!is_copy.clone())?;
             }
             context.register_table(name, records.into_view())?;
         }

@@ -47,12 +47,12 @@ impl CaseSummary {
     pub(super) fn new(story: &Story, timeline: &Timeline, judgement: &Judgement) -> Self {
         let case = story.case();
         let decisions: Vec<_> = case.records_of(RecordKind::Decision).collect();
-        let calls: Vec<_> = case.records_of(RecordKind::Inference).collect();
+        let calls: Vec<_> = case.actions(RecordKind::Inference).collect();
 
         let mut sentences = keep_last(decisions.iter().copied().map(describe_decision).collect());
         sentences.extend(describe_calls(
             &calls,
-            case.records_of(RecordKind::Tool).count(),
+            case.actions(RecordKind::Tool).count(),
         ));
         for (heading, label) in [("Human review", "Review"), ("Outcome", "Outcome")] {
             let mut steps = timeline.headlines(heading);
