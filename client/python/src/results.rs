@@ -267,7 +267,16 @@ impl<'py> IntoPyObject<'py> for RawErasure {
             .iter()
             .map(ToString::to_string)
             .collect();
-        (erased, remaining, gaps, status, summary, error).into_pyobject(py)
+        (
+            erased,
+            remaining,
+            gaps,
+            status,
+            summary,
+            erasure.unattributed_contents,
+            error,
+        )
+            .into_pyobject(py)
     }
 }
 

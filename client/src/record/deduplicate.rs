@@ -7,7 +7,7 @@ use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::tenant::{self, KEY_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_records::digests::Keyed;
-use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::schema::{CaptureMethod, field};
 use futures::future::try_join_all;
 
 use crate::client::Client;
@@ -39,9 +39,6 @@ const TELEMETRY_KINDS: [&str; 9] = [
 /// Stands for a kind where the records of all kinds are compared.
 pub(super) const ANY_KIND: &str = "";
 
-/// Shorter response IDs, such as Ollama's `chatcmpl-17`, repeat.
-const UNIQUE_ID_LEN_MIN: usize = 16;
-
 /// A filter that separates new records from duplicates.
 ///
 /// Two records are duplicates if they have the same subject, kind, schema and fields. Contents are
@@ -49,8 +46,7 @@ const UNIQUE_ID_LEN_MIN: usize = 16;
 /// digest in `source_id`.
 ///
 /// A record with the capture `telemetry` is known by its span or its `source_id` instead, whatever
-/// kind and fields a release or a price list gave it. Its model call is also a duplicate of a
-/// gateway's record with the same subject and `response_id`.
+/// kind and fields a release or a price list gave it.
 pub struct Deduplicator {
     client: Client,
     /// Digests of the known records, by subject and kind.
@@ -149,9 +145,6 @@ impl Deduplicator {
             };
 
             let known = self.known.entry(group_key(record)).or_default();
-            let is_proxied = is_captured(&record.record, CaptureMethod::Telemetry)
-                && response_digest(kind, &record.record)
-                    .is_some_and(|digest| known.contains(&digest));
             let stored = identity(conceal(
                 record,
                 normalize_fields(kind, fields.clone(), fold_case),
@@ -168,8 +161,7 @@ impl Deduplicator {
                 released != fields && has_any(&released, &identity)
             };
             let is_duplicate = !known.is_empty()
-                && (is_proxied
-                    || has_any(&fields, &identity)
+                && (has_any(&fields, &identity)
                     || (!by_source(record) && is_known_as_released())
                     || earlier_forms(index)
                         .iter()
@@ -308,9 +300,6 @@ impl Client {
                         keys.extend(key);
                         record.record.remove(KEY_FIELD);
                         known_digests.extend(source_digest(&record.record));
-                        if is_captured(&record.record, CaptureMethod::Gateway) {
-                            known_digests.extend(response_digest(&record.kind, &record.record));
-                        }
                         known_digests.insert(digest(&record.schema, record.record));
                     }
                     _ => {}
@@ -378,14 +367,6 @@ fn source_digest(record: &Object) -> Option<[u8; 32]> {
         field::SPAN_ID.read(record)?
     );
     Some(sha3_256(span.as_bytes()))
-}
-
-fn response_digest(kind: &str, record: &Object) -> Option<[u8; 32]> {
-    let id = field::RESPONSE_ID.read(record)?;
-    if kind != RecordKind::Inference || id.len() < UNIQUE_ID_LEN_MIN {
-        return None;
-    }
-    Some(sha3_256(format!("response\n{id}").as_bytes()))
 }
 
 fn digest(schema: &str, record: Object) -> [u8; 32] {

@@ -1,12 +1,17 @@
 //! Erases everything that can be erased about a decision or a person.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::action::PERSON_LINK_KIND;
+use candor_records::schema::{CaptureMethod, field};
 use candor_records::{names, privacy};
 
+use self::aliases::{Names, persons};
 use self::eraser::{Eraser, records_of};
 use self::outcome::{Erasure, ErasurePreview};
 use crate::client::Client;
@@ -17,21 +22,21 @@ use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
 use crate::response::trail::AuditTrail;
 
+mod aliases;
+mod copies;
 mod eraser;
 mod nested;
 pub(crate) mod outcome;
 mod roles;
-
-/// The kind of the record by which Python names the person of a nested decision afterwards.
-const PERSON_LINK_KIND: &str = "person_link";
+mod unattributed;
 
 /// The scope of an erasure.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum ErasureTarget<'t> {
     /// The contents of every decision about a person, under all of [`Client::pseudonyms`], those of
-    /// the decisions inside them that name nobody, and the cached outputs of their calls. A record
-    /// about several persons is erased for any of them.
+    /// the decisions inside them that name nobody, and the cached outputs and copies of their calls.
+    /// A record about several persons is erased for any of them.
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
     /// cached outputs of its calls, or the latest output of a fingerprint.
@@ -79,6 +84,12 @@ impl Client {
             names::check(text).map_err(|problem| FieldError::new(field, problem))?;
         }
         target.check_privacy(reason, approver)?;
+
+        let case = Box::pin(self.case_behind(target)).await?;
+        let target = match (target, &case) {
+            (ErasureTarget::Subject(_, roles), Some(case)) => ErasureTarget::Subject(case, roles),
+            _ => target,
+        };
 
         let requests = self.prepare_erasure(target, reason, approver).await?;
         let outcomes = ErasureRequest::record(&requests, self).await;
@@ -168,6 +179,22 @@ impl Client {
             .into_finished()
     }
 
+    /// Returns the case that an ID from a gateway's response stands for, if it is no case itself.
+    async fn case_behind(&self, target: ErasureTarget<'_>) -> Result<Option<Subject>, Error> {
+        let ErasureTarget::Subject(subject @ Subject::Decision(id), _) = target else {
+            return Ok(None);
+        };
+        if !self
+            .trail_or_empty(&normalize_subject(subject))
+            .await?
+            .entries
+            .is_empty()
+        {
+            return Ok(None);
+        }
+        Ok(self.case_of(id).await?.map(Subject::Decision))
+    }
+
     /// Makes the checks that need the ledger, and returns the requests to record.
     async fn prepare_erasure(
         &self,
@@ -237,6 +264,7 @@ impl Client {
                     for subject in spellings(subject) {
                         eraser.erase_subject(&subject, roles).await?;
                     }
+                    eraser.count_unattributed(BTreeSet::new()).await?;
                 }
             }
 
@@ -269,10 +297,15 @@ impl Client {
             return Ok(());
         }
 
-        // A link arrives after the records that it is about, which named nobody until then.
-        let is_link = late.is(PERSON_LINK_KIND);
+        // A link or a parent span arrives after the records that it is about.
+        let is_link = late.is(PERSON_LINK_KIND)
+            || (late.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
+                && late.has(field::PERSON));
+        let names = Names::new(persons(*late), &records);
         records.retain(|record| {
-            let is_linked = is_link && record.entry.seq < seq && record.persons().next().is_none();
+            let is_earlier = record.occurred() <= request.time
+                || (record.entry.seq < seq && !record.has(field::PERSON));
+            let is_linked = is_link && is_earlier && !names.is_about_another(*record);
             record.entry.seq == seq || is_linked
         });
 

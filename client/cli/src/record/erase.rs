@@ -114,6 +114,7 @@ fn to_json(erasure: &Erasure) -> Value {
         "erased": erased.collect::<Vec<_>>(),
         "remaining": remaining.collect::<Vec<_>>(),
         "not_covered": gaps.collect::<Vec<_>>(),
+        "unattributed_contents": erasure.unattributed_contents,
     })
 }
 
@@ -133,6 +134,9 @@ fn to_text(erasure: &Erasure, args: &Arguments) -> String {
 
     for item in &erasure.remaining {
         text.push(format_args!("remains    {item}"));
+    }
+    if let Some(notice) = erasure.unattributed_notice() {
+        text.push(format_args!("remains    {notice}"));
     }
     text.push("remains    anything in a backup, until its next run");
     for gap in &erasure.not_covered {

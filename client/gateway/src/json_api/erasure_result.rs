@@ -21,6 +21,8 @@ pub(super) struct Erasure {
     remaining: Vec<Remaining>,
     /// The parts of the ledger in which the person could not be looked for.
     not_covered: Vec<String>,
+    /// The number of contents that it came across and kept, because they name nobody.
+    unattributed_contents: usize,
 }
 
 /// Something that was erased.
@@ -65,6 +67,7 @@ impl From<&candor_client::Erasure> for Erasure {
             erased: erased.take(MAX_ITEMS).collect(),
             remaining: remaining.take(MAX_ITEMS).collect(),
             not_covered: gaps.map(ToString::to_string).collect(),
+            unattributed_contents: erasure.unattributed_contents,
         }
     }
 }

@@ -14,6 +14,7 @@ use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::time::Micros;
+use candor_records::action::Observer;
 use candor_records::schema::field;
 
 use crate::dead_letter::DeadLetter;
@@ -346,10 +347,11 @@ impl<'a> OutgoingRecord<'a> {
             .to_new_record(&schema)
             .map_err(|error| error.to_string())?;
 
-        // An erasure also covers the calls that were in flight.
-        if self.batch.origin == Origin::Call
+        // An erasure also covers the calls that were in flight, and spans that were not exported yet.
+        if (self.batch.origin == Origin::Call || Observer::from_fields(&record.record).is_some())
             && let Some(occurred) = field::OCCURRED.text().read(&record.record)
             && let Ok(occurred) = Micros::parse(occurred)
+            && occurred > Micros(0)
         {
             self.since = self.since.min(occurred);
         }

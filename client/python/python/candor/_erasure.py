@@ -32,6 +32,8 @@ class Erasure:
     """`complete`, `incomplete`, `not_found` or `unknown`. Only the first is a success."""
     summary: str = field(default="", compare=False)
     """How it ended and what to do next, for people."""
+    unattributed_contents: int = field(default=0, compare=False)
+    """The number of contents that it came across and kept, because they name nobody."""
 
     @property
     def is_blocked(self) -> bool:
@@ -84,9 +86,9 @@ def to_hold_change(recorded: Recorded, notes: tuple[list[str], list[Any]]) -> Ho
 
 def to_erasure(result: tuple[Any, ...]) -> Erasure:
     """Converts the result of the native module. If it has an error, raises that with the result."""
-    erased, remaining, not_covered, status, summary, error = result
+    erased, remaining, not_covered, status, summary, unattributed, error = result
     remaining = [Remaining(*item) for item in remaining]
-    erasure = Erasure(erased, remaining, not_covered, status, summary)
+    erasure = Erasure(erased, remaining, not_covered, status, summary, unattributed)
     if error is None:
         return erasure
 

@@ -1,9 +1,10 @@
 //! Finds the values that an erasure covers, erases them, and notes what remains.
 
 use std::collections::BTreeSet;
+use std::slice;
 
 use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
-use candor_ledger::entry::{Body, Entry, RecordAdd, Subject};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
@@ -12,8 +13,11 @@ use candor_records::retraction::Retraction;
 use candor_records::schema::field;
 use candor_records::view::Record;
 
+use super::aliases::{Names, persons};
+use super::copies::{Copies, RelatedCase};
 use super::nested::{self, Nesting};
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
+use super::unattributed;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::erasure_request::{ErasureRequest, decision_target};
@@ -31,9 +35,22 @@ pub(super) struct Eraser<'e> {
     /// Decisions under a hold, whose cached outputs must stay too.
     held: BTreeSet<String>,
     seen_outputs: BTreeSet<[u8; 32]>,
+    seen_records: BTreeSet<Seq>,
+    /// The cases of the target itself.
+    covered: BTreeSet<Subject>,
+    /// The other cases that their calls and traces lead to.
+    related: BTreeSet<Subject>,
     /// If set, values are listed here instead of being erased.
     pub(super) dry_run: Option<Vec<(Subject, String)>>,
     pub(super) result: Erasure,
+}
+
+/// The records of a case, by whom they are about.
+struct Partition<'t> {
+    own: Vec<Record<'t>>,
+    others: Vec<Record<'t>>,
+    /// Whether the case knows the person by another name too.
+    has_aliases: bool,
 }
 
 impl<'e> Eraser<'e> {
@@ -55,6 +72,9 @@ impl<'e> Eraser<'e> {
             pseudonyms: None,
             held: BTreeSet::new(),
             seen_outputs: BTreeSet::new(),
+            seen_records: BTreeSet::new(),
+            covered: BTreeSet::new(),
+            related: BTreeSet::new(),
             dry_run: None,
             result: Erasure::default(),
         }
@@ -83,7 +103,47 @@ impl<'e> Eraser<'e> {
 
         let mut inner = nested::find(self.client, &found, &names).await?;
         inner.retain(|(subject, _)| !subjects.contains(subject));
-        self.erase_nested(inner).await
+        self.erase_nested(inner).await?;
+
+        let last = found.first().map(|item| item.entry.seq);
+        let nearby = unattributed::find(self.client, last).await?;
+        self.count_unattributed(nearby).await
+    }
+
+    /// Counts the contents that name nobody in the related cases and in these, and lists the former.
+    pub(super) async fn count_unattributed(
+        &mut self,
+        mut cases: BTreeSet<Subject>,
+    ) -> Result<(), Error> {
+        let nested = self.result.remaining_for(RemainingReason::Unattributed);
+        cases.extend(nested.map(|item| item.subject.clone()));
+        cases.extend(self.related.iter().cloned());
+        cases.retain(|subject| !self.covered.contains(subject));
+
+        for subject in cases {
+            let trail = self.client.trail_or_empty(&subject).await?;
+            let mut records = records_of(&trail);
+            let is_related = self.related.contains(&subject);
+            if !is_related && records.iter().any(|record| !persons(*record).is_empty()) {
+                continue;
+            }
+
+            records.retain(|record| {
+                persons(*record).is_empty() && !self.seen_records.contains(&record.entry.seq)
+            });
+            let count = readable_contents(&trail, &records).len();
+            self.result.unattributed_contents += count;
+            if is_related && count > 0 {
+                let description = "may belong to the same run, and has contents that name nobody: \
+                    if they should go too, erase the case by its ID";
+                self.add_remaining(
+                    &subject,
+                    RemainingReason::Unattributed,
+                    description.to_owned(),
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Erases the cases inside the person's decisions that name nobody, and lists the others.
@@ -91,10 +151,7 @@ impl<'e> Eraser<'e> {
         let mut covered = Vec::new();
         for (subject, nesting) in cases {
             let trail = self.client.trail_or_empty(&subject).await?;
-            let records = records_of(&trail);
-            let names_another = records
-                .iter()
-                .any(|record| self.is_about_another(record.body));
+            let names_another = !self.partition(&trail).others.is_empty();
 
             match (nesting, names_another) {
                 (Nesting::Certain, false) => covered.push(subject),
@@ -119,23 +176,49 @@ impl<'e> Eraser<'e> {
             }
         }
 
-        // Journals, imports and the lifting of a hold cannot match the person's request to these.
-        if self.dry_run.is_none() && !covered.is_empty() {
-            let requests: Vec<_> = covered
-                .iter()
-                .map(|subject| {
-                    ErasureRequest::new(decision_target(subject), &[], self.reason, self.approver)
-                })
-                .collect();
-            for outcome in ErasureRequest::record(&requests, self.client).await {
-                outcome?;
-            }
-        }
-
+        self.record_requests(&covered).await?;
         for subject in &covered {
             self.erase_subject(subject, &[]).await?;
         }
         Ok(())
+    }
+
+    /// Journals, imports and the lifting of a hold cannot match the first request to these cases.
+    async fn record_requests(&self, cases: &[Subject]) -> Result<(), Error> {
+        if self.dry_run.is_some() || cases.is_empty() {
+            return Ok(());
+        }
+
+        let requests: Vec<_> = cases
+            .iter()
+            .map(|subject| {
+                ErasureRequest::new(decision_target(subject), &[], self.reason, self.approver)
+            })
+            .collect();
+        for outcome in ErasureRequest::record(&requests, self.client).await {
+            outcome?;
+        }
+        Ok(())
+    }
+
+    /// Notes a subject's legal hold. Returns `false` if it has none.
+    fn note_hold(&mut self, trail: &AuditTrail) -> bool {
+        let Some(hold) = trail.hold() else {
+            return false;
+        };
+
+        let is_new = match &trail.subject {
+            Subject::Decision(id) => self.held.insert(id.clone()),
+            _ => true,
+        };
+        if is_new {
+            let description = format!(
+                "under a legal hold since {} (entry {})",
+                hold.entry.time, hold.entry.seq
+            );
+            self.add_remaining(&trail.subject, RemainingReason::LegalHold, description);
+        }
+        true
     }
 
     pub(super) async fn erase_subject(
@@ -145,23 +228,20 @@ impl<'e> Eraser<'e> {
     ) -> Result<(), Error> {
         let trail = self.client.trail_or_empty(subject).await?;
         self.result.is_found |= !trail.entries.is_empty();
-        if let Some(hold) = trail.hold() {
-            let time = hold.entry.time;
-            let seq = hold.entry.seq;
-            self.add_remaining(
-                subject,
-                RemainingReason::LegalHold,
-                format!("under a legal hold since {time} (entry {seq})"),
-            );
-            if let Subject::Decision(id) = subject {
-                self.held.insert(id.clone());
-            }
+        self.covered.insert(subject.clone());
+        if self.note_hold(&trail) {
             return Ok(());
         }
 
-        let (others, own_records): (Vec<_>, Vec<_>) = records_of(&trail)
-            .into_iter()
-            .partition(|record| self.is_about_another(record.body));
+        let Partition {
+            own: own_records,
+            others,
+            has_aliases,
+        } = self.partition(&trail);
+        if has_aliases && others.is_empty() {
+            self.record_requests(slice::from_ref(subject)).await?;
+        }
+
         let entries = trail.entries.iter().map(|event| &event.entry);
         let retractions: Vec<_> = entries.filter_map(Retraction::of).collect();
         for record in others {
@@ -190,15 +270,26 @@ impl<'e> Eraser<'e> {
         Ok(())
     }
 
-    fn is_about_another(&self, record: &RecordAdd) -> bool {
+    fn partition<'t>(&self, trail: &'t AuditTrail) -> Partition<'t> {
+        let records = records_of(trail);
         let Some(pseudonyms) = &self.pseudonyms else {
-            return false;
+            return Partition {
+                own: records,
+                others: Vec::new(),
+                has_aliases: false,
+            };
         };
 
-        let mut persons = tenant::persons_of(&record.record).peekable();
-        let names_anybody = persons.peek().is_some();
-        names_anybody
-            && !persons.any(|person| pseudonyms.iter().any(|pseudonym| pseudonym == person))
+        let names = Names::new(pseudonyms.iter().map(String::as_str).collect(), &records);
+        let (others, own) = records
+            .iter()
+            .copied()
+            .partition(|record: &Record<'t>| names.is_about_another(*record));
+        Partition {
+            own,
+            others,
+            has_aliases: names.has_aliases(),
+        }
     }
 
     fn describe_other(
@@ -227,8 +318,56 @@ impl<'e> Eraser<'e> {
         }
     }
 
-    /// Erases the contents with these roles, or else all contents and the cached outputs.
+    /// Erases the contents with these roles, or else all contents, cached outputs and copies.
     pub(super) async fn erase_records(
+        &mut self,
+        trail: &AuditTrail,
+        records: &[Record<'_>],
+        roles: &[String],
+    ) -> Result<(), Error> {
+        self.erase_contents(trail, records, roles).await?;
+        if !roles.is_empty() {
+            return Ok(());
+        }
+        self.erase_cached_outputs(trail, records).await?;
+
+        let names = records.iter().copied().flat_map(persons).collect();
+        let copies = Box::pin(Copies::find(self.client, &trail.subject, records, &names)).await?;
+        for (subject, case) in &copies.cases {
+            Box::pin(self.erase_related(subject, case, &names)).await?;
+        }
+        for write in &copies.cache_writes {
+            self.erase_cached_output(write).await?;
+        }
+        Ok(())
+    }
+
+    /// Erases the copies in another case, and the rest of it if that can only be of the same run.
+    async fn erase_related(
+        &mut self,
+        subject: &Subject,
+        case: &RelatedCase,
+        names: &BTreeSet<&str>,
+    ) -> Result<(), Error> {
+        self.related.insert(subject.clone());
+        let trail = self.client.trail_or_empty(subject).await?;
+        let mut records = records_of(&trail);
+        let is_covered = case.is_covered(&records, names);
+        records.retain(|record| is_covered || case.has_copy(*record));
+        if readable_contents(&trail, &records).is_empty() {
+            return Ok(());
+        }
+
+        if is_covered {
+            self.record_requests(slice::from_ref(subject)).await?;
+        }
+        if self.note_hold(&trail) {
+            return Ok(());
+        }
+        self.erase_contents(&trail, &records, &[]).await
+    }
+
+    async fn erase_contents(
         &mut self,
         trail: &AuditTrail,
         records: &[Record<'_>],
@@ -236,6 +375,10 @@ impl<'e> Eraser<'e> {
     ) -> Result<(), Error> {
         let erased = erased_digests(trail);
         for record in records {
+            if !self.seen_records.insert(record.entry.seq) {
+                continue;
+            }
+
             let mut contents: Vec<_> = record.body.content.iter().collect();
             // Without the key, contents that an interrupted erasure leaves are unreadable already.
             contents.sort_by_key(|(role, _)| *role != KEY_ROLE);
@@ -248,10 +391,6 @@ impl<'e> Eraser<'e> {
                         .await?;
                 }
             }
-        }
-
-        if roles.is_empty() {
-            self.erase_cached_outputs(trail, records).await?;
         }
         Ok(())
     }
@@ -373,11 +512,17 @@ fn erased_digests(trail: &AuditTrail) -> BTreeSet<[u8; 32]> {
     digests.collect()
 }
 
-/// Returns the roles of the contents that are not erased, and whose key is not either.
 fn readable_roles(trail: &AuditTrail) -> BTreeSet<&String> {
+    readable_contents(trail, &records_of(trail))
+        .into_iter()
+        .collect()
+}
+
+/// Returns the role of each content that is not erased, and whose key is not either.
+fn readable_contents<'t>(trail: &AuditTrail, records: &[Record<'t>]) -> Vec<&'t String> {
     let erased = erased_digests(trail);
-    let mut roles = BTreeSet::new();
-    for record in records_of(trail) {
+    let mut roles = Vec::new();
+    for record in records {
         let contents = &record.body.content;
         if contents
             .get(KEY_ROLE)
@@ -388,7 +533,7 @@ fn readable_roles(trail: &AuditTrail) -> BTreeSet<&String> {
 
         for (role, content) in contents {
             if role != KEY_ROLE && !erased.contains(&content.digest) {
-                roles.insert(role);
+                roles.push(role);
             }
         }
     }

@@ -19,6 +19,9 @@ pub struct Erasure {
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which the erasure could not look for the person.
     pub not_covered: Vec<Gap>,
+    /// The number of contents that it came across and kept, because they name nobody. It examines
+    /// only the calls around the person's last entry, so the ledger may have more.
+    pub unattributed_contents: usize,
     /// Whether the ledger has any entry about the target.
     pub(super) is_found: bool,
     /// The error that stopped it halfway.
@@ -87,7 +90,7 @@ pub enum RemainingReason {
     Permanent,
     /// The erasure was limited to other roles.
     OtherRole,
-    /// A decision names nobody, and may or may not have been made inside one about the person.
+    /// A decision or a trace names nobody, and may or may not be part of one about the person.
     Unattributed,
 }
 
@@ -154,6 +157,9 @@ impl Erasure {
             ),
         };
 
+        if let Some(notice) = self.unattributed_notice() {
+            summary = format!("{summary} It kept {notice}.");
+        }
         if self
             .remaining_for(RemainingReason::Unattributed)
             .next()
@@ -162,6 +168,16 @@ impl Erasure {
             summary.push_str(" Check the remaining decisions that name nobody.");
         }
         summary
+    }
+
+    /// Describes [`Self::unattributed_contents`], if there are any.
+    #[doc(hidden)]
+    pub fn unattributed_notice(&self) -> Option<String> {
+        match self.unattributed_contents {
+            0 => None,
+            1 => Some("at least 1 content that names nobody".to_owned()),
+            count => Some(format!("at least {count} contents that name nobody")),
+        }
     }
 
     /// Returns why the erasure is incomplete, and what has to happen.

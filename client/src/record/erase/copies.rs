@@ -1,0 +1,200 @@
+//! Finds the copies of a case's calls that were recorded outside it.
+//!
+//! A gateway puts a span or an MCP call into the case of its original if it can. One that came too
+//! early, or that fits several calls, stays in the case of its trace.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::rules::id_name;
+use candor_records::action::{ActionId, Link, Observer, record_id};
+use candor_records::schema::{RecordKind, field};
+use candor_records::view::Record;
+
+use super::aliases::persons;
+use crate::client::Client;
+use crate::error::Error;
+use crate::record::search::NextPage;
+use crate::request::record::Search;
+
+/// The entries outside a case that belong to its calls.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// The answers that were cached before the case was known.
+    pub(super) cache_writes: Vec<Entry>,
+    pub(super) cases: BTreeMap<Subject, RelatedCase>,
+}
+
+/// Another case that has copies, or the rest of a trace.
+#[derive(Default)]
+pub(super) struct RelatedCase {
+    /// The IDs of its records that repeat a call.
+    copies: BTreeSet<String>,
+    /// Whether it is the case of a trace that the calls are part of.
+    is_trace: bool,
+    /// Whether that trace also led to a case of somebody else.
+    is_shared: bool,
+}
+
+impl Copies {
+    /// Follows the traces and IDs of a case's records. `names` are the persons being erased.
+    pub(super) async fn find(
+        client: &Client,
+        subject: &Subject,
+        records: &[Record<'_>],
+        names: &BTreeSet<&str>,
+    ) -> Result<Self, Error> {
+        let observed = || {
+            records
+                .iter()
+                .copied()
+                .filter(|record| is_observed(*record))
+        };
+        let traces: BTreeSet<_> = observed()
+            .filter_map(|record| record.get(field::TRACE_ID))
+            .collect();
+        let spans: BTreeSet<_> = observed()
+            .filter_map(|record| record.get(field::SPAN_ID))
+            .collect();
+        let ids: BTreeSet<_> = observed().flat_map(shared_ids).map(id_name).collect();
+
+        let mut copies = Self::default();
+        let mut shared = BTreeSet::new();
+        let mut others = BTreeSet::new();
+        let traces = traces
+            .into_iter()
+            .filter(|trace| name_problem(trace).is_none())
+            .map(str::to_owned)
+            .collect();
+        for entry in search(client, traces).await? {
+            if Record::of(&entry).is_some_and(|record| !is_in_case_of_its_trace(record)) {
+                others.insert(entry.subject.clone());
+            }
+
+            match Record::of(&entry) {
+                Some(_) if entry.subject == *subject => {}
+                Some(link) if Link::from_fields(&link.body.record).is_some() => {
+                    if link
+                        .get(field::SAME_CALL_AS)
+                        .is_some_and(|span| spans.contains(span))
+                    {
+                        copies.add(link, link.get(field::PARENT_SPAN_ID));
+                    }
+                }
+                Some(record) if is_in_case_of_its_trace(record) => {
+                    copies.cases.entry(entry.subject).or_default().is_trace = true;
+                }
+                Some(record) if persons(record).is_disjoint(names) => {
+                    shared.extend(
+                        record
+                            .get(field::TRACE_ID)
+                            .map(|trace| Subject::Decision(trace.to_owned())),
+                    );
+                }
+                Some(_) => {}
+                None => copies.cache_writes.push(entry),
+            }
+        }
+
+        // Earlier releases wrote no links.
+        for entry in search(client, ids).await? {
+            if let Some(record) = Record::of(&entry)
+                && entry.subject != *subject
+                && is_report(record)
+                && persons(record).is_empty()
+            {
+                copies.add(record, record_id(&record.body.record));
+            }
+        }
+
+        // The other cases of a trace keep their answers.
+        copies.cache_writes.retain(|entry| match &entry.body {
+            Body::Write(write) => write
+                .told
+                .decision
+                .as_ref()
+                .is_some_and(|id| !others.contains(&Subject::Decision(id.clone()))),
+            _ => false,
+        });
+        for (subject, case) in &mut copies.cases {
+            case.is_shared = shared.contains(subject);
+        }
+        Ok(copies)
+    }
+
+    fn add(&mut self, record: Record<'_>, id: Option<&str>) {
+        let case = self.cases.entry(record.entry.subject.clone()).or_default();
+        case.copies.extend(id.map(str::to_owned));
+    }
+}
+
+impl RelatedCase {
+    pub(super) fn has_copy(&self, record: Record<'_>) -> bool {
+        is_report(record)
+            && record_id(&record.body.record).is_some_and(|id| self.copies.contains(id))
+    }
+
+    /// Whether all of the case belongs to the calls: it is their trace, and nobody else's.
+    pub(super) fn is_covered(&self, records: &[Record<'_>], names: &BTreeSet<&str>) -> bool {
+        let mut is_trace = self.is_trace;
+        let mut is_uncertain = false;
+        for record in records.iter().copied() {
+            match Link::from_fields(&record.body.record) {
+                Some(link) => {
+                    if record
+                        .get(field::PARENT_SPAN_ID)
+                        .is_none_or(|id| !self.copies.contains(id))
+                    {
+                        return false;
+                    }
+                    is_uncertain |= link == Link::PossiblySameCall;
+                }
+                // One MCP session can serve many persons.
+                None if self.has_copy(record) => {
+                    is_trace |= is_in_case_of_its_trace(record) && !record.is_a(RecordKind::Tool);
+                }
+                None if !is_report(record) && persons(record).is_disjoint(names) => return false,
+                None if !persons(record).is_empty() && persons(record).is_disjoint(names) => {
+                    return false;
+                }
+                None => {}
+            }
+        }
+        !self.is_shared && (self.is_trace || (is_trace && !is_uncertain))
+    }
+}
+
+/// Whether a gateway made the record of something that it saw or received.
+pub(super) fn is_observed(record: Record<'_>) -> bool {
+    let fields = &record.body.record;
+    Observer::from_fields(fields).is_some() && Link::from_fields(fields).is_none()
+}
+
+fn is_report(record: Record<'_>) -> bool {
+    Observer::from_fields(&record.body.record).is_some_and(|observer| observer != Observer::Proxy)
+}
+
+fn is_in_case_of_its_trace(record: Record<'_>) -> bool {
+    let trace = record.get(field::TRACE_ID);
+    matches!(&record.entry.subject, Subject::Decision(id) if Some(id.as_str()) == trace)
+        && record.get(field::MCP_SESSION) != trace
+}
+
+fn shared_ids(record: Record<'_>) -> impl Iterator<Item = &str> {
+    let ids = ActionId::from_record(&record.body.kind, &record.body.record);
+    ids.into_iter().filter_map(|id| match id {
+        ActionId::Response(id) | ActionId::ToolCall(id) if name_problem(id).is_none() => Some(id),
+        _ => None,
+    })
+}
+
+/// Returns the entries that have any of these names in the index of traces.
+async fn search(client: &Client, names: BTreeSet<String>) -> Result<Vec<Entry>, Error> {
+    let searches = names.into_iter().map(|name| Search {
+        trace_id: Some(name),
+        ..Search::default()
+    });
+    let found = client.find_rest(NextPage::new(searches)).await?;
+    Ok(found.into_iter().map(|item| item.entry).collect())
+}
