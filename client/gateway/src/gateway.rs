@@ -16,12 +16,12 @@ use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings, grace_s};
 use crate::conversation::Linker;
+use crate::copies::CopyResolver;
 use crate::followup::FollowUp;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::metrics::Metrics;
 use crate::providers::Api;
 use crate::route::ActiveRoute;
-use crate::tool_requests::ToolRequests;
 use crate::trace::TraceIndex;
 
 /// An error that prevents the gateway from starting or serving.
@@ -73,7 +73,6 @@ pub(crate) struct Gateway {
     pub(crate) stopping: CancellationToken,
     pub(crate) cache: Arc<Cache>,
     pub(crate) traces: Arc<TraceIndex>,
-    pub(crate) tool_requests: Arc<ToolRequests>,
     pub(crate) metrics: Arc<Metrics>,
     /// One permit for each call that may be in flight.
     pub(crate) permits: Arc<Semaphore>,
@@ -108,7 +107,9 @@ impl Gateway {
         let journal = Arc::new(journal);
         let stopping = CancellationToken::new();
         let linker = Linker::new(client.clone(), stopping.clone());
-        let recorder = Recorder::new(client.clone(), Arc::clone(&journal)).with_resolver(linker);
+        let recorder = Recorder::new(client.clone(), Arc::clone(&journal))
+            .with_resolver(linker)
+            .with_resolver(CopyResolver::new(client.clone(), stopping.clone()));
 
         let http = candor_runtime::client::builder().build();
         // The buffer must have room for one body of the largest size.
@@ -121,7 +122,6 @@ impl Gateway {
             stopping,
             cache: Arc::new(Cache::new(client.clone())),
             traces: Arc::default(),
-            tool_requests: Arc::default(),
             metrics: Arc::default(),
             permits: Arc::new(Semaphore::new(config.max_in_flight)),
             buffer: Arc::new(Semaphore::new(buffer.min(Semaphore::MAX_PERMITS))),
@@ -229,9 +229,18 @@ impl Gateway {
         source: &'static str,
         records: Vec<PendingRecord>,
     ) -> Result<(), ApiError> {
-        let count = u64::try_from(records.len()).unwrap_or(0);
-        if !records.is_empty() {
-            self.journal.ingest(records).await.map_err(|error| {
+        self.ingest_batches(source, vec![records]).await
+    }
+
+    /// Like [`Self::ingest`], for batches that may reach the ledger in any order.
+    pub(crate) async fn ingest_batches(
+        &self,
+        source: &'static str,
+        batches: Vec<Vec<PendingRecord>>,
+    ) -> Result<(), ApiError> {
+        let count = u64::try_from(batches.iter().map(Vec::len).sum::<usize>()).unwrap_or(0);
+        if count > 0 {
+            self.journal.ingest_batches(batches).await.map_err(|error| {
                 tracing::error!(problem = %error, door = source, "rejected ingested records because the journal is not writable");
                 let message = "the gateway's journal is full or not writable: retry later";
                 ApiError::new(Api::Other, ErrorCode::AuditUnavailable, message)

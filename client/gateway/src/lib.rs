@@ -27,6 +27,7 @@ mod auth;
 mod cache;
 mod config;
 mod conversation;
+mod copies;
 mod credentials;
 mod followup;
 #[doc(hidden)]
@@ -50,7 +51,6 @@ mod route;
 mod router;
 mod semantic;
 mod server;
-mod tool_requests;
 mod trace;
 mod validation;
 mod web_page;

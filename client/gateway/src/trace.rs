@@ -14,10 +14,6 @@ use parking_lot::Mutex;
 
 use crate::providers::{History, ParsedResponse, Step, ToolUse, arguments_digest};
 
-mod reports;
-
-pub(crate) use reports::ReportIndex;
-
 /// The number of tool call IDs and response IDs to remember.
 const CAPACITY: usize = 100_000;
 
@@ -50,7 +46,6 @@ pub(crate) struct ParentSpan {
 #[derive(Default)]
 pub(crate) struct TraceIndex {
     responses: Mutex<ResponseIndex>,
-    reports: ReportIndex,
 }
 
 #[derive(Default)]
@@ -87,8 +82,6 @@ struct IssuingCall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ToolState {
     Requested,
-    /// Its MCP call has a record.
-    Taken,
     /// Its result has passed in a model call.
     Returned,
 }
@@ -129,11 +122,6 @@ pub(crate) struct RequestedTool {
 }
 
 impl TraceIndex {
-    /// Returns the index by which a call that telemetry reports too counts once.
-    pub(crate) fn reports(&self) -> &ReportIndex {
-        &self.reports
-    }
-
     /// Returns the context of the call whose response or tools the end of a history refers to.
     pub(crate) fn find_requester(
         &self,
@@ -207,43 +195,6 @@ impl TraceIndex {
         {
             index.origins.remove(&oldest);
         }
-    }
-
-    /// Checks whether the tool that was requested under `id` has yet to be taken.
-    pub(crate) fn awaits_tool(&self, caller: &CallerKey, id: &str) -> bool {
-        match self
-            .responses
-            .lock()
-            .origins
-            .get(&ScopedId::new(caller, id))
-        {
-            Some(Some(origin)) => origin.awaits_tool(),
-            _ => false,
-        }
-    }
-
-    /// Takes the tool that was requested under `id`. Returns it only once.
-    pub(crate) fn take_tool(
-        &self,
-        caller: &CallerKey,
-        id: &str,
-    ) -> Option<(TraceContext, RequestedTool)> {
-        let mut index = self.responses.lock();
-        let origin = index
-            .origins
-            .get_mut(&ScopedId::new(caller, id))?
-            .as_mut()?;
-        let (state @ ToolState::Requested, tool) = origin.tool.as_mut()? else {
-            return None;
-        };
-        *state = ToolState::Taken;
-
-        let trace = TraceContext {
-            span_id: new_span_id(),
-            parent_span_id: Some(origin.trace.span_id.clone()),
-            ..origin.trace.clone()
-        };
-        Some((trace, tool.clone()))
     }
 
     /// Notes that a request carries a tool's result. Returns the tool as it was remembered before.

@@ -7,8 +7,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
-use candor_records::action::PERSON_LINK_KIND;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::schema::{CaptureMethod, RecordKind, field};
 use candor_records::{names, privacy};
 
 use self::aliases::{Names, persons};
@@ -298,7 +297,7 @@ impl Client {
         }
 
         // A link or a parent span arrives after the records that it is about.
-        let is_link = late.is(PERSON_LINK_KIND)
+        let is_link = late.is_a(RecordKind::PersonLink)
             || (late.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
                 && late.has(field::PERSON));
         let names = Names::new(persons(*late), &records);

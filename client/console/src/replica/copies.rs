@@ -128,7 +128,7 @@ fn changes_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<
     let rows = part.read(&["decision", "kind"])?;
     let ids = rows.texts("decision");
     let kinds = rows.texts("kind");
-    let changed = rows
+    let with_new_calls = rows
         .seqs()
         .iter()
         .enumerate()
@@ -137,7 +137,7 @@ fn changes_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<
         })
         .filter_map(|(row, _)| ids.get(row).map(str::to_owned));
 
-    let cases = snapshot.cases(changed.collect(), part.seqs.end)?;
+    let cases = snapshot.cases(with_new_calls.collect(), part.seqs.end)?;
     let mut cases: Vec<_> = cases.into_values().filter(|seqs| seqs.len() > 1).collect();
     cases.sort_unstable();
 

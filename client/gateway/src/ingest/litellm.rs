@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::{
     ParsedBatch, answering_version, content, derived_subject, digest, non_empty_text, objects,
 };
+use crate::copies::marks;
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
 
@@ -80,6 +81,7 @@ fn convert_call(call: &Map<String, Value>, store_content: bool) -> PendingRecord
     let mut record = non_null_fields(record_fields! {
         API_KEY_ID: metadata("user_api_key_hash"),
         CALL_ID: text("litellm_call_id"),
+        CANDOR_ACTION: response.as_deref().map(marks::for_quoted_answer),
         CAPTURE: CaptureMethod::Callback.name(),
         ERROR_TYPE: error_type,
         FIRST_CHUNK_MS: first_chunk_ms,

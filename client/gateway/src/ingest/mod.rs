@@ -3,7 +3,7 @@
 //! The calls have already happened, so they cannot be blocked or served from the cache. Senders
 //! retry unacknowledged requests, and duplicates are recorded once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::model_identity::ModelIdentity;
+use candor_records::schema::RecordKind;
 use serde_json::{Map, Value, json};
 
 use crate::api_error::{ApiError, ErrorCode};
@@ -86,7 +87,6 @@ async fn ingest_otlp(
     let context = ConversionContext {
         ignored: &gateway.metrics.ignored,
         prices: &gateway.config.prices,
-        reports: gateway.traces.reports(),
         store_content: gateway.config.store_ingested_content,
     };
     let parse = |body: &[u8]| signal.parse(body, encoding, &context);
@@ -135,8 +135,25 @@ async fn ingest(
 
     let invalid = dead_letters::describe(&gateway.client, &records);
     ingested.rejected.extend(invalid);
-    gateway.ingest(source, records).await?;
+    if source == Signal::Traces.name() {
+        gateway
+            .ingest_batches(source, span_batches(records))
+            .await?;
+    } else {
+        gateway.ingest(source, records).await?;
+    }
     Ok(ingested)
+}
+
+/// Separates the traces, and their model calls from the other spans. A batch waits as a whole, and
+/// the spans at another gateway may be waiting for these calls.
+fn span_batches(records: Vec<PendingRecord>) -> Vec<Vec<PendingRecord>> {
+    let mut batches = BTreeMap::<_, Vec<_>>::new();
+    for record in records {
+        let key = (record.subject.clone(), record.kind != RecordKind::Inference);
+        batches.entry(key).or_default().push(record);
+    }
+    batches.into_values().collect()
 }
 
 /// Sets `gateway_caller`. Only the gateway may, so a sender's own value never stays.

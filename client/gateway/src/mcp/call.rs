@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use candor_client::Client;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
+use candor_records::action::Marks;
 use candor_records::persons;
 use candor_records::schema::{CaptureMethod, RecordKind};
 use candor_runtime::now;
@@ -14,10 +15,11 @@ use serde_json::{Map, Value, json};
 
 use super::catalog::CatalogDigests;
 use super::context::{Context, RequestPermits};
-use super::link::RunLink;
+use super::link::stated_trace;
 use super::message::{Message, Messages, Refusal, at, digest};
 use crate::api_error::ErrorCode;
 use crate::config::Recording;
+use crate::copies::marks;
 use crate::journal::{Journal, PendingRecord, Recorder};
 use crate::json::{non_null_fields, record_fields};
 use crate::providers::record_name;
@@ -66,6 +68,7 @@ pub(super) struct JournaledCall {
     fields: Map<String, Value>,
     /// Empty unless contents are stored.
     arguments: String,
+    marks: Marks,
     started: Instant,
     /// Identifies the tool and the arguments, which every round of the call repeats.
     pub(super) identity: TaggedDigest,
@@ -105,7 +108,7 @@ impl Server {
     pub(super) async fn begin(
         &self,
         request: Message<'_>,
-        context: &Context<'_>,
+        context: &Context,
         session: SessionFacts,
     ) -> Result<JournaledCall, Refusal> {
         let unavailable = |message| Refusal::new(ErrorCode::AuditUnavailable, message);
@@ -124,16 +127,6 @@ impl Server {
             .begin(Value::Object(start).to_string())
             .await
             .map_err(|error| unavailable(describe_journal_error(&error)))?;
-
-        if let Some(gateway) = context.gateway {
-            // A span of the same call then does not count again.
-            gateway.traces.reports().observe(&[PendingRecord {
-                subject: call.decision.clone(),
-                kind: RecordKind::Tool.to_string(),
-                record: json!(call.fields).to_string(),
-                contents: Vec::new(),
-            }]);
-        }
         Ok(call)
     }
 
@@ -151,7 +144,7 @@ impl Server {
     fn new_call(
         &self,
         request: Message<'_>,
-        context: &Context<'_>,
+        context: &Context,
         session: &SessionFacts,
     ) -> JournaledCall {
         let tool = request.at("/params/name").as_str().unwrap_or_default();
@@ -162,7 +155,8 @@ impl Server {
         let args_hash = TaggedDigest::sha3(sha3_256(arguments.as_bytes()));
 
         let default_trace = session.id.clone().unwrap_or_else(new_trace_id);
-        let link = RunLink::new(request, tool, args_hash, context, default_trace);
+        let trace = stated_trace(request, context, default_trace);
+        let marks = marks::for_tool(Some(&arguments), None);
         let client = request
             .at("/params/_meta/io.modelcontextprotocol~1clientInfo/name")
             .as_str()
@@ -170,7 +164,7 @@ impl Server {
 
         let fields = non_null_fields(record_fields! {
             ARGS_HASH: args_hash.to_string(),
-            CALL_ID: link.call_id,
+            CANDOR_ACTION: marks,
             CAPTURE: CaptureMethod::Gateway.name(),
             GATEWAY_CALLER: context.actor,
             MCP_CLIENT: client.as_ref().or(session.client.as_ref()),
@@ -178,27 +172,28 @@ impl Server {
             MCP_SESSION: session.id,
             MCP_TRANSPORT: self.transport,
             OCCURRED: now().to_string(),
-            PARENT_SPAN_ID: link.trace.parent_span_id,
-            PERSON: persons::to_value(link.persons),
+            PARENT_SPAN_ID: trace.parent_span_id,
+            PERSON: persons::to_value(context.persons.clone()),
             PURPOSE: context.purpose,
             SOURCE: self.sink.journal.name(),
-            SPAN_ID: link.trace.span_id,
+            SPAN_ID: trace.span_id,
             TOOL: record_name(tool).unwrap_or_else(|| "unnamed".to_owned()),
             TOOL_HASH: session.digests.tool.map(|digest| digest.to_string()),
             TOOLS_HASH: session.digests.tools.map(|digest| digest.to_string()),
-            TRACE_ID: link.trace.trace_id,
+            TRACE_ID: trace.trace_id,
         });
 
         JournaledCall {
             // `begin` sets the number, once the journal has assigned it.
             number: 0,
-            decision: link.trace.decision,
+            decision: trace.decision,
             fields,
             arguments: if self.store_content {
                 arguments
             } else {
                 String::new()
             },
+            marks,
             started: Instant::now(),
             identity: call_identity(request),
             round: 1,
@@ -227,6 +222,8 @@ impl Server {
     fn build_record(&self, call: JournaledCall, outcome: &ToolOutcome<'_>) -> PendingRecord {
         let result = outcome.result.map(Value::to_string);
         let result_hash = result.as_ref().map(|text| sha3_256(text.as_bytes()));
+        let mut marks = call.marks;
+        marks.output = marks::for_tool(None, result.as_deref()).output;
         let result = match result {
             Some(result) if self.store_content => result,
             _ => String::new(),
@@ -242,6 +239,7 @@ impl Server {
 
         let mut fields = call.fields;
         fields.extend(non_null_fields(record_fields! {
+            CANDOR_ACTION: marks,
             CONTENTS: (!is_complete).then_some("partial"),
             ERROR_TYPE: outcome.error_type,
             HTTP_STATUS: outcome.http_status,

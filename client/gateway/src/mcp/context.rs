@@ -5,12 +5,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::gateway::Gateway;
 use crate::trace::ParentSpan;
 
 /// The facts that a transport has about the messages of one request or line.
 #[derive(Default)]
-pub(super) struct Context<'a> {
+pub(super) struct Context {
     /// A random number that stands for the request or line.
     pub(super) exchange: u64,
     pub(super) actor: Option<String>,
@@ -19,8 +18,6 @@ pub(super) struct Context<'a> {
     /// The deferred pseudonyms of the persons concerned.
     pub(super) persons: Vec<String>,
     pub(super) purpose: Option<String>,
-    /// The gateway whose model calls may have requested the tool.
-    pub(super) gateway: Option<&'a Gateway>,
     pub(super) permits: Option<Arc<RequestPermits>>,
 }
 

@@ -344,7 +344,7 @@ impl AdmittedRequest {
         sha3_256(key.to_string().as_bytes())
     }
 
-    fn context<'a>(&self, gateway: &'a Gateway) -> Context<'a> {
+    fn context(&self, gateway: &Gateway) -> Context {
         let headers = &self.parts.headers;
         Context {
             exchange: rand::random(),
@@ -356,7 +356,6 @@ impl AdmittedRequest {
                 .map(|name| gateway.client.deferred_pseudonym(&name))
                 .collect(),
             purpose: header_text(headers, "x-candor-purpose"),
-            gateway: Some(gateway),
             permits: Some(Arc::clone(&self.permits)),
         }
     }

@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
+use tokio_util::sync::CancellationToken;
 
+use crate::copies::CopyResolver;
 use crate::gateway::GatewayError;
 use crate::journal::{Journal, Recorder};
 
@@ -45,7 +47,7 @@ impl Journals {
     }
 
     /// Sends the records of the journals that no process has.
-    pub(super) async fn send_abandoned(self, client: Client) {
+    pub(super) async fn send_abandoned(self, client: Client, exiting: CancellationToken) {
         let paths = (0..u32::MAX).map(|number| self.path(number));
         for path in paths.take_while(|path| path.exists()) {
             let backlog = Journal::read_backlog(&path).unwrap_or_default();
@@ -55,7 +57,9 @@ impl Journals {
 
             match open_and_end_interrupted_calls(&path).await {
                 Ok(journal) => {
-                    let recorder = Recorder::new(client.clone(), Arc::clone(&journal));
+                    let resolver = CopyResolver::new(client.clone(), exiting.clone());
+                    let recorder =
+                        Recorder::new(client.clone(), Arc::clone(&journal)).with_resolver(resolver);
                     tokio::select! { () = recorder.run() => {}, () = drained(&journal) => {} }
                 }
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}

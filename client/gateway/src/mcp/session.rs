@@ -97,7 +97,7 @@ impl Session {
     pub(super) async fn on_client(
         &self,
         messages: &Messages,
-        context: &Context<'_>,
+        context: &Context,
     ) -> Result<(), Refusal> {
         for message in messages.iter() {
             if let Err(refusal) = self.on_request(message, context).await {
@@ -109,7 +109,7 @@ impl Session {
         Ok(())
     }
 
-    async fn on_request(&self, message: Message<'_>, context: &Context<'_>) -> Result<(), Refusal> {
+    async fn on_request(&self, message: Message<'_>, context: &Context) -> Result<(), Refusal> {
         let request = match message.method() {
             Some("tools/call") => Some(self.begin_or_continue_call(message, context).await?),
             Some("tools/list") => {
@@ -149,7 +149,7 @@ impl Session {
     async fn begin_or_continue_call(
         &self,
         message: Message<'_>,
-        context: &Context<'_>,
+        context: &Context,
     ) -> Result<Request, Refusal> {
         let state = message.at("/params/requestState");
         let is_continuation = !state.is_null() || !message.at("/params/inputResponses").is_null();

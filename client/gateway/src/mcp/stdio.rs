@@ -25,6 +25,7 @@ use super::journals::{Journals, drained};
 use super::session::Session;
 use crate::config::Recording;
 use crate::config::mcp::{check_server_name, is_name_char, wait_s};
+use crate::copies::CopyResolver;
 use crate::gateway::GatewayError;
 use crate::journal::Recorder;
 
@@ -105,14 +106,17 @@ pub async fn serve_stdio(
     settings.validate().map_err(GatewayError::Settings)?;
     let journals = Journals::new(&settings.folder, &settings.name, &client);
     let journal = journals.claim().await?;
-    let recorder = Arc::new(Recorder::new(client.clone(), Arc::clone(&journal)));
+    let exiting = CancellationToken::new();
+    let resolver = CopyResolver::new(client.clone(), exiting.clone());
+    let recorder =
+        Arc::new(Recorder::new(client.clone(), Arc::clone(&journal)).with_resolver(resolver));
 
     // Dropping a set ends its tasks.
     let mut background = JoinSet::new();
     let mut abandoned = JoinSet::new();
     let sender = Arc::clone(&recorder);
     background.spawn(async move { sender.run().await });
-    abandoned.spawn(journals.send_abandoned(client.clone()));
+    abandoned.spawn(journals.send_abandoned(client.clone(), exiting.clone()));
 
     let stopping = CancellationToken::new();
     let signalled = stopping.clone();
@@ -131,6 +135,7 @@ pub async fn serve_stdio(
         .await
         .map_err(GatewayError::system(&settings.program.display()))?;
 
+    exiting.cancel();
     let drain_all = async {
         drained(&journal).await;
         abandoned.join_next().await;
@@ -223,7 +228,7 @@ struct StdioRelay {
 
 impl StdioRelay {
     /// Forwards the client's lines in order. Returning closes the server's input.
-    async fn forward_requests(self, mut server: ChildStdin, mut context: Context<'static>) {
+    async fn forward_requests(self, mut server: ChildStdin, mut context: Context) {
         let mut lines = spawn_stdin_reader();
         while let Some(line) = lines.recv().await {
             context.exchange = rand::random();
@@ -241,7 +246,7 @@ impl StdioRelay {
     }
 
     /// Returns the response, if any, to a line that must not be forwarded.
-    async fn admit(&self, line: &[u8], context: &Context<'_>) -> Result<(), Option<Value>> {
+    async fn admit(&self, line: &[u8], context: &Context) -> Result<(), Option<Value>> {
         let messages = self
             .server
             .read(line)

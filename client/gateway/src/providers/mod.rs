@@ -39,4 +39,4 @@ pub(crate) use repeatable::CACHE_OFF;
 pub(crate) use request::ParsedRequest;
 pub(crate) use response::{CONTENT_FILTER, Ending, ParsedResponse, is_refusal};
 pub(crate) use stream::{Frame, StreamParser};
-pub(crate) use tools::{ToolCall, ToolResult, arguments_digest};
+pub(crate) use tools::{ToolResult, arguments_digest};

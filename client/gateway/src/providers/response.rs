@@ -184,6 +184,11 @@ impl ParsedResponse {
         answer
     }
 
+    /// Returns the output text, whether it was streamed or not.
+    pub(crate) fn output_text(&self) -> &str {
+        &self.text
+    }
+
     /// Returns the output text of a stream, unless it is empty or over the limit. Blank lines
     /// separate several choices.
     pub(crate) fn text(&self) -> Option<&str> {

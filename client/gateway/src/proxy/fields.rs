@@ -10,6 +10,7 @@ use candor_records::privacy::encode_name;
 use candor_records::schema::CaptureMethod;
 use serde_json::{Map, Value};
 
+use crate::copies::marks;
 use crate::gateway::Gateway;
 use crate::headers::header_text;
 use crate::json::{non_null_fields, record_fields};
@@ -149,9 +150,14 @@ impl Call {
             Some(_) => Some("exact"),
             None => None,
         };
+        let requests = parsed
+            .tool_calls
+            .iter()
+            .map(|tool| (tool.id.as_str(), tool.arguments.as_str()));
 
         non_null_fields(record_fields! {
             AMENDED: self.added_usage_option.then_some(true),
+            CANDOR_ACTION: marks::for_answer(parsed.output_text(), requests),
             EXPECTED_CHECKSUM: expected_checksum,
             FINGERPRINT: fingerprint,
             FINISH_REASONS: (!parsed.finish_reasons.is_empty()).then_some(&parsed.finish_reasons),

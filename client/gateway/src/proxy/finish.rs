@@ -50,7 +50,6 @@ impl Call {
             &self.trace,
         );
         self.mark_answer(gateway, outcome);
-        self.expect_tool_calls(gateway, &outcome.parsed);
 
         let hosted = self.hosted_tool_records(gateway, &outcome.parsed);
         let job_results = self.record_job_results(gateway, outcome).await;
@@ -70,7 +69,6 @@ impl Call {
                 mark_as_withheld(record);
             }
         };
-        gateway.traces.reports().observe(&records);
 
         let journaled = gateway
             .journal

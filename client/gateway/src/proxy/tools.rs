@@ -4,13 +4,13 @@ use candor_records::schema::{CaptureMethod, RecordKind, field};
 use serde_json::{Value, json};
 
 use crate::conversation::{ClueMaker, PENDING_FIELD, ToolClue};
+use crate::copies::marks;
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
 use crate::providers::{ParsedResponse, ToolResult};
 use crate::proxy::call::Call;
 use crate::proxy::contents::{RawContent, fit};
-use crate::tool_requests::Requester;
 use crate::trace::{RequestedTool, ToolState, new_span_id};
 
 /// A tool call with its result, as far as this call shows them.
@@ -26,21 +26,6 @@ struct FinishedTool<'a> {
 }
 
 impl Call {
-    /// Notes the tools that the model has requested, so that their MCP calls can join its run.
-    pub(super) fn expect_tool_calls(&self, gateway: &Gateway, response: &ParsedResponse) {
-        if gateway.config.mcp.is_empty() || response.tool_calls.is_empty() {
-            return;
-        }
-
-        let requester = Requester {
-            actor: self.actor.clone(),
-            caller: self.caller,
-            decision: self.trace.decision.clone(),
-            persons: self.persons.clone(),
-        };
-        gateway.tool_requests.add(&requester, &response.tool_calls);
-    }
-
     /// Builds the records of the request's latest results. The linker drops those that have one.
     pub(super) fn returned_tool_records(&self, gateway: &Gateway) -> Vec<PendingRecord> {
         // A check of the semantic cache repeats the caller's request.
@@ -58,7 +43,6 @@ impl Call {
                         .traces
                         .return_tool(&self.caller, &self.persons, step, tool)
                     {
-                        Some((ToolState::Taken, _)) => continue,
                         Some((ToolState::Returned, _)) if age > 0 => continue,
                         remembered => remembered.map(|(_, request)| request),
                     };
@@ -126,6 +110,7 @@ impl Call {
         let mut record = non_null_fields(record_fields! {
             ARGS_HASH: request.map(|request| request.arguments.to_string()),
             CALL_ID: tool.id,
+            CANDOR_ACTION: marks::for_tool(Some(tool.arguments), Some(&tool.result.content)),
             CAPTURE: CaptureMethod::Gateway.name(),
             CONTENTS: (!is_complete).then_some("partial"),
             GATEWAY_CALLER: self.actor,

@@ -7,10 +7,6 @@ use serde_json::Value;
 use crate::schema::{CaptureMethod, RecordKind, field};
 use crate::turn::{MARK_DIGITS, is_hex};
 
-/// The kind of the record that names a person afterwards, for the records of its case that name
-/// nobody. If it has a parent and no span of its own, it is another name for the parent's persons.
-pub const PERSON_LINK_KIND: &str = "person_link";
-
 /// Shorter IDs, such as `call_0` and Ollama's `chatcmpl-17`, repeat.
 const UNIQUE_ID_LEN_MIN: usize = 16;
 

@@ -32,7 +32,7 @@ struct Report<'e> {
 struct Call<'e> {
     counted: Report<'e>,
     observers: BTreeSet<Observer>,
-    call_id: Option<&'e str>,
+    tool_call_id: Option<&'e str>,
     copies: Vec<Seq>,
 }
 
@@ -140,7 +140,7 @@ impl<'e> Call<'e> {
         Self {
             counted: report,
             observers: BTreeSet::from([report.observer]),
-            call_id: report.record.get(field::CALL_ID),
+            tool_call_id: report.record.get(field::CALL_ID),
             copies: Vec::new(),
         }
     }
@@ -160,7 +160,7 @@ impl<'e> Call<'e> {
             // Several layers of one program may each have a span.
             Key::Id(_) => is_new_observer || report.observer == Observer::Telemetry,
             Key::Arguments(_) => {
-                let lacks_id = self.call_id.is_none() || !report.record.has(field::CALL_ID);
+                let lacks_id = self.tool_call_id.is_none() || !report.record.has(field::CALL_ID);
                 is_new_observer && lacks_id && is_same_tool()
             }
         }
@@ -168,7 +168,7 @@ impl<'e> Call<'e> {
 
     fn add(&mut self, mut report: Report<'e>) {
         self.observers.insert(report.observer);
-        self.call_id = self.call_id.or(report.record.get(field::CALL_ID));
+        self.tool_call_id = self.tool_call_id.or(report.record.get(field::CALL_ID));
         if report.observer < self.counted.observer {
             std::mem::swap(&mut report, &mut self.counted);
         }

@@ -1,10 +1,12 @@
 //! Decides which records of a case are about other persons than the one being erased.
+//!
+//! A `person_link` that has a parent and no span of its own gives a further name for the persons of
+//! that parent. It holds only within its case.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::tenant;
-use candor_records::action::PERSON_LINK_KIND;
-use candor_records::schema::{CaptureMethod, field};
+use candor_records::schema::{CaptureMethod, RecordKind, field};
 use candor_records::view::Record;
 
 /// The most ancestors in which a span's person is looked for. Parents may form a cycle.
@@ -26,7 +28,7 @@ impl<'c> Names<'c> {
             .collect();
         let aliases = records
             .iter()
-            .filter(|record| record.is(PERSON_LINK_KIND) && !record.has(field::SPAN_ID))
+            .filter(|record| record.is_a(RecordKind::PersonLink) && !record.has(field::SPAN_ID))
             .filter(|link| !persons(**link).is_disjoint(&pseudonyms))
             .filter_map(|link| by_span.get(link.get(field::PARENT_SPAN_ID)?))
             .flat_map(|call| persons(*call))
@@ -44,7 +46,7 @@ impl<'c> Names<'c> {
 
     /// A span that names nobody is about the persons of its nearest ancestor that names any.
     pub(super) fn is_about_another(&self, record: Record<'c>) -> bool {
-        let is_link = record.is(PERSON_LINK_KIND) && !record.has(field::SPAN_ID);
+        let is_link = record.is_a(RecordKind::PersonLink) && !record.has(field::SPAN_ID);
         let parent =
             |child: &Record<'c>| self.by_span.get(child.get(field::PARENT_SPAN_ID)?).copied();
         let is_foreign = |persons: BTreeSet<&str>| {

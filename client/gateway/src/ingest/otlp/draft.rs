@@ -1,36 +1,16 @@
 //! A record while it is being built from a span or a log record.
 
 use candor_ledger::time::Micros;
+use candor_records::action::Marks;
 use candor_records::persons;
 use candor_records::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
 use serde_json::{Map, Value};
 
+use crate::copies::marks;
 use crate::ingest::{content, digest};
 use crate::journal::PendingRecord;
 use crate::json::{non_null_fields, record_fields};
 use crate::price::{PriceRule, TokenUsage, Usage};
-
-/// The fields that a second report of a call keeps. None of them counts in a total or a verdict.
-const STEP_FIELDS: [&str; 18] = [
-    "agent",
-    "call_id",
-    "capture",
-    "conversation",
-    "environment",
-    "error_type",
-    "input_hash",
-    "latency_ms",
-    "occurred",
-    "operation",
-    "output_hash",
-    "parent_span_id",
-    "person",
-    "source",
-    "source_id",
-    "span_id",
-    "status",
-    "trace_id",
-];
 
 /// The role of a content, and the field with its digest.
 pub(super) type Role = (&'static str, &'static str);
@@ -136,21 +116,23 @@ impl Draft {
         self.fields.extend(non_null_fields(fields));
     }
 
-    /// Turns a call that has a record already into a step that refers to that record. It keeps its
-    /// place in the trace, and its contents.
-    pub(super) fn refer_to(&mut self, span_id: &str) {
-        let name = self
-            .fields
-            .get(field::TOOL.name())
-            .or(self.fields.get(field::MODEL.name()));
-        let added = non_null_fields(record_fields! { SAME_CALL_AS: span_id, STEP_NAME: name });
-        self.fields
-            .retain(|name, _| STEP_FIELDS.contains(&name.as_str()));
-        self.fields.extend(added);
-        self.kind = RecordKind::AgentStep;
+    /// Returns the marks by which the proxy's record of the same call is found.
+    fn marks(&self) -> Option<Marks> {
+        let content = |(wanted, _): Role| {
+            let (_, text) = self.contents.iter().find(|(role, _)| *role == wanted)?;
+            Some(text.as_str())
+        };
+        match self.kind {
+            RecordKind::Inference => content(ANSWER).map(marks::for_quoted_answer),
+            RecordKind::Tool => Some(marks::for_tool(content(ARGUMENTS), content(RESULT))),
+            _ => None,
+        }
     }
 
-    pub(super) fn into_record(self, store_content: bool) -> PendingRecord {
+    pub(super) fn into_record(mut self, store_content: bool) -> PendingRecord {
+        self.fields.extend(non_null_fields(
+            record_fields! { CANDOR_ACTION: self.marks() },
+        ));
         let contents = if store_content {
             self.contents
                 .iter()

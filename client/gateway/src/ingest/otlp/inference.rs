@@ -68,7 +68,8 @@ pub(super) fn draft(attributes: &Attributes) -> Draft {
         PARAMS: parameters(attributes, &invocation),
         PERSON: non_empty_text(invocation.get("user")),
         PROVIDER: text(&["gen_ai.provider.name", "gen_ai.system", "llm.provider", "llm.system"]),
-        RESPONSE_ID: text(&["gen_ai.response.id"]).or_else(|| record_name(output.get("id")?.as_str()?)),
+        // vLLM has the completion's ID as that of its request.
+        RESPONSE_ID: text(&["gen_ai.response.id", "gen_ai.request.id"]).or_else(|| record_name(output.get("id")?.as_str()?)),
         SERVICE_TIER: tier.or_else(|| record_name(output.get("service_tier")?.as_str()?)),
     };
 

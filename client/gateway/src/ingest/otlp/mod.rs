@@ -11,7 +11,6 @@ pub(super) use self::encoding::Encoding;
 use super::{ParsedBatch, shortened};
 use crate::metrics::IgnoredTelemetry;
 use crate::price::PriceRule;
-use crate::trace::ReportIndex;
 
 mod agent_log;
 mod attributes;
@@ -40,7 +39,6 @@ pub(crate) enum Signal {
 pub(super) struct ConversionContext<'g> {
     pub(super) ignored: &'g IgnoredTelemetry,
     pub(super) prices: &'g [PriceRule],
-    pub(super) reports: &'g ReportIndex,
     pub(super) store_content: bool,
 }
 
@@ -77,13 +75,7 @@ impl Signal {
         };
 
         let records = drafts.into_iter().map(|mut draft| {
-            match context
-                .reports
-                .find_duplicate(&draft.subject, draft.kind.name(), &draft.fields)
-            {
-                Some(span_id) => draft.refer_to(&span_id),
-                None => draft.add_cost(context.prices),
-            }
+            draft.add_cost(context.prices);
             draft.into_record(context.store_content)
         });
         Ok(ParsedBatch {

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 
 use candor_ledger::time::Micros;
+use candor_records::persons;
 use candor_records::schema::{RecordKind, Status};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::{Span, status::StatusCode};
@@ -72,6 +73,7 @@ pub(super) fn convert(
         for parsed in &valid {
             let Some(mut draft) = parsed.draft(&resource) else {
                 ignored.count("traces", resource.word(&["service.name"]));
+                drafts.extend(parsed.person_link());
                 continue;
             };
 
@@ -168,7 +170,6 @@ impl ParsedSpan {
                 TRACE_ID: trace_id,
             });
 
-        // A span that is sent again is recognised within its subject, so this must never change.
         let mut decision = attributes.text(&["candor.decision"]);
         if is_claude_code {
             // Its log records are in this case too.
@@ -177,6 +178,28 @@ impl ParsedSpan {
                 .or_else(|| attributes.word(&["session.id"]));
         }
         draft.subject = decision.unwrap_or(trace_id);
+        Some(draft)
+    }
+
+    /// Converts a span that only names a person, for the spans of its trace in other exports.
+    fn person_link(&self) -> Option<Draft> {
+        let span = &self.span;
+        let trace_id = hex::encode(&span.trace_id);
+        let has_parent = is_id(&span.parent_span_id, SPAN_ID_BYTES);
+        let fields = record_fields! {
+            LATENCY_MS: span.end_time_unix_nano.saturating_sub(span.start_time_unix_nano) / 1_000_000,
+            OCCURRED: Micros(span.start_time_unix_nano / 1_000).to_string(),
+            PARENT_SPAN_ID: has_parent.then(|| hex::encode(&span.parent_span_id)),
+            PERSON: persons::to_value(self.attributes.persons())?,
+            SPAN_ID: hex::encode(&span.span_id),
+            TRACE_ID: trace_id,
+        };
+
+        let mut draft = Draft::new(RecordKind::PersonLink, fields);
+        draft.subject = self
+            .attributes
+            .text(&["candor.decision"])
+            .unwrap_or(trace_id);
         Some(draft)
     }
 
@@ -211,7 +234,11 @@ impl ParsedSpan {
         let attributes = &self.attributes;
         let name = attributes.text(&["gen_ai.tool.name", "tool.name", "traceloop.entity.name"]);
         // An MCP client's span may have the tool only in its name.
-        let in_span = self.span.name.trim_start_matches("tools/call ");
+        let in_span = self
+            .span
+            .name
+            .split_once("tools/call ")
+            .map_or(&*self.span.name, |(_, tool)| tool);
         let fields = record_fields! {
             CALL_ID: attributes.text(&["gen_ai.tool.call.id", "tool_call.id", "tool.id"]),
             OPERATION: attributes.text(&["mcp.method.name"]),

@@ -35,18 +35,17 @@ fn logs(events: &[Value]) -> String {
     json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": records }] }] }).to_string()
 }
 
-fn parse(signal: Signal, body: &[u8], encoding: Encoding, reports: &ReportIndex) -> ParsedBatch {
+fn parse(signal: Signal, body: &[u8], encoding: Encoding) -> ParsedBatch {
     let context = ConversionContext {
         ignored: &IgnoredTelemetry::default(),
         prices: &[],
-        reports,
         store_content: true,
     };
     signal.parse(body, encoding, &context).unwrap()
 }
 
 /// Returns the fields of each record, with its kind among them. All must fit their schemas.
-fn records(signal: Signal, body: &str, reports: &ReportIndex) -> Vec<Value> {
+fn records(signal: Signal, body: &str) -> Vec<Value> {
     let fields = |record: &PendingRecord| {
         let mut fields: Value = serde_json::from_str(&record.record).unwrap();
         let mut checked = fields.clone();
@@ -57,7 +56,7 @@ fn records(signal: Signal, body: &str, reports: &ReportIndex) -> Vec<Value> {
         fields["kind"] = record.kind.as_str().into();
         fields
     };
-    let ingested = parse(signal, body.as_bytes(), Encoding::Json, reports);
+    let ingested = parse(signal, body.as_bytes(), Encoding::Json);
     ingested.records.iter().map(fields).collect()
 }
 
@@ -87,8 +86,7 @@ fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() 
     spans.extend((2..).zip(&children).map(|(id, child)| span(id, 1, child)));
 
     let body = traces(&spans);
-    let reports = ReportIndex::default();
-    let found = records(Signal::Traces, &body, &reports);
+    let found = records(Signal::Traces, &body);
     let kinds = "agent inference tool retrieval prompt_template guardrail agent_step";
     assert_eq!(column(&found, "kind"), kinds);
     assert_eq!(column(&found, "person"), "ann ann ann ann ann bob ann");
@@ -96,55 +94,9 @@ fn each_span_gets_its_own_kind_and_the_person_of_its_parent_in_both_encodings() 
     assert_eq!(column(&found, "model"), "- m - - - - -");
 
     let request: ExportTraceServiceRequest = serde_json::from_str(&body).unwrap();
-    let binary = parse(
-        Signal::Traces,
-        &request.encode_to_vec(),
-        Encoding::Protobuf,
-        &reports,
-    );
-    let text = parse(Signal::Traces, body.as_bytes(), Encoding::Json, &reports);
+    let binary = parse(Signal::Traces, &request.encode_to_vec(), Encoding::Protobuf);
+    let text = parse(Signal::Traces, body.as_bytes(), Encoding::Json);
     assert_eq!((binary.records, binary.rejected.len()), (text.records, 1));
-}
-
-#[test]
-fn a_call_counts_once_and_a_similar_call_still_counts() {
-    let reports = ReportIndex::default();
-    let proxied = |fields: Value| PendingRecord {
-        subject: "other".to_owned(),
-        kind: "inference".to_owned(),
-        record: fields.to_string(),
-        contents: Vec::new(),
-    };
-    reports.observe(&[
-        proxied(json!({ "model": "m", "span_id": "by-id", "response_id": "chatcmpl-0123456789" })),
-        proxied(json!({ "model": "m", "span_id": "by-parent", "trace_id": TRACE, "parent_span_id": format!("{:016x}", 2) })),
-        proxied(json!({ "model": "m", "span_id": "by-usage", "tokens": { "input": 8 }, "occurred": "2025-12-31T23:59:59.300000Z" })),
-    ]);
-
-    let call = |tokens: u64, id: &str| json!({ "gen_ai.request.model": "m", "gen_ai.usage.input_tokens": tokens, "gen_ai.response.id": id });
-    let server = json!({ "mcp.method.name": "tools/call", "gen_ai.operation.name": "execute_tool", "gen_ai.tool.name": "echo" });
-    let body = traces(&[
-        span(1, 0, &call(1, "chatcmpl-0123456789")),
-        span(2, 0, &call(1, "")),
-        span(3, 0, &call(8, "chatcmpl-not-proxied")),
-        span(
-            10,
-            0,
-            &json!({ "candor.decision": "mine", "gen_ai.request.model": "m", "gen_ai.usage.input_tokens": 8 }),
-        ),
-        span(4, 0, &call(8, "")),
-        span(5, 0, &call(8, "")),
-        span(6, 7, &server),
-        span(7, 9, &json!({ "mcp.method.name": "tools/call" })),
-        span(8, 9, &json!({ "mcp.method.name": "tools/call" })),
-    ]);
-    for _ in 0..2 {
-        let found = records(Signal::Traces, &body, &reports);
-        let expected = "by-id by-parent - - by-usage - - 0000000000000006 -";
-        assert_eq!(column(&found, "same_call_as"), expected);
-        assert_eq!(found[0]["kind"], "agent_step");
-        assert_eq!(found[0].get("tokens"), None);
-    }
 }
 
 #[test]
@@ -197,7 +149,7 @@ fn an_agents_failures_are_not_ok_and_nothing_personal_is_permanent() {
         ),
         json!({ "event.name": "codex.user_prompt", "conversation.id": "ann@example.com" }),
     ]);
-    let found = records(Signal::Logs, &body, &ReportIndex::default());
+    let found = records(Signal::Logs, &body);
     let kinds = "user_prompt inference tool_permission tool tool tool tool_permission tool";
     assert_eq!(column(&found, "kind"), kinds);
     assert_eq!(

@@ -303,18 +303,25 @@ impl Journal {
     /// # Errors
     /// Returns any I/O error, and `StorageFull` if the journal [is full](Self::is_full).
     pub async fn ingest(&self, records: Vec<PendingRecord>) -> io::Result<()> {
+        self.ingest_batches(vec![records]).await
+    }
+
+    /// Like [`Self::ingest`], for batches of which one may wait for a resolver without the others.
+    #[doc(hidden)]
+    pub async fn ingest_batches(&self, batches: Vec<Vec<PendingRecord>>) -> io::Result<()> {
         self.require_space()?;
 
-        let mut lines = Vec::with_capacity(stored_len(&records));
+        let mut lines = Vec::with_capacity(batches.iter().map(|records| stored_len(records)).sum());
         let mut count = 0;
-
-        // The recorder holds whole batches in memory, so a large request becomes several.
-        let mut records = records.into_iter().peekable();
-        while records.peek().is_some() {
-            let number = self.next_ingest.fetch_add(1, Ordering::Relaxed);
-            let batch = records.by_ref().take(ROUND_RECORDS).collect();
-            Event::Ingested(number, batch).encode(&mut lines);
-            count += 1;
+        for records in batches {
+            // The recorder holds whole batches in memory, so a large one becomes several.
+            let mut records = records.into_iter().peekable();
+            while records.peek().is_some() {
+                let number = self.next_ingest.fetch_add(1, Ordering::Relaxed);
+                let batch = records.by_ref().take(ROUND_RECORDS).collect();
+                Event::Ingested(number, batch).encode(&mut lines);
+                count += 1;
+            }
         }
         self.write(Operation::Ingest(lines, count)).await.map(drop)
     }

@@ -193,11 +193,7 @@ pub(super) fn objections(
     let approval_of = |call| requester_terms(call).map(|(approval, _)| approval);
     let has_one_list = tools_by_approval.len() == 1 && possible_lists.is_empty();
     let only_list = tools_by_approval.keys().copied().find(|_| has_one_list);
-    let fuller = if revision >= Revision::V3 {
-        fuller_records(&calls)
-    } else {
-        BTreeMap::new()
-    };
+    let fuller = fuller_records(&calls, revision);
 
     let mut findings = Vec::new();
     for call in &calls {
@@ -259,7 +255,11 @@ pub(super) fn objections(
 }
 
 /// Returns, for each copy, the timely record of the same call that states all that the copy does.
-fn fuller_records<'a>(calls: &[Record<'a>]) -> BTreeMap<Seq, Record<'a>> {
+fn fuller_records<'a>(calls: &[Record<'a>], revision: Revision) -> BTreeMap<Seq, Record<'a>> {
+    if revision < Revision::V3 {
+        return BTreeMap::new();
+    }
+
     let by_seq: BTreeMap<_, _> = calls.iter().map(|call| (call.entry.seq, *call)).collect();
     let fuller = |(seq, counted): (Seq, Option<Seq>)| {
         let copy = by_seq.get(&seq)?;

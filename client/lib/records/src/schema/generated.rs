@@ -18,6 +18,7 @@ choice! {
     Inference = "inference",
     Model = "model",
     Outcome = "outcome",
+    PersonLink = "person_link",
     PromptTemplate = "prompt_template",
     Removal = "removal",
     Retrieval = "retrieval",

@@ -17,10 +17,11 @@ use super::types::{Count, Decimal, Field, Flag, Json, Labelled, List, Text, Time
 ";
 
 /// The kinds that Candor writes without a schema.
-const OTHER_KINDS: [&str; 4] = [
+const OTHER_KINDS: [&str; 5] = [
     "console_task",
     erasure_request::KIND,
     privileged::FINDING_KIND,
+    "person_link",
     "unfit",
 ];
 
