@@ -35,6 +35,8 @@ mod number;
 pub mod packing;
 mod personal;
 pub mod persons;
+#[doc(hidden)]
+pub mod phrase;
 pub mod privacy;
 #[cfg(all(test, feature = "check"))]
 mod reference;
@@ -58,6 +60,8 @@ pub mod view;
 pub mod warnings;
 #[doc(hidden)]
 pub mod wire;
+#[doc(hidden)]
+pub mod zone;
 
 #[doc(hidden)]
 pub use aliases::*;

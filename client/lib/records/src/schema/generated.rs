@@ -30,6 +30,7 @@ choice! {
     ToolPermission = "tool_permission",
     UserPrompt = "user_prompt",
     ConsoleTask = "console_task",
+    ContentSearch = "content_search",
     Erasure = "erasure",
     FindingStep = "finding_step",
     Unfit = "unfit",

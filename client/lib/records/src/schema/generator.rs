@@ -19,6 +19,7 @@ use super::types::{Count, Decimal, Field, Flag, Json, Labelled, List, Text, Time
 /// The kinds that Candor writes without a schema.
 const OTHER_KINDS: [&str; 5] = [
     "console_task",
+    "content_search",
     erasure_request::KIND,
     privileged::FINDING_KIND,
     "person_link",
