@@ -16,7 +16,9 @@ pub(super) const SYSTEM: &[&str] = &[
     "preamble",
     "system",
     "systemInstruction",
+    "systemPrompt",
     "system_instruction",
+    "system_instructions",
     "system_prompt",
 ];
 
@@ -33,7 +35,12 @@ pub(super) const MESSAGES: &[&str] = &[
 ];
 
 /// The members by which a request continues a history that the provider keeps.
-const CONTINUATIONS: &[&str] = &["conversation", "previous_response_id", "thread"];
+const CONTINUATIONS: &[&str] = &[
+    "conversation",
+    "previous_interaction_id",
+    "previous_response_id",
+    "thread",
+];
 
 /// The members of a response, or of one of its choices, that hold the output.
 const OUTPUTS: &[&str] = &[
@@ -45,6 +52,7 @@ const OUTPUTS: &[&str] = &[
     "completion",
     "generation",
     "outputText",
+    "steps",
 ];
 
 /// The members of a response that list its choices.
@@ -61,6 +69,25 @@ const ADDITIONS: &[&str] = &[
     "tool_calls",
 ];
 
+/// A provider's response has at least one of these members.
+const ENVELOPE: &[&str] = &[
+    "candidates",
+    "choices",
+    "created",
+    "error",
+    "finish_reason",
+    "generations",
+    "images",
+    "inputTextTokenCount",
+    "model",
+    "object",
+    "role",
+    "stopReason",
+    "stop_reason",
+    "usage",
+    "usageMetadata",
+];
+
 /// The blocks of a request.
 #[derive(Default)]
 pub(super) struct Request {
@@ -70,6 +97,7 @@ pub(super) struct Request {
     pub(super) messages: Vec<Block>,
     /// True if the messages are a list that repeats the conversation so far.
     pub(super) has_history: bool,
+    pub(super) is_cut: bool,
 }
 
 impl Request {
@@ -142,6 +170,12 @@ impl Request {
 pub(super) fn read_response(response: &Value) -> Vec<Block> {
     let bodies = match response {
         Value::Array(events) if events.iter().any(Value::is_object) => &stream::assemble(events),
+        // An application's own object, of which no member can be taken for bookkeeping.
+        Value::Object(members)
+            if members.len() > 1 && !ENVELOPE.iter().any(|name| members.contains_key(*name)) =>
+        {
+            return vec![Block::new(Speaker::Assistant, data("response", response))];
+        }
         single => std::slice::from_ref(single),
     };
 
@@ -195,12 +229,8 @@ fn has_several_messages(bodies: &[Value]) -> bool {
 }
 
 fn read_output(holder: &Value) -> Vec<Part> {
-    let read = |value| {
-        message::read(value, &Speaker::Assistant)
-            .into_iter()
-            .map(|block| block.part)
-    };
-    if message::speaker(holder).is_some() || holder.has("call_id") {
+    let read = |value| items(value).iter().flat_map(read_output_item);
+    if message::speaker(holder).is_some() || holder.has("call_id") || holder.kind() == "reasoning" {
         return read(holder).collect();
     }
 
@@ -238,6 +268,18 @@ fn read_output(holder: &Value) -> Vec<Part> {
 
     parts.extend(additions(holder));
     parts
+}
+
+fn read_output_item(item: &Value) -> Vec<Part> {
+    let blocks = message::read(item, &Speaker::Assistant);
+    // Some frameworks return the whole conversation, which must not pass for the model's words.
+    if blocks
+        .iter()
+        .any(|block| matches!(block.speaker, Speaker::System | Speaker::User))
+    {
+        return vec![data("message", item)];
+    }
+    blocks.into_iter().map(|block| block.part).collect()
 }
 
 fn additions(holder: &Value) -> Vec<Part> {

@@ -1,22 +1,26 @@
 //! Builds a transcript one record at a time, so that only one request need be in memory.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 
 use super::body::Request;
-use super::content::{Content, UNREADABLE_PREFIX, role};
+use super::content::{Content, role};
 use super::history::History;
-use super::json;
 use super::model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
+use super::source::Source;
 use super::tools::{Observer, ToolCalls};
 use crate::names;
 use crate::schema::{CaptureMethod, RecordKind, field};
 use crate::view::Record;
 
-const REQUEST_ROLES: &[&str] = &[role::REQUEST, role::PROMPT, role::INPUT];
-const ANSWER_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT];
+/// The model calls on one page of the console.
+const PAGE_CALLS: usize = 100;
+
+/// The calls before a page that are read too, to know what its requests repeat.
+const CONTEXT_CALLS: usize = 4;
 
 /// A transcript in the making. [Add](Self::add) its [records](Self::records) in their order.
 #[derive(Default)]
@@ -24,6 +28,8 @@ pub struct Builder<'e> {
     records: Vec<Record<'e>>,
     /// The first report of each call that was reported again.
     originals: BTreeMap<Seq, Seq>,
+    /// The report from which each call is shown: the first that has contents.
+    shown_reports: BTreeMap<Seq, Seq>,
     erased: BTreeSet<[u8; 32]>,
     transcript: Transcript,
     history: History,
@@ -34,6 +40,8 @@ pub struct Builder<'e> {
     settings: Vec<Block>,
     /// A prompt that an agent has logged, and that its next request will repeat.
     logged_prompt: Option<Block>,
+    /// An answer that an agent has logged apart from its request, and may log again as text.
+    logged_answer: Vec<Block>,
 }
 
 impl<'e> Builder<'e> {
@@ -69,6 +77,33 @@ impl<'e> Builder<'e> {
     /// Returns all records of the case, in the order of the conversation.
     pub fn records(&self) -> Vec<Record<'e>> {
         self.records.clone()
+    }
+
+    /// Divides the positions of the [records](Self::records) into pages. There is at least one.
+    pub fn pages(&self) -> Vec<Range<usize>> {
+        let breaks: Vec<_> = self.call_positions().step_by(PAGE_CALLS).skip(1).collect();
+        let starts = [0].into_iter().chain(breaks.clone());
+        let ends = breaks.into_iter().chain([self.records.len()]);
+        starts.zip(ends).map(|(start, end)| start..end).collect()
+    }
+
+    /// Returns the records to add before [`Self::start_page`].
+    pub fn context_of(&self, page: &Range<usize>) -> Range<usize> {
+        let earlier = self
+            .call_positions()
+            .rev()
+            .filter(|position| *position < page.start);
+        earlier.take(CONTEXT_CALLS).min().unwrap_or(page.start)..page.start
+    }
+
+    fn call_positions(&self) -> impl DoubleEndedIterator<Item = usize> {
+        let positions = self.records.iter().enumerate();
+        positions
+            .filter(|(_, record)| {
+                record.is_a(RecordKind::Inference)
+                    && !self.originals.contains_key(&record.entry.seq)
+            })
+            .map(|(position, _)| position)
     }
 
     /// Returns the turns so far.
@@ -127,59 +162,90 @@ impl<'e> Builder<'e> {
     }
 
     fn add_call(&mut self, source: &mut Source<'_>) {
-        let seq = source.record.entry.seq;
+        let record = source.record;
+        let seq = record.entry.seq;
+        if record.body.content.is_empty() {
+            return self.add_turn(
+                seq,
+                vec![Block::remark("This record has no contents.")],
+                Observer::Model,
+            );
+        }
+
         let mut remarks = Vec::new();
-        let content = source.take(REQUEST_ROLES, &mut remarks);
-        let mut request = content
-            .map(|content| content.read_request(&mut remarks))
-            .unwrap_or_default();
-        // The input of any other kind of model is for the timeline.
-        if source.used.contains(role::INPUT) && !request.has_history {
+        let request = source.take_request(&mut remarks);
+        // Without messages, an input and an output are those of any model, and left to the timeline.
+        let has_messages = request.as_ref().is_some_and(|request| request.has_history);
+        let has_plain_roles = [role::INPUT, role::OUTPUT]
+            .iter()
+            .any(|role| record.body.content.contains_key(*role));
+        if has_plain_roles && !has_messages && !source.is_erased {
             return source.used.clear();
         }
+        let mut answer = source.take_answer();
 
-        if source.record.body.content.contains_key(role::SYSTEM_PROMPT)
-            && let Some(prompt) = source.take(&[role::SYSTEM_PROMPT], &mut remarks)
-        {
-            request.add_system_prompt(
-                &json::parse(prompt.bytes).unwrap_or_else(|| prompt.to_text().into()),
+        let call = self.originals.get(&seq).copied().unwrap_or(seq);
+        if let Some(original) = self.shown_reports.get(&call) {
+            let request = request.unwrap_or_default();
+            return self.add_copy(
+                seq,
+                *original,
+                [request.system, request.messages, answer].concat(),
             );
-            request.system.dedup();
-        }
-        let answer = source.take_answer();
-
-        let original = self.originals.get(&seq).map(|original| original.0);
-        if let Some(original) = original.filter(|entry| self.transcript.sources.contains_key(entry))
-        {
-            let mut blocks = [request.system, request.messages, answer].concat();
-            blocks.retain(|block| block.speaker != Speaker::Transcript && !self.history.has(block));
-            for block in &blocks {
-                self.history.intern(block);
-            }
-            return self.transcript.turns.push(Turn {
-                entry: seq.0,
-                copy_of: Some(original),
-                blocks,
-            });
         }
 
         let mut blocks = Vec::new();
-        if content.is_some() || !request.system.is_empty() {
-            blocks = self.changed_setup(seq, &request);
-        }
-        for block in self
-            .history
-            .add_call(seq.0, request.messages, request.has_history, &answer)
-        {
-            if self
-                .logged_prompt
-                .take_if(|prompt| *prompt == block)
-                .is_none()
-            {
-                blocks.push(block);
+        if let Some(request) = request {
+            if !answer.is_empty() {
+                self.shown_reports.insert(call, seq);
             }
+            self.logged_answer.clear();
+            blocks = self.changed_setup(seq, &request);
+            blocks.append(&mut self.new_messages(record, request));
+        } else if record.is_a(RecordKind::AgentStep) {
+            let logged: HashSet<_> = self.logged_answer.drain(..).collect();
+            answer.retain(|block| !logged.contains(block));
+            self.logged_answer.clone_from(&answer);
         }
+        self.history.add_answer(&answer);
         self.add_turn(seq, [blocks, remarks, answer].concat(), Observer::Model);
+    }
+
+    /// Adds a second report of a call, with whatever the first does not have.
+    fn add_copy(&mut self, seq: Seq, original: Seq, mut blocks: Vec<Block>) {
+        blocks.retain(|block| block.speaker != Speaker::Transcript && !self.history.has(block));
+        for block in &blocks {
+            self.history.intern(block);
+        }
+        self.transcript.turns.push(Turn {
+            entry: seq.0,
+            copy_of: Some(original.0),
+            blocks,
+        });
+    }
+
+    fn new_messages(&mut self, record: Record<'_>, mut request: Request) -> Vec<Block> {
+        let fragment = request.messages.pop_if(|_| request.is_cut);
+        let mut blocks =
+            self.history
+                .add_request(record.entry.seq.0, request.messages, request.has_history);
+
+        // What a partly stored request lacks may well have been sent.
+        if request.is_cut || record.has(field::CONTENTS) {
+            blocks.retain(|block| block.speaker != Speaker::Transcript);
+        }
+        if let Some(prompt) = self.logged_prompt.take() {
+            blocks.pop_if(|last| *last == prompt);
+        }
+
+        if let Some(fragment) = fragment.filter(|fragment| !self.history.has(fragment)) {
+            self.history.intern(&fragment);
+            blocks.push(fragment);
+        }
+        if request.is_cut {
+            blocks.push(Block::remark("The stored request is cut off here."));
+        }
+        blocks
     }
 
     /// Returns the system prompt and the settings, as far as they differ from the last request's.
@@ -221,6 +287,7 @@ impl<'e> Builder<'e> {
         self.logged_prompt =
             prompt.map(|prompt| Block::new(Speaker::User, Part::Text(prompt.to_text())));
         blocks.extend(self.logged_prompt.clone());
+        self.logged_answer.clear();
         self.add_turn(source.record.entry.seq, blocks, Observer::Application);
     }
 
@@ -230,10 +297,6 @@ impl<'e> Builder<'e> {
         let mut remarks = Vec::new();
         let arguments = source.take(&[role::ARGUMENTS, role::INPUT], &mut remarks);
         let result = source.take(&[role::RESULT, role::OUTPUT], &mut remarks);
-        // That a tool has no arguments, or no stored result, shows without a remark.
-        if !source.is_erased {
-            remarks.clear();
-        }
 
         let display = |name: Option<&str>| names::display(name.unwrap_or_default()).into_owned();
         let result = result.map(|result| ToolResult {
@@ -254,6 +317,9 @@ impl<'e> Builder<'e> {
             _ => Observer::Application,
         };
 
+        if let Some(original) = self.originals.get(&seq) {
+            self.tools.link(seq.0, original.0);
+        }
         let blocks = [vec![Block::new(Speaker::Tool, Part::Tool(tool))], remarks].concat();
         self.add_turn(seq, blocks, observer);
         self.transcript.turns.pop_if(|turn| turn.blocks.is_empty());
@@ -272,64 +338,13 @@ impl<'e> Builder<'e> {
     }
 }
 
-/// A record whose contents are being taken into the transcript.
-struct Source<'s> {
-    record: Record<'s>,
-    contents: &'s [Content<'s>],
-    is_erased: bool,
-    used: BTreeSet<String>,
-}
-
-impl<'s> Source<'s> {
-    fn find(&self, role: &str) -> Option<Content<'s>> {
-        self.contents
-            .iter()
-            .find(|content| content.role == role)
-            .copied()
-    }
-
-    /// Returns the content with the first of these roles, or adds a remark on why there is none.
-    fn take(&mut self, roles: &[&str], remarks: &mut Vec<Block>) -> Option<Content<'s>> {
-        let is_stored = roles
-            .iter()
-            .any(|role| self.record.body.content.contains_key(*role));
-        let state = match roles.iter().find_map(|role| self.find(role)) {
-            Some(content) if content.bytes.starts_with(UNREADABLE_PREFIX.as_bytes()) => {
-                &content.to_text()
-            }
-            Some(content) => {
-                self.used.insert(content.role.to_owned());
-                return Some(content);
-            }
-            None if !is_stored => "not stored",
-            None if self.is_erased => "erased",
-            None => "no longer readable, because it shares bytes with an erased turn",
-        };
-        let name = roles.first()?.replace('_', " ");
-        remarks.push(Block::remark(format!("The {name}: {state}.")));
-        None
-    }
-
-    fn take_answer(&mut self) -> Vec<Block> {
-        let mut remarks = Vec::new();
-        let Some(answer) = self.take(ANSWER_ROLES, &mut remarks) else {
-            return remarks;
-        };
-        let mut blocks = answer.read_answer();
-
-        if let Some(text) = self.find(role::ANSWER_TEXT) {
-            self.used.insert(text.role.to_owned());
-            // The text of a long stream is whole even if its events were cut.
-            if self.record.has(field::CONTENTS) {
-                blocks.retain(|block| !matches!(block.part, Part::Text(_)));
-                blocks.splice(..0, text.read_answer());
-            }
-        }
-        if blocks.is_empty() {
-            blocks.push(Block::remark("The answer is empty."));
-        }
-        blocks
-    }
+/// Returns whether a record belongs to one place in a conversation, and not to the whole case.
+pub fn is_step(record: Record<'_>) -> bool {
+    use RecordKind::{Agent, AgentStep, ApiCall, Inference, Tool, UserPrompt};
+    matches!(
+        record.kind(),
+        Some(Agent | AgentStep | ApiCall | Inference | Tool | UserPrompt)
+    )
 }
 
 /// Returns the record that counts, for each second report of a call.

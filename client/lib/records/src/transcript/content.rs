@@ -23,6 +23,18 @@ pub mod role {
     pub const REQUEST: &str = "request";
     pub const RESULT: &str = "result";
     pub const SYSTEM_PROMPT: &str = "system_prompt";
+
+    pub const ALL: [&str; 9] = [
+        ANSWER,
+        ANSWER_TEXT,
+        ARGUMENTS,
+        INPUT,
+        OUTPUT,
+        PROMPT,
+        REQUEST,
+        RESULT,
+        SYSTEM_PROMPT,
+    ];
 }
 
 /// Starts the text that the SDK returns in place of a content under another tenant key.
@@ -85,8 +97,7 @@ impl<'c> Content<'c> {
         Decoded::Binary
     }
 
-    /// Reads a request. What the reader should know about its state goes to `remarks`.
-    pub(super) fn read_request(self, remarks: &mut Vec<Block>) -> Request {
+    pub(super) fn read_request(self) -> Request {
         if let Some(messages) = self.read_form() {
             return Request {
                 messages,
@@ -95,10 +106,10 @@ impl<'c> Content<'c> {
         }
         match self.decode() {
             Decoded::Json(body) => Request::from_json(&body),
-            Decoded::CutJson(body) => {
-                remarks.push(Block::remark("The stored request is cut off here."));
-                Request::from_json(&body)
-            }
+            Decoded::CutJson(body) => Request {
+                is_cut: true,
+                ..Request::from_json(&body)
+            },
             Decoded::Text(text) if json::starts_like_json(text.as_bytes()) => {
                 Request::from_part(Speaker::Request, Part::Text(text))
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 
-use super::model::{Block, Speaker, ToolResult};
+use super::model::{Block, Speaker, Tool, ToolResult};
 use crate::case::Case;
 use crate::names;
 use crate::schema::{ServedFrom, Status, field};
@@ -110,6 +110,7 @@ impl Block {
             Speaker::User => "User",
             Speaker::Assistant => "Assistant",
             Speaker::Tool => "Tool",
+            Speaker::Error => "Error",
             Speaker::Other(role) => &format!("Role \"{role}\""),
             Speaker::Settings => "Settings",
             Speaker::Request => "Request",
@@ -119,6 +120,17 @@ impl Block {
             return format!("{speaker}, as quoted in the request");
         }
         speaker.to_owned()
+    }
+}
+
+impl Tool {
+    /// Returns the name, or the ID of a result whose call is not in the transcript.
+    pub fn label(&self) -> &str {
+        if self.name.is_empty() {
+            &self.id
+        } else {
+            &self.name
+        }
     }
 }
 

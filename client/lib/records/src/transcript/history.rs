@@ -54,13 +54,12 @@ impl History {
         })
     }
 
-    /// Adds a call, and returns the new blocks of its request, after any remark on its history.
-    pub(super) fn add_call(
+    /// Adds a request, and returns its new blocks, after any remark on its history.
+    pub(super) fn add_request(
         &mut self,
         entry: u64,
         request: Vec<Block>,
         has_history: bool,
-        answer: &[Block],
     ) -> Vec<Block> {
         let mut messages = Vec::new();
         for block in request.iter().filter(|block| is_echoed(block)) {
@@ -96,19 +95,23 @@ impl History {
             }
         }
 
-        let mut blocks: Vec<_> = messages.iter().map(|message| message.id).collect();
-        for block in answer {
-            let id = self.intern(block);
-            if is_echoed(block) {
-                blocks.push(id);
-            }
-        }
-        if !blocks.is_empty() {
-            self.threads
-                .push_front(Thread::new(entry, blocks, messages.len()));
+        if !messages.is_empty() {
+            self.threads.push_front(Thread::new(entry, &messages));
             self.threads.truncate(THREADS_MAX);
         }
         shown
+    }
+
+    /// Adds the answer to the latest request.
+    pub(super) fn add_answer(&mut self, answer: &[Block]) {
+        for block in answer {
+            let id = self.intern(block);
+            if is_echoed(block)
+                && let Some(thread) = self.threads.front_mut()
+            {
+                thread.push(id);
+            }
+        }
     }
 
     /// Returns the place of each message in the closest thread, and a remark unless the messages
@@ -169,17 +172,25 @@ impl History {
 }
 
 impl Thread {
-    fn new(entry: u64, blocks: Vec<BlockId>, request_len: usize) -> Self {
-        let mut positions: HashMap<_, Vec<_>> = HashMap::new();
-        for (position, id) in blocks.iter().enumerate() {
-            positions.entry(*id).or_default().push(position);
-        }
-        Self {
+    fn new(entry: u64, request: &[Message]) -> Self {
+        let mut thread = Self {
             entry,
-            blocks,
-            request_len,
-            positions,
+            blocks: Vec::new(),
+            request_len: request.len(),
+            positions: HashMap::new(),
+        };
+        for message in request {
+            thread.push(message.id);
         }
+        thread
+    }
+
+    fn push(&mut self, id: BlockId) {
+        self.positions
+            .entry(id)
+            .or_default()
+            .push(self.blocks.len());
+        self.blocks.push(id);
     }
 
     /// Returns the position of each message that the thread has. The positions ascend.
@@ -223,7 +234,8 @@ impl Thread {
 fn is_echoed(block: &Block) -> bool {
     !matches!(
         (&block.speaker, &block.part),
-        (Speaker::Transcript, _) | (Speaker::Assistant, Part::Reasoning(_) | Part::Data { .. })
+        (Speaker::Transcript | Speaker::Error, _)
+            | (Speaker::Assistant, Part::Reasoning(_) | Part::Data { .. })
     )
 }
 

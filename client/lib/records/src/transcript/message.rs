@@ -100,8 +100,8 @@ pub(super) fn speaker(message: &Value) -> Option<Speaker> {
     Some(
         match role.unwrap_or(message.kind()).to_ascii_lowercase().as_str() {
             "system" | "developer" => Speaker::System,
-            "user" | "human" => Speaker::User,
-            "assistant" | "model" | "ai" | "chatbot" => Speaker::Assistant,
+            "user" | "human" | "user_input" => Speaker::User,
+            "assistant" | "model" | "ai" | "chatbot" | "model_output" => Speaker::Assistant,
             "tool" | "function" => Speaker::Tool,
             _ => Speaker::Other(role?.to_owned()),
         },
@@ -120,7 +120,22 @@ pub(super) fn read(value: &Value, default: &Speaker) -> Vec<Block> {
     if let Value::Array(list) = value
         && !list.iter().any(Value::is_number)
     {
-        return list.iter().flat_map(|item| read(item, default)).collect();
+        // Gemini's SDKs keep each chunk of a streamed answer as a message.
+        let is_chunk = |item: &Value| item.text("role") == Some("model");
+        let read_group = |group: &[Value]| match group {
+            [item] => read(item, default),
+            chunks => {
+                let parts = join_texts(chunks.iter().flat_map(message_parts).collect());
+                parts
+                    .into_iter()
+                    .map(|part| Block::new(Speaker::Assistant, part))
+                    .collect()
+            }
+        };
+        return list
+            .chunk_by(|previous, next| is_chunk(previous) && is_chunk(next))
+            .flat_map(read_group)
+            .collect();
     }
 
     let message = unwrap(value);
@@ -234,7 +249,7 @@ fn typed_part(part: &Value) -> Vec<Part> {
     let has_suffix = |suffixes: &[&str]| suffixes.iter().any(|suffix| kind.ends_with(suffix));
     match kind.as_str() {
         "text" | "input_text" | "output_text" | "refusal" => message_parts(part),
-        "reasoning" | "redacted_thinking" | "thinking" => vec![reasoning(part)],
+        "reasoning" | "redacted_thinking" | "thinking" | "thought" => vec![reasoning(part)],
         "audio"
         | "blob"
         | "computer_screenshot"
@@ -245,9 +260,16 @@ fn typed_part(part: &Value) -> Vec<Part> {
         | "input_audio"
         | "input_file"
         | "input_image"
-        | "uri" => file(part),
+        | "uri"
+        | "video" => file(part),
         _ if has_suffix(&["tool_use", "_call"]) => vec![tool_call(part)],
-        _ if has_suffix(&["tool_result", "_call_output", "_call_response"]) => {
+        _ if has_suffix(&[
+            "tool_result",
+            "function_result",
+            "_call_output",
+            "_call_response",
+        ]) =>
+        {
             vec![tool_result(part)]
         }
         _ => vec![data(part.kind(), part)],

@@ -15,6 +15,7 @@ mod history;
 mod json;
 mod message;
 mod model;
+mod source;
 mod stream;
 mod terminal;
 #[cfg(test)]
@@ -22,9 +23,9 @@ mod tests;
 mod tools;
 mod withhold;
 
-pub use builder::Builder;
+pub use builder::{Builder, is_step};
 pub use content::{Content, UNREADABLE_PREFIX, readable_text, role};
 pub use display::{Caption, Captions, excerpt, image_type, visible};
-pub use model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
+pub use model::{Block, Part, RAW_LEN_MAX, Speaker, Tool, ToolResult, Transcript, Turn};
 pub use terminal::TerminalText;
 pub use withhold::SystemPrompts;

@@ -5,6 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 use serde::{Deserialize, Serialize};
 
+/// The bytes of a case's raw requests and answers that a file carries beside the transcript. Each
+/// request repeats the history, so those of a long conversation would not fit.
+pub const RAW_LEN_MAX: usize = 8 << 20;
+
 /// The conversation of one case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -45,6 +49,8 @@ pub enum Speaker {
     User,
     Assistant,
     Tool,
+    /// The body of an HTTP error, which is not the model's.
+    Error,
     /// A role that no known API has.
     Other(String),
     /// The members of a request that are no messages.
@@ -111,6 +117,14 @@ impl Transcript {
 }
 
 impl Turn {
+    /// Returns whether this is the record of a tool that no recorded model call asked for.
+    pub fn is_tool_record(&self) -> bool {
+        self.blocks.iter().any(|block| match &block.part {
+            Part::Tool(tool) => tool.entries.contains(&self.entry),
+            _ => false,
+        })
+    }
+
     /// Groups the blocks into messages.
     pub fn messages(&self) -> impl Iterator<Item = &[Block]> {
         self.blocks.chunk_by(|previous, next| {

@@ -113,6 +113,13 @@ impl Assembly {
             return merge(self.item(block.count("contentBlockIndex")), piece);
         }
 
+        if let Some(kind) = event
+            .text("event_type")
+            .filter(|kind| kind.starts_with("step.") || kind.starts_with("interaction."))
+        {
+            return self.add_interaction_event(kind, event);
+        }
+
         let index = event.count("index");
         match event.kind() {
             "message_start" => self
@@ -127,9 +134,7 @@ impl Assembly {
             "transcript.text.delta" => merge(self.item(index), event.at("delta")),
             "transcript.text.done" => *self.item(index) = event.at("text").clone(),
             kind if kind.starts_with("response.") => self.add_responses_event(event),
-            kind if SILENT
-                .iter()
-                .any(|name| kind == *name || event.get(name).is_some()) => {}
+            _ if is_silent(event) => {}
             _ => self.others.push(event.clone()),
         }
     }
@@ -162,6 +167,26 @@ impl Assembly {
             for call in json::items(&calls) {
                 choice.add_call(call);
             }
+        }
+    }
+
+    fn add_interaction_event(&mut self, kind: &str, event: &Value) {
+        let index = event.count("index");
+        let delta = event.at("delta");
+        match (kind, delta.kind()) {
+            ("step.start", _) => *self.item(index) = event.at("step").clone(),
+            ("step.delta", "thought_summary") => merge(
+                self.item(index),
+                &json!({ "summary": [delta.at("content")] }),
+            ),
+            ("step.delta", "audio" | "document" | "image" | "text" | "video") => {
+                merge(
+                    self.item(index),
+                    &json!({ "type": "model_output", "content": [delta] }),
+                );
+            }
+            ("step.delta", _) => merge(self.item(index), delta),
+            _ => self.add_error(event.at("interaction")),
         }
     }
 
@@ -204,6 +229,13 @@ impl Choice {
             }
         }
     }
+}
+
+fn is_silent(event: &Value) -> bool {
+    // An event of Converse is named by its only member.
+    let mut members = event.as_object().into_iter().flatten();
+    let is_silent = |name: &str| SILENT.contains(&name) || name.starts_with("amazon-bedrock-");
+    is_silent(event.kind()) || (event.is_object() && members.all(|(name, _)| is_silent(name)))
 }
 
 /// Appends a delta's texts and lists to those of the same name. It needs to know no member, so

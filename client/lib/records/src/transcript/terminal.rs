@@ -71,7 +71,12 @@ impl<'t> TerminalText<'t> {
     }
 
     fn write_tool(&self, f: &mut fmt::Formatter<'_>, indent: usize, tool: &Tool) -> fmt::Result {
-        write_line(f, indent, &format!("Tool: {}", tool.name))?;
+        let lead = if tool.arguments.is_some() {
+            ", with the arguments"
+        } else {
+            ""
+        };
+        write_line(f, indent, &format!("Call of {}{lead}", tool.label()))?;
         let indent = indent + 2;
         write_quote(f, indent, tool.arguments.as_deref().unwrap_or_default())?;
 
@@ -91,7 +96,9 @@ impl<'t> TerminalText<'t> {
 impl fmt::Display for TerminalText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for turn in &self.transcript.turns {
-            self.write_caption(f, 2, turn.entry)?;
+            if !turn.is_tool_record() {
+                self.write_caption(f, 2, turn.entry)?;
+            }
             if let Some(original) = turn.copy_of {
                 write_line(f, 4, &format!("Another report of entry {original}"))?;
             }

@@ -1,5 +1,7 @@
 //! Puts a tool's result and its records beside the call that the model made.
 
+use std::collections::HashMap;
+
 use super::json;
 use super::model::{Block, Part, Tool, ToolResult, Turn};
 
@@ -8,7 +10,11 @@ const LOOKBACK_MAX: usize = 512;
 
 /// The tool calls of a transcript, oldest first.
 #[derive(Default)]
-pub(super) struct ToolCalls(Vec<Call>);
+pub(super) struct ToolCalls {
+    calls: Vec<Call>,
+    /// The position of the call that each tool record belongs to.
+    by_entry: HashMap<u64, usize>,
+}
 
 struct Call {
     turn: usize,
@@ -30,6 +36,13 @@ pub(super) enum Observer {
 }
 
 impl ToolCalls {
+    /// Notes that the ledger has a record as another report of an earlier one.
+    pub(super) fn link(&mut self, copy: u64, original: u64) {
+        if let Some(position) = self.by_entry.get(&original) {
+            self.by_entry.insert(copy, *position);
+        }
+    }
+
     /// Appends a block to the last turn, unless it belongs to an earlier call.
     pub(super) fn place(&mut self, turns: &mut [Turn], mut block: Block, observer: Observer) {
         if let Part::Tool(tool) = &mut block.part {
@@ -39,7 +52,9 @@ impl ToolCalls {
             }
 
             let is_awaited = is_new_call && tool.results.is_empty();
-            self.0.push(Call {
+            self.by_entry
+                .extend(tool.entries.iter().map(|entry| (*entry, self.calls.len())));
+            self.calls.push(Call {
                 turn: turns.len().saturating_sub(1),
                 block: turns.last().map_or(0, |turn| turn.blocks.len()),
                 id: tool.id.clone(),
@@ -59,31 +74,49 @@ impl ToolCalls {
 
     /// Moves a report's results and entries to its call. Returns `None` if there is no such call.
     fn join(&mut self, turns: &mut [Turn], report: &mut Tool, observer: Observer) -> Option<()> {
-        let arguments = report.arguments.as_deref().map(normalize_arguments);
-        // The latest turn wins, and in it the first call, because results come in the calls' order.
-        let call = self
-            .0
-            .iter_mut()
-            .rev()
-            .take(LOOKBACK_MAX)
-            .filter(|call| !call.observers.contains(&observer) && call.is_named_by(report))
-            .filter(|call| {
-                arguments
-                    .as_ref()
-                    .is_none_or(|arguments| *arguments == call.arguments)
-            })
-            .max_by_key(|call| call.turn)?;
+        let position = self.find(report, observer)?;
+        let call = self.calls.get_mut(position)?;
         let Part::Tool(tool) = &mut turns.get_mut(call.turn)?.blocks.get_mut(call.block)?.part
         else {
             return None;
         };
 
         call.observers.push(observer);
+        self.by_entry
+            .extend(report.entries.iter().map(|entry| (*entry, position)));
+        if tool.arguments.is_none() {
+            tool.arguments = report.arguments.take();
+        }
         tool.entries.append(&mut report.entries);
         for result in report.results.drain(..) {
             add_result(tool, result);
         }
         Some(())
+    }
+
+    fn find(&self, report: &Tool, observer: Observer) -> Option<usize> {
+        if let Some(position) = report
+            .entries
+            .iter()
+            .find_map(|entry| self.by_entry.get(entry))
+        {
+            return Some(*position);
+        }
+
+        let arguments = report.arguments.as_deref().map(normalize_arguments);
+        let is_match = |call: &Call| {
+            !call.observers.contains(&observer)
+                && call.is_named_by(report)
+                && arguments
+                    .as_ref()
+                    .is_none_or(|arguments| *arguments == call.arguments)
+        };
+        // The latest turn wins, and in it the first call, because results come in the calls' order.
+        let recent = self.calls.iter().enumerate().rev().take(LOOKBACK_MAX);
+        let (position, _) = recent
+            .filter(|(_, call)| is_match(call))
+            .max_by_key(|(_, call)| call.turn)?;
+        Some(position)
     }
 }
 

@@ -1,0 +1,94 @@
+//! Takes a record's contents into a transcript, and says why one is missing.
+
+use std::collections::BTreeSet;
+
+use super::body::Request;
+use super::content::{Content, UNREADABLE_PREFIX, role};
+use super::json;
+use super::model::{Block, Part, Speaker};
+use crate::schema::{RecordKind, field};
+use crate::view::Record;
+
+const REQUEST_ROLES: &[&str] = &[role::REQUEST, role::PROMPT, role::INPUT];
+const ANSWER_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT];
+
+/// A record with those of its contents that could be read.
+pub(super) struct Source<'s> {
+    pub(super) record: Record<'s>,
+    pub(super) contents: &'s [Content<'s>],
+    pub(super) is_erased: bool,
+    /// The roles that were taken.
+    pub(super) used: BTreeSet<String>,
+}
+
+impl<'s> Source<'s> {
+    /// Returns the content with the first of these roles, or adds a remark on why there is none.
+    pub(super) fn take(&mut self, roles: &[&str], remarks: &mut Vec<Block>) -> Option<Content<'s>> {
+        let is_stored = roles
+            .iter()
+            .any(|role| self.record.body.content.contains_key(*role));
+        let state = match roles.iter().find_map(|role| self.find(role)) {
+            Some(content) if content.bytes.starts_with(UNREADABLE_PREFIX.as_bytes()) => {
+                &content.to_text()
+            }
+            Some(content) => {
+                self.used.insert(content.role.to_owned());
+                return Some(content);
+            }
+            None if !is_stored => return None,
+            None if self.is_erased => "can no longer be read: erased",
+            None => "can no longer be read: a part was erased with an earlier turn",
+        };
+        let name = roles.first()?.replace('_', " ");
+        remarks.push(Block::remark(format!("The {name} {state}.")));
+        None
+    }
+
+    pub(super) fn take_request(&mut self, remarks: &mut Vec<Block>) -> Option<Request> {
+        let mut request = self.take(REQUEST_ROLES, remarks).map(Content::read_request);
+        if request.is_none() && remarks.is_empty() && self.record.is_a(RecordKind::Inference) {
+            remarks.push(Block::remark("No request is stored."));
+        }
+
+        if let Some(prompt) = self.take(&[role::SYSTEM_PROMPT], remarks) {
+            let prompt = json::parse(prompt.bytes).unwrap_or_else(|| prompt.to_text().into());
+            let request = request.get_or_insert_default();
+            request.add_system_prompt(&prompt);
+            request.system.dedup();
+        }
+        request
+    }
+
+    pub(super) fn take_answer(&mut self) -> Vec<Block> {
+        let mut remarks = Vec::new();
+        let Some(answer) = self.take(ANSWER_ROLES, &mut remarks) else {
+            if remarks.is_empty() && self.record.is_a(RecordKind::Inference) {
+                remarks.push(Block::remark("No answer is stored."));
+            }
+            return remarks;
+        };
+        if self.record.get(field::HTTP_STATUS) >= Some(400) {
+            return vec![Block::new(Speaker::Error, Part::Text(answer.to_text()))];
+        }
+
+        let mut blocks = answer.read_answer();
+        // The text of a long stream is whole even if its events were cut.
+        if let Some(text) = self.take(&[role::ANSWER_TEXT], &mut remarks)
+            && self.record.has(field::CONTENTS)
+        {
+            blocks.retain(|block| !matches!(block.part, Part::Text(_)));
+            blocks.splice(..0, text.read_answer());
+        }
+        if blocks.is_empty() {
+            blocks.push(Block::remark("The answer is empty."));
+        }
+        blocks
+    }
+
+    fn find(&self, role: &str) -> Option<Content<'s>> {
+        self.contents
+            .iter()
+            .find(|content| content.role == role)
+            .copied()
+    }
+}
