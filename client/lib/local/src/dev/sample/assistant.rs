@@ -1,4 +1,5 @@
-//! A year of a support assistant: model calls, cache hits, an outage, and runs of a refund agent.
+//! A year of a support assistant: model calls, cache hits, an outage, runs of a refund agent, and
+//! two whole conversations.
 
 use candor_client::{FingerprintFields, HARDWARE_UNDISCLOSED, NewContent, prompt_hash};
 use candor_ledger::entry::Subject;
@@ -7,6 +8,7 @@ use candor_records::mandate::Tail;
 use candor_records::schema::{RecordKind, Status};
 use serde_json::{Value, json};
 
+use super::conversations::{self, COMPLAINT, HARDSHIP, Line};
 use super::lender::ERASED_CUSTOMER;
 use super::models::{self, Version};
 use super::year::{Actor, DAYS, Year, customer, digest, extend};
@@ -15,6 +17,12 @@ const TIMEOUT_MS: u64 = 10_000;
 
 /// The ages in days at which the provider had an outage.
 const OUTAGE: std::ops::RangeInclusive<u64> = 138..=143;
+
+/// The age in days, the case and the script of each conversation.
+const CONVERSATIONS: [(u64, &str, &[Line]); 2] = [
+    (240, "synthetic-complaint", COMPLAINT),
+    (2, "synthetic-hardship", HARDSHIP),
+];
 
 /// The lengths of IDs in W3C Trace Context, in hex digits.
 const TRACE_ID_DIGITS: usize = 32;
@@ -196,6 +204,67 @@ impl Generator<'_> {
             } else {
                 self.add_fresh_call(&chat, time, OUTAGE.contains(&age))?;
             }
+        }
+
+        for (_, id, script) in CONVERSATIONS.into_iter().filter(|(day, ..)| *day == age) {
+            let mut chat = self.new_chat(age, profile);
+            chat.subject = Subject::Decision(id.to_owned());
+            for time in self.year.draw_times(age, 1) {
+                self.add_conversation(&chat, time, script)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_conversation(
+        &mut self,
+        chat: &Chat,
+        mut time: Micros,
+        script: &[Line],
+    ) -> anyhow::Result<()> {
+        let span = |time: Micros| hex_id(&format!("{}/{time}", chat.trace_id), SPAN_ID_DIGITS);
+        for call in conversations::calls(script, chat.profile.version.model) {
+            let (tokens, cost) = self.draw_usage(chat.profile);
+            let latency = self.draw_latency(chat.profile);
+            let call_span = span(time);
+            let fields = json!({ "span_id": call_span, "tokens": tokens, "cost": cost, "latency_ms": latency });
+            self.add_call(
+                chat,
+                time,
+                fields,
+                &call.request.to_string(),
+                Some(&call.answer.to_string()),
+            )?;
+            time = time.plus_millis(latency);
+
+            let Some(tool) = call.tool else {
+                // The customer reads and types.
+                time = time.plus_millis(self.year.between(9_000, 25_000));
+                continue;
+            };
+            let latency = self.year.between(150, 900);
+            let fields = json!({
+                "tool": tool.name,
+                "trace_id": chat.trace_id,
+                "span_id": span(time),
+                "parent_span_id": call_span,
+                "person": chat.person,
+                "latency_ms": latency,
+                "status": if tool.has_failed { Status::Error } else { Status::Ok },
+            });
+            if let Some(added) = self.year.add(
+                Actor::Assistant,
+                &chat.subject,
+                RecordKind::Tool,
+                time,
+                fields,
+            )? {
+                added.record.contents = vec![
+                    text_content("arguments", tool.arguments),
+                    text_content("result", tool.result),
+                ];
+            }
+            time = time.plus_millis(latency);
         }
         Ok(())
     }
@@ -396,9 +465,14 @@ impl Generator<'_> {
 }
 
 fn text_content(role: &str, text: &str) -> NewContent {
+    let media_type = if text.starts_with('{') {
+        "application/json"
+    } else {
+        "text/plain; charset=utf-8"
+    };
     NewContent {
         role: role.to_owned(),
-        media_type: "text/plain; charset=utf-8".to_owned(),
+        media_type: media_type.to_owned(),
         value: text.to_owned().into(),
     }
 }

@@ -22,6 +22,7 @@ use crate::replay::trace;
 use crate::{Cluster, complete_lines};
 
 mod assistant;
+mod conversations;
 mod lender;
 mod models;
 mod upload;
