@@ -26,7 +26,6 @@ use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::story::Story;
-use crate::response::trail::AuditTrail;
 use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::change::ChangeResponse;
@@ -53,6 +52,7 @@ mod reserved;
 mod retraction;
 mod schema;
 pub(crate) mod search;
+mod transcript;
 mod turn;
 pub(crate) mod waiting;
 
@@ -67,10 +67,6 @@ const RECORD_BYTES: usize = 2 * 1024;
 
 /// The media type of a record's content key.
 const KEY_MEDIA_TYPE: &str = "application/vnd.candor.record-key";
-
-/// The roles of a response as it was sent, and of a streamed response's text.
-const ANSWER_ROLE: &str = "answer";
-const ANSWER_TEXT_ROLE: &str = "answer_text";
 
 /// The forms and bytes that are stored in place of a record's contents, by role.
 type PackedContents = BTreeMap<String, (Form, Bytes)>;
@@ -565,52 +561,6 @@ impl Client {
             story.contents = self.read_contents(&story.trail).await?;
         }
         Ok(story)
-    }
-
-    /// Reads all contents in a lifecycle that have not been erased.
-    async fn read_contents(
-        &self,
-        trail: &AuditTrail,
-    ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
-        let mut contents = BTreeMap::new();
-        let mut reader = self.content_reader();
-        let erased: std::collections::BTreeSet<_> = trail
-            .entries
-            .iter()
-            .filter_map(|event| match &event.entry.body {
-                Body::Erase(erase) => Some(erase.digest),
-                _ => None,
-            })
-            .collect();
-
-        for event in &trail.entries {
-            let Body::RecordAdd(record) = &event.entry.body else {
-                continue;
-            };
-
-            let text = record.content.get(ANSWER_TEXT_ROLE);
-            let has_answer_text = text.is_some_and(|text| !erased.contains(&text.digest));
-            for (role, content) in &record.content {
-                let is_raw_stream = role == ANSWER_ROLE && has_answer_text;
-                if role == KEY_ROLE || is_raw_stream || erased.contains(&content.digest) {
-                    continue;
-                }
-
-                let stored = reader.read(event.entry.seq, role).await;
-                let read = match stored.and_then(|stored| stored.whole()) {
-                    // Its key or base was erased, which the timeline says.
-                    Err(error) if error.is_erased() => continue,
-                    // It belongs to another tenant key. The rest of the timeline is still useful.
-                    Err(problem @ Error::NotOpened { .. }) => RecordContent {
-                        media_type: "text/plain; charset=utf-8".to_owned(),
-                        value: format!("cannot be read: {problem}").into(),
-                    },
-                    read => read?,
-                };
-                contents.insert((event.entry.seq, role.clone()), read);
-            }
-        }
-        Ok(contents)
     }
 
     /// Reads a content as the nodes store it, without decrypting it, and its record's subject.

@@ -6,7 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EvidenceError, EvidenceFile};
-use candor_report::timeline_html;
+use candor_records::transcript::Transcript;
+use candor_report::{TRANSCRIPT_STYLE, case_html};
 
 use crate::response::report::ComplianceReport;
 use crate::response::story::Story;
@@ -38,7 +39,7 @@ struct Article {
 #[template(path = "story.html")]
 struct StoryPage {
     title: String,
-    style: &'static str,
+    style: String,
     origin: String,
     /// Size and time of the checkpoint.
     as_of: Option<(String, String)>,
@@ -58,9 +59,13 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
+        self.article_with(&Transcript::default())
+    }
+
+    fn article_with(&self, transcript: &Transcript) -> Result<String, PageError> {
         let article = Article {
             summary: self.summary(),
-            timeline: timeline_html(&self.timeline()),
+            timeline: case_html(&self.timeline(), transcript),
             verdict: ComplianceReport::of(self.trail.clone()).verdict(),
         };
         Ok(article.render()?)
@@ -79,6 +84,19 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn page_with(&self, evidence: &EvidenceFile) -> Result<String, PageError> {
+        self.page_with_transcript(evidence, &self.transcript())
+    }
+
+    /// Like [`Self::page_with`], for a transcript from [`crate::Client::read_transcript`].
+    ///
+    /// # Errors
+    /// [`PageError::Template`].
+    #[doc(hidden)]
+    pub fn page_with_transcript(
+        &self,
+        evidence: &EvidenceFile,
+        transcript: &Transcript,
+    ) -> Result<String, PageError> {
         let name = self.title();
         let checkpoint = self.trail.checkpoint.as_ref();
         let letters = name.chars().map(|char| {
@@ -91,7 +109,7 @@ impl Story {
 
         let page = StoryPage {
             title: escaped(&name).to_string(),
-            style: Self::STYLE,
+            style: [Self::STYLE, TRANSCRIPT_STYLE].concat(),
             origin: self.trail.origin.clone(),
             as_of: checkpoint.map(|checkpoint| {
                 (
@@ -99,7 +117,7 @@ impl Story {
                     checkpoint.sealed().to_string(),
                 )
             }),
-            article: self.article()?,
+            article: self.article_with(transcript)?,
             evidence: STANDARD.encode(evidence.render()),
             file: format!(
                 "{}.json",

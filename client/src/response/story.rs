@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use candor_ledger::entry::{Subject, tenant};
+use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::case::Case;
 use candor_records::names;
 use candor_records::timeline::Timeline;
 pub use candor_records::timeline::{Chapter, Step};
+use candor_records::transcript::{Builder, Captions, Content, TerminalText, Transcript};
 use candor_records::view::{Record, Revision, seconds};
 
 use crate::response::recorded::{RecordContent, Recorded};
@@ -96,14 +97,35 @@ impl Story {
         lines
     }
 
-    pub(crate) fn timeline(&self) -> Timeline<'_> {
-        let mut timeline = Timeline::default();
-        timeline.entries = self
-            .trail
+    /// Returns the entries, oldest first.
+    #[doc(hidden)]
+    pub fn entries(&self) -> Vec<&Entry> {
+        self.trail
             .entries
             .iter()
             .map(|event| &event.entry)
-            .collect();
+            .collect()
+    }
+
+    /// Returns the conversation in the contents that were read.
+    #[doc(hidden)]
+    pub fn transcript(&self) -> Transcript {
+        let mut builder = Builder::new(&self.entries());
+        for record in builder.records() {
+            let mut contents = Vec::new();
+            for role in record.body.content.keys() {
+                if let Some(content) = self.contents.get(&(record.entry.seq, role.clone())) {
+                    contents.push(Content::new(role, &content.media_type, &content.value));
+                }
+            }
+            builder.add(record, &contents);
+        }
+        builder.finish()
+    }
+
+    pub(crate) fn timeline(&self) -> Timeline<'_> {
+        let mut timeline = Timeline::default();
+        timeline.entries = self.entries();
         timeline.models = self.models.iter().map(|event| &event.entry).collect();
         timeline.results = self.results.iter().map(|event| &event.entry).collect();
         for ((seq, role), content) in &self.contents {
@@ -123,16 +145,45 @@ impl Story {
         }
         Verdict(self).to_string()
     }
-}
 
-impl fmt::Display for Story {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the timeline as text. With `shows_raw`, its steps also have the contents that the
+    /// transcript was made from.
+    #[doc(hidden)]
+    pub fn text_with(&self, transcript: &Transcript, shows_raw: bool) -> String {
+        fmt::from_fn(|f| self.write_text(f, transcript, shows_raw)).to_string()
+    }
+
+    fn write_text(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        transcript: &Transcript,
+        shows_raw: bool,
+    ) -> fmt::Result {
         writeln!(f, "Timeline of {}", escaped(&self.title()))?;
         for line in self.summary() {
             writeln!(f, "{line}")?;
         }
 
-        for Chapter { heading, steps } in self.chapters() {
+        let mut timeline = self.timeline();
+        if !transcript.turns.is_empty() {
+            let captions = Captions::new(&timeline.entries);
+            write!(
+                f,
+                "\nConversation\n{}",
+                TerminalText::new(transcript, captions)
+            )?;
+        }
+        timeline
+            .contents
+            .retain(|(seq, role), _| shows_raw || !transcript.covers(*seq, role));
+        for ((seq, role), (media_type, bytes)) in &mut timeline.contents {
+            // A timeline would put JSON into words.
+            if transcript.covers(*seq, role) && std::str::from_utf8(bytes).is_ok() {
+                *media_type = "text/plain";
+            }
+        }
+
+        for Chapter { heading, steps } in timeline.chapters() {
             writeln!(f, "\n{heading}")?;
             for step in steps {
                 let indent = "  ".repeat(step.depth);
@@ -154,5 +205,11 @@ impl fmt::Display for Story {
             }
         }
         f.write_str(&self.verdict())
+    }
+}
+
+impl fmt::Display for Story {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_text(f, &self.transcript(), false)
     }
 }

@@ -9,6 +9,7 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
 use candor_records::privacy::encode_name;
+use candor_records::transcript::{RAW_LEN_MAX, Transcript};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -37,10 +38,10 @@ pub(crate) struct Arguments {
     /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
     #[arg(long, alias = "page", value_name = "FILE")]
     html: Option<PathBuf>,
-    /// Include the records' contents. The access is recorded in the ledger.
+    /// Include the records' contents, with model calls as a conversation. The access is recorded in the ledger.
     #[arg(long)]
     contents: bool,
-    /// Include a streamed response's raw events as well as its text.
+    /// Also show each request and response as it was stored, with whole system prompts.
     #[arg(long, requires = "contents")]
     raw: bool,
     /// Maximum number of decisions to show for the ID of a call.
@@ -54,6 +55,12 @@ pub(crate) struct Arguments {
     connection: Connection,
 }
 
+/// A subject, with the conversation in its contents.
+struct Timeline {
+    story: Story,
+    transcript: Transcript,
+}
+
 /// The records that have an ID, newest first.
 #[derive(Default)]
 struct Matches {
@@ -65,7 +72,7 @@ struct Matches {
 }
 
 pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let (timelines, matches) = session::block_on(args.read_timelines())?;
+    let (timelines, matches) = session::block_on(args.read_timelines(output))?;
     let Some(first) = timelines.first() else {
         bail!(
             "the ledger has no records about `{}`, and no call with that ID; a gateway's calls \
@@ -98,7 +105,9 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         if index > 0 || !matches_json.is_empty() {
             text.push("");
         }
-        let (fields, timeline) = args.judge.add_to(timeline, render(timeline)?);
+        let Timeline { story, transcript } = timeline;
+        let rendered = (to_json(story)?, story.text_with(transcript, args.raw));
+        let (fields, timeline) = args.judge.add_to(story, rendered);
         text.push(timeline.trim_end_matches('\n'));
         timelines_json.push(fields);
     }
@@ -115,7 +124,7 @@ pub(super) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 impl Arguments {
     /// Returns the timeline of the subject with this ID, if there is one, and then those of the
     /// decisions that have a call with it.
-    async fn read_timelines(&self) -> anyhow::Result<(Vec<Story>, Matches)> {
+    async fn read_timelines(&self, output: Output) -> anyhow::Result<(Vec<Timeline>, Matches)> {
         let id = self.subject.trim();
         let is_subject = id.starts_with("decision:") || id.starts_with("model:");
         let named_subject = match candor_records::parse_subject(id) {
@@ -126,7 +135,7 @@ impl Arguments {
         let client = self.connection.client()?;
         let mut timelines = Vec::new();
         if let Some(subject) = &named_subject {
-            timelines.extend(self.read_timeline(&client, subject).await?);
+            timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
 
         let wants_files = self.evidence.is_some() || self.html.is_some();
@@ -150,7 +159,7 @@ impl Arguments {
         }
 
         for subject in &matches.subjects {
-            timelines.extend(self.read_timeline(&client, subject).await?);
+            timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
         Ok((timelines, matches))
     }
@@ -206,32 +215,44 @@ impl Arguments {
         &self,
         client: &Client,
         subject: &Subject,
-    ) -> anyhow::Result<Option<Story>> {
-        let mut story = match client.story(subject, self.contents).await {
+        output: Output,
+    ) -> anyhow::Result<Option<Timeline>> {
+        // JSON has every content whole, but of a stream only the text.
+        let reads_at_once = self.contents && output == Output::Json && !self.raw;
+        let mut story = match client.story(subject, reads_at_once).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 return Ok(None);
             }
             story => story?,
         };
-        if self.raw {
-            read_raw_streams(client, &mut story).await?;
-        }
-
         if story.trail.entries.is_empty() && story.results.is_empty() {
             return Ok(None);
         }
-        Ok(Some(story))
+
+        let raw_len_max = match (self.raw, &self.html) {
+            (true, _) => usize::MAX,
+            (false, Some(_)) => RAW_LEN_MAX,
+            (false, None) => 0,
+        };
+        let transcript = if self.contents && !reads_at_once {
+            client
+                .read_transcript(&mut story, None, raw_len_max)
+                .await?
+        } else {
+            story.transcript()
+        };
+        Ok(Some(Timeline { story, transcript }))
     }
 
     /// Writes the files of `--evidence` and `--html`.
-    fn write_files(&self, timeline: &Story) -> anyhow::Result<()> {
+    fn write_files(&self, Timeline { story, transcript }: &Timeline) -> anyhow::Result<()> {
         if self.evidence.is_none() && self.html.is_none() {
             return Ok(());
         }
 
         let file = session::block_on(async {
             let client = self.connection.client()?;
-            let evidence = timeline.trail.evidence(&[])?;
+            let evidence = story.trail.evidence(&[])?;
             self.anchors.attach(&client, evidence).await
         })?;
 
@@ -244,36 +265,17 @@ impl Arguments {
         }
 
         if let Some(path) = &self.html {
-            write_file(path, timeline.page_with(&file)?.as_bytes())?;
+            write_file(
+                path,
+                story.page_with_transcript(&file, transcript)?.as_bytes(),
+            )?;
             eprintln!("wrote {}", path.display());
         }
         Ok(())
     }
 }
 
-/// Adds the responses that a timeline has only as text.
-async fn read_raw_streams(client: &Client, story: &mut Story) -> anyhow::Result<()> {
-    for event in &story.trail.entries {
-        let Body::RecordAdd(record) = &event.entry.body else {
-            continue;
-        };
-
-        let seq = event.entry.seq;
-        let role = "answer".to_owned();
-        let remaining = story.trail.remaining_contents(seq);
-        let answer = record.content.get(&role);
-        if answer.is_some_and(|answer| remaining.contains(&answer.digest))
-            && !story.contents.contains_key(&(seq, role.clone()))
-        {
-            let content = client.read_content(seq, &role).await?;
-            story.contents.insert((seq, role), content);
-        }
-    }
-    Ok(())
-}
-
-/// Renders one timeline as JSON and as text.
-fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
+fn to_json(timeline: &Story) -> anyhow::Result<Value> {
     let json = |line: &Vec<u8>| serde_json::from_slice::<Value>(line);
     let events = timeline.trail.entries.iter().map(|event| json(&event.line));
     let models = timeline.models.iter().map(|event| json(&event.line));
@@ -296,5 +298,5 @@ fn render(timeline: &Story) -> anyhow::Result<(Value, String)> {
         "results": results.collect::<Result<Vec<_>, _>>()?,
         "contents": contents.collect::<Vec<_>>(),
     });
-    Ok((fields, timeline.to_string()))
+    Ok(fields)
 }

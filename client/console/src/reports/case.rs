@@ -7,9 +7,10 @@ use anyhow::Context as _;
 use candor_client::{AnchorOptions, Client, Story};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
+use candor_records::transcript::{self, RAW_LEN_MAX, SystemPrompts, Transcript};
 use candor_report::{Content, evidence_file_name, later_change_warning};
 
-use super::{ReportArgs, explanations, person};
+use super::{Disclosure, ReportArgs, explanations, person};
 
 /// The additions to one case that the report's file gets.
 #[derive(Clone, Copy)]
@@ -24,6 +25,8 @@ pub(super) struct CaseDetails {
     /// The case's ID with its evidence file.
     pub(super) attachment: Option<(String, String)>,
     pub(super) contents: Vec<Content>,
+    /// The case's ID with its conversation.
+    pub(super) transcript: Option<(String, Transcript)>,
     /// The size of the contents in bytes.
     pub(super) contents_len: usize,
     /// The records in whose contents an explanation was found.
@@ -39,9 +42,7 @@ pub(super) async fn fetch(
     id: &str,
     wanted: Wanted,
 ) -> anyhow::Result<CaseDetails> {
-    // Contents about other people must not even be read.
-    let reads_all = wanted.contents && args.filter.person.is_none();
-    let mut story = read_story(client, id, reads_all).await?;
+    let mut story = read_story(client, id).await?;
     let mut details = CaseDetails::default();
 
     let entries: Vec<_> = story
@@ -82,28 +83,50 @@ pub(super) async fn fetch(
         details.attachment = wanted.attachment.then(|| (id.to_owned(), file));
     }
 
-    if wanted.contents && !reads_all {
-        person::read_contents(client, &mut story).await?;
+    // The entries about other people are gone by now, so their contents are not even read.
+    if wanted.contents {
+        details.add_contents(client, args, id, &mut story).await?;
     }
-    for ((seq, role), content) in &story.contents {
-        details.contents_len += content.value.len();
-        details.contents.push(Content::new(
-            *seq,
-            role,
-            &content.media_type,
-            &content.value,
-        ));
-    }
-    details.explained = explanations::read(&story).collect();
     Ok(details)
 }
 
-async fn read_story(client: &Client, id: &str, with_contents: bool) -> anyhow::Result<Story> {
-    let subject = Subject::Decision(id.to_owned());
-    if with_contents {
-        return Ok(client.story(&subject, true).await?);
-    }
+impl CaseDetails {
+    async fn add_contents(
+        &mut self,
+        client: &Client,
+        args: &ReportArgs,
+        id: &str,
+        story: &mut Story,
+    ) -> anyhow::Result<()> {
+        // A raw request has the system prompt, and some answers repeat it.
+        let withholds =
+            args.filter.person.is_some() && !args.disclose.contains(&Disclosure::SystemPrompts);
+        let raw_len_max = if withholds { 0 } else { RAW_LEN_MAX };
+        let mut transcript = client.read_transcript(story, None, raw_len_max).await?;
+        let prompts = withholds.then(|| SystemPrompts::take_from(&mut transcript));
 
+        for ((seq, role), content) in &story.contents {
+            let original = transcript::Content::new(role, &content.media_type, &content.value);
+            let cleaned = prompts
+                .as_ref()
+                .and_then(|prompts| prompts.remove_from(original));
+            let bytes = cleaned.as_ref().map_or(&*content.value, String::as_bytes);
+            self.contents_len += bytes.len();
+            self.contents
+                .push(Content::new(*seq, role, &content.media_type, bytes));
+        }
+
+        if !transcript.turns.is_empty() {
+            self.contents_len += serde_json::to_vec(&transcript)?.len();
+            self.transcript = Some((id.to_owned(), transcript));
+        }
+        self.explained = explanations::read(story).collect();
+        Ok(())
+    }
+}
+
+async fn read_story(client: &Client, id: &str) -> anyhow::Result<Story> {
+    let subject = Subject::Decision(id.to_owned());
     Ok(Story {
         trail: client.auditlog(&subject.to_string()).await?,
         models: Vec::new(),

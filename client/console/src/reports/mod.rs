@@ -124,7 +124,7 @@ pub(crate) struct ReportArgs {
     wait: Option<Duration>,
 }
 
-/// A part of a report that tells something about other people or cases.
+/// A part of a report that tells something about other people, other cases or the operator.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Disclosure {
     /// Approvals whose mandates name the staff who may decide and review.
@@ -135,6 +135,8 @@ pub(crate) enum Disclosure {
     /// A proof of completeness that needs the entries of cases outside the scope: those recorded
     /// before the ledger had rules 4, or the person's other cases.
     OtherCases,
+    /// In a report on a person, the system prompts, and the raw requests and answers that have them.
+    SystemPrompts,
 }
 
 /// The places that a report is made from.
@@ -421,6 +423,7 @@ impl ReportArgs {
             explained.extend(details.explained);
             warnings.extend(details.warning);
             bundle.unverified.contents.extend(details.contents);
+            bundle.unverified.transcripts.extend(details.transcript);
             bundle.unverified.attachments.extend(details.attachment);
         }
         Ok(explained)

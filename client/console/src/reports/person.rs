@@ -119,29 +119,6 @@ pub(super) fn names_staff(entry: &Entry) -> bool {
     Record::of(entry).is_some_and(|record| record.has(FIRST_AUTHORITY))
 }
 
-/// Reads the contents of the remaining records only.
-pub(super) async fn read_contents(client: &Client, story: &mut Story) -> anyhow::Result<()> {
-    let entries = story.trail.entries.iter();
-    for record in entries.filter_map(|event| Record::of(&event.entry)) {
-        let seq = record.entry.seq;
-        let contents = &record.body.content;
-        let remaining = story.trail.remaining_contents(seq);
-        let exists = |role: &str| {
-            contents
-                .get(role)
-                .is_some_and(|content| remaining.contains(&content.digest))
-        };
-
-        for role in contents.keys() {
-            if role != "key" && exists(role) && exists("key") {
-                let content = client.read_content(seq, role).await?;
-                story.contents.insert((seq, role.clone()), content);
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Proves each remaining entry by itself, because the case's lifecycle now has gaps.
 pub(super) fn evidence(story: &Story) -> anyhow::Result<Evidence> {
     let mut evidence = story.trail.evidence(&[])?;

@@ -10,6 +10,7 @@ use candor_records::view::Record;
 use serde::Deserialize;
 
 use super::Shared;
+use super::case::conversation::page_url;
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
@@ -102,6 +103,17 @@ pub(super) async fn entry(user: User, Query(params): Query<EntryParams>) -> Page
     ];
     if let Some(record) = Record::of(entry) {
         facts.insert(2, ("Occurred", format_time(record.occurred()), None));
+        if let Subject::Decision(id) = &entry.subject
+            && !record.body.content.is_empty()
+            && Frame::current().may_read_contents()
+        {
+            let link = format!("{}#turn-{seq}", page_url(id, seq));
+            facts.push((
+                "Contents",
+                "Show in the case (recorded)".to_owned(),
+                Some(link),
+            ));
+        }
         if let Some(id) = record.get(field::TRACE_ID) {
             facts.push(("Trace", escaped(id).to_string(), link("/trace", "id", id)));
         }

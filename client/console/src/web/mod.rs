@@ -84,7 +84,7 @@ pub(crate) use tasks::OutsideArgs;
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; style-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+        "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "same-origin"),
@@ -220,6 +220,7 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/cases", get(cases::page).post(queries::submit))
         .route("/case", get(case::timeline).post(case::review::record))
         .route("/case/evidence", get(case::evidence))
+        .route("/case/raw", get(case::conversation::raw))
         .route("/case/page", get(case::download_page))
         .route("/findings", get(findings::page).post(finding::change))
         .route("/finding", get(finding::page))
@@ -267,6 +268,7 @@ async fn style() -> Response {
         include_str!("../../templates/console.css"),
         include_str!("../../templates/tasks/tasks.css"),
         Story::STYLE,
+        candor_report::TRANSCRIPT_STYLE,
     ]
     .concat();
     let headers = [(header::CONTENT_TYPE, "text/css; charset=utf-8")];

@@ -9,6 +9,7 @@ use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_records::names;
+use candor_records::transcript::Transcript;
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
@@ -151,6 +152,10 @@ pub struct Withheld {
 pub struct Unverified {
     /// Decrypted contents of records.
     pub contents: Vec<Content>,
+    /// The conversations by decision ID, from layout 3 on.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub transcripts: BTreeMap<String, Transcript>,
     /// Results of queries.
     pub tables: Vec<Table>,
     /// The evidence for each selected law.
@@ -240,6 +245,12 @@ pub fn is_html(text: &str) -> bool {
 }
 
 impl Bundle {
+    /// Returns the conversation of a case, if the layout shows one.
+    pub(crate) fn transcript(&self, case: &str) -> Option<&Transcript> {
+        let transcript = self.unverified.transcripts.get(case);
+        transcript.filter(|_| self.revision() >= Revision::V3)
+    }
+
     /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.
     pub fn new(tenant: &str, scope: Scope, last: Seq, note: String) -> Self {
         Self {

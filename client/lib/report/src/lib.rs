@@ -41,6 +41,8 @@ pub use ending::{Ending, later_change_warning};
 #[doc(hidden)]
 pub use evidence::verify_evidence;
 pub use outline::Outline;
+#[doc(hidden)]
+pub use page::{TRANSCRIPT_STYLE, TranscriptView, case_html};
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};
 pub use verdict::{CaseSummary, Verification, verify};

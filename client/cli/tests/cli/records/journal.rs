@@ -41,9 +41,14 @@ async fn call(journal: &Journal, decision: &str, mut fields: Value, contents: &[
     fields["source"] = journal.name().into();
     fields["source_seq"] = number.into();
     let content = |(role, text): &(&str, &str)| {
+        let media_type = if text.starts_with("data:") {
+            "text/event-stream"
+        } else {
+            "text/plain"
+        };
         (
             (*role).to_owned(),
-            "text/plain".to_owned(),
+            media_type.to_owned(),
             STANDARD.encode(text),
         )
     };
@@ -83,7 +88,8 @@ async fn hit(client: &Client) -> (FieldsWithParameters, u64) {
 async fn fill(root: &Path, journal: &Journal, read_seq: u64) {
     let prompt = [("request", "Quillfeather")];
     let huge = "x".repeat(9 << 20);
-    let stream = [("answer", "data: {}"), ("answer_text", "Hello")];
+    let events = r#"data: {"choices": [{"delta": {"content": "Hello"}}]}"#;
+    let stream = [("answer", events), ("answer_text", "Hello")];
     let ids = json!({
         "request_id": "mine", "span_id": "ours", "provider_request_id": "req_1",
         "response_id": "chatcmpl-1", "observed_model": "clerk-0613",
@@ -131,10 +137,7 @@ async fn fill(root: &Path, journal: &Journal, read_seq: u64) {
 fn calls_are_found_by_any_id(root: &Path) {
     for id in ["mine", "ours", "req_1"] {
         let shown = run(root, &format!("record show {id} --contents"));
-        assert_contains(
-            &shown,
-            &["Timeline of decision streamed", "answer_text: Hello"],
-        );
+        assert_contains(&shown, &["Timeline of decision streamed", "| Hello"]);
         assert!(!shown.contains("data:"), "{shown}");
     }
 

@@ -10,9 +10,11 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
 use candor_records::review::ReviewAction;
+use candor_records::transcript::{RAW_LEN_MAX, Transcript};
 use candor_records::view::Record;
 use serde::Deserialize;
 
+pub(super) mod conversation;
 pub(super) mod review;
 mod summary;
 mod timeline;
@@ -28,6 +30,7 @@ use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::trace::Tree;
 use crate::governance::approvers;
 use crate::replica::as_of;
+use conversation::Conversation;
 use summary::CaseSummary;
 use timeline::Timeline;
 
@@ -39,6 +42,7 @@ struct CasePage {
     outcome: Option<Outcome>,
     summary: CaseSummary,
     findings: CaseFindings,
+    conversation: Option<Conversation>,
     timeline: Timeline,
     tree: Option<Tree>,
     is_held: bool,
@@ -53,15 +57,17 @@ struct CasePage {
 pub(super) struct CaseParams {
     id: String,
     contents: Option<String>,
+    /// A record on the page of the conversation that is wanted.
+    at: Option<u64>,
 }
 
-/// Fetches the case that the URL names, with its contents if they are requested.
+/// Fetches the case that the URL names, without its contents.
 async fn fetch_story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     let error = if tenant::is_subject(&subject) {
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
     } else {
-        match client.story(&subject, params.contents.is_some()).await {
+        match client.story(&subject, false).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 format!("No case has the ID `{}`.", escaped(&params.id))
             }
@@ -78,15 +84,21 @@ pub(super) async fn timeline(
     Query(params): Query<CaseParams>,
     Query(done): Query<OutcomeParams>,
 ) -> Result<Response, PageError> {
-    let story = fetch_story(&user.client, &params).await?;
+    let mut story = fetch_story(&user.client, &params).await?;
     if let Some(page) = redirect_target(&story) {
         return Ok(Redirect::to(&page).into_response());
+    }
+
+    let mut conversation = None;
+    if params.contents.is_some() {
+        conversation =
+            Conversation::read(&user.client, &mut story, &params.id, params.at.map(Seq)).await?;
     }
 
     let trail = &story.trail;
     let entries = || trail.entries.iter().map(|event| &event.entry);
     let tree = Tree::for_case(entries());
-    let timeline = Timeline::from_story(&story, tree.is_some());
+    let timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
     let judgement = story.judge(&approvers(&console.folder)?);
     let mut records = entries().filter(|entry| Record::of(entry).is_some());
     let checkpoint = trail.checkpoint.as_ref();
@@ -101,6 +113,7 @@ pub(super) async fn timeline(
         name: escaped(&params.id).to_string(),
         outcome: done.outcome(&console, &user),
         summary: CaseSummary::new(&story, &timeline, &judgement),
+        conversation,
         timeline,
         tree,
         is_held: trail.hold().is_some(),
@@ -150,8 +163,17 @@ pub(super) async fn download_page(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let story = fetch_story(&user.client, &params).await?;
-    let page = story.page_with(&anchored_evidence(&user.client, &story).await?)?;
+    let mut story = fetch_story(&user.client, &params).await?;
+    let mut transcript = Transcript::default();
+    if params.contents.is_some() {
+        transcript = user
+            .client
+            .read_transcript(&mut story, None, RAW_LEN_MAX)
+            .await?;
+    }
+
+    let evidence = anchored_evidence(&user.client, &story).await?;
+    let page = story.page_with_transcript(&evidence, &transcript)?;
     let name = format!("{}.html", params.id);
     Ok(file(page.into(), "text/html; charset=utf-8", &name))
 }

@@ -54,8 +54,8 @@ struct Step {
 }
 
 impl Timeline {
-    /// `has_tree` is whether the page also shows the processing steps as a tree.
-    pub(super) fn from_story(story: &Story, has_tree: bool) -> Self {
+    /// The page may also show the processing steps as a tree, and as a conversation.
+    pub(super) fn from_story(story: &Story, has_tree: bool, has_conversation: bool) -> Self {
         let mut timeline = timeline::Timeline::default();
         let entries = story.trail.entries.iter().map(|event| &event.entry);
         timeline.entries = entries.filter(|entry| !is_internal(entry)).collect();
@@ -67,9 +67,10 @@ impl Timeline {
         }
 
         let chapters = timeline.chapters_with_provenance();
-        // The steps are all that some cases have, and they hold the prompts.
+        // The steps are all that some cases have.
         let starts_with_steps = chapters.first().is_some_and(|first| first.heading == STEPS);
-        let shows_steps = (starts_with_steps && !has_tree) || !story.contents.is_empty();
+        let shows_steps =
+            !has_conversation && ((starts_with_steps && !has_tree) || !story.contents.is_empty());
 
         let section = |Chapter { heading, steps }| TimelineSection {
             heading,

@@ -4,6 +4,7 @@ use candor_records::view::Revision;
 
 use super::exceptions::{self, Violation};
 use super::html::Html;
+use super::transcript::TRANSCRIPT_STYLE;
 use super::{front, person, sections, timelines};
 use crate::bundle::{Bundle, DATA_END, DATA_START};
 use crate::cases::Selection;
@@ -27,13 +28,24 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let bundle = selection.bundle;
     let is_layout_1 = bundle.revision() == Revision::V1;
     let title = title(bundle);
-    page.line(HEAD);
+    let has_transcripts = selection
+        .cases
+        .iter()
+        .any(|case| bundle.transcript(case.id).is_some());
+    if has_transcripts {
+        page.line(HEAD.replace("base-uri", "img-src data:; base-uri"));
+    } else {
+        page.line(HEAD);
+    }
     page.text("title", &title);
 
     // A checkout may have other line endings.
     let mut style: Vec<_> = STYLE.lines().collect();
     if !is_layout_1 {
         style.extend(STYLE_2.lines());
+    }
+    if has_transcripts {
+        style.extend(TRANSCRIPT_STYLE.lines());
     }
     page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
 

@@ -6,6 +6,7 @@
 
 use candor_ledger::verify::Finding;
 use candor_records::timeline::Timeline;
+use candor_records::transcript::Transcript;
 
 use crate::bundle::Bundle;
 use crate::cases::Selection;
@@ -21,11 +22,13 @@ mod layouts;
 mod person;
 mod sections;
 mod timelines;
+mod transcript;
 mod words;
 
 pub(crate) use layouts::render;
 pub(crate) use sections::{count, id, limits};
-pub use timelines::evidence_file_name;
+pub use timelines::{case_html, evidence_file_name};
+pub use transcript::{TRANSCRIPT_STYLE, TranscriptView};
 
 impl Bundle {
     /// Renders the report.
@@ -41,5 +44,5 @@ impl Bundle {
 
 /// Renders a timeline as an HTML fragment, as new reports show it. All recorded text is escaped.
 pub fn timeline_html(timeline: &Timeline<'_>) -> String {
-    timelines::fragment(timeline)
+    case_html(timeline, &Transcript::default())
 }

@@ -44,7 +44,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
 
 fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let Some(record) = case.main_record() else {
-        return;
+        return timelines::write_conversation(page, selection, case);
     };
 
     // The reviews of a shared case may be withheld, so its ending is not known.
@@ -64,7 +64,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     };
     page.text("h2", &heading);
 
-    let contents = timelines::contents(selection, record.entry.seq)
+    let contents = timelines::contents(selection, case, record.entry.seq)
         .into_iter()
         .flat_map(|content| {
             describe_content_under(
@@ -77,8 +77,9 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
+    let shows_contents = !inputs.is_empty() || selection.bundle.transcript(case.id).is_some();
     let explanation = match reasons.as_slice() {
-        [] => explain_missing_reasons(case, record, !inputs.is_empty()),
+        [] => explain_missing_reasons(case, record, shows_contents),
         _ => reasons.join("\n"),
     };
 
@@ -112,6 +113,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
             "The reasons are stored outside the log, so the check below does not cover them.";
         page.text("p class=\"quiet\"", remark);
     }
+    timelines::write_conversation(page, selection, case);
     timelines::write_download_link(page, selection, case);
 }
 

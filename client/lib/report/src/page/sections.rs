@@ -71,7 +71,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
              withdrawal: the proof would disclose other cases, so only a report on a period has it",
         ),
         (
-            !unverified.contents.is_empty(),
+            !unverified.contents.is_empty() || !unverified.transcripts.is_empty(),
             "the contents, such as prompts and explanations, which the console decrypted",
         ),
         (

@@ -7,9 +7,11 @@ use candor_ledger::ids::Seq;
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
+use candor_records::transcript::{Captions, Transcript};
 use candor_records::view::Revision;
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
+use super::transcript::{TranscriptView, download_attributes};
 use super::words::without_digests;
 use crate::bundle::Content;
 use crate::cases::{Case, DETAILED_MAX, Selection};
@@ -90,11 +92,16 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
         );
     }
 
+    // A report on a person has it on its first pages.
+    if !page.is_plain {
+        write_conversation(page, selection, case);
+    }
+
     let mut timeline = Timeline::default();
     timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
-    let missing = write_chapters(page, &timeline, "h3", |seq| contents(selection, seq));
+    let missing = write_chapters(page, &timeline, "h3", |seq| contents(selection, case, seq));
     if !is_shared {
         write_not_evidenced(page, &missing, "h3");
     }
@@ -116,9 +123,52 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     }
 }
 
-/// Returns the contents of a record that the producer decrypted.
-pub(super) fn contents<'b>(selection: &Selection<'b>, seq: Seq) -> Vec<&'b Content> {
-    selection.contents.get(&seq).cloned().unwrap_or_default()
+/// Returns the contents of a record that the producer decrypted, except those of the conversation.
+pub(super) fn contents<'b>(
+    selection: &Selection<'b>,
+    case: &Case<'_>,
+    seq: Seq,
+) -> Vec<&'b Content> {
+    let mut contents = selection.contents.get(&seq).cloned().unwrap_or_default();
+    if let Some(transcript) = selection.bundle.transcript(case.id) {
+        contents.retain(|content| !transcript.covers(seq, &content.role));
+    }
+    contents
+}
+
+pub(super) fn write_conversation(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
+    let Some(transcript) = selection.bundle.transcript(case.id) else {
+        return;
+    };
+    page.line(format_args!("<h3>Conversation {NOT_VERIFIED}</h3>"));
+    write_transcript(page, transcript, &case.entries, |seq, role| {
+        let mut contents = selection.contents.get(&seq)?.iter();
+        Some(&*contents.find(|content| content.role == role)?.value.0)
+    });
+}
+
+/// Adds a transcript, with a download for each content that `raw` has.
+fn write_transcript<'c>(
+    page: &mut Html,
+    transcript: &Transcript,
+    entries: &[&Entry],
+    raw: impl Fn(Seq, &str) -> Option<&'c [u8]>,
+) {
+    let link = |entry, role: &str| {
+        Some(download_attributes(
+            &format!("entry-{entry}"),
+            raw(Seq(entry), role)?,
+        ))
+    };
+    TranscriptView::new(transcript, Captions::new(entries), str::to_owned, &link).write(page);
+
+    let is_attached = |(entry, roles): (&u64, &BTreeSet<String>)| {
+        roles.iter().all(|role| raw(Seq(*entry), role).is_some())
+    };
+    if !transcript.sources.iter().all(is_attached) {
+        let remark = "A raw request or answer that has no link here is not in this file.";
+        page.text("p class=\"quiet\"", remark);
+    }
 }
 
 pub(super) fn write_download_link(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
@@ -132,10 +182,21 @@ pub(super) fn write_download_link(page: &mut Html, selection: &Selection<'_>, ca
     }
 }
 
-/// Renders a timeline by itself, for a page that is no report.
-pub(super) fn fragment(timeline: &Timeline<'_>) -> String {
+/// Renders a conversation and its timeline, for a page that is no report.
+pub fn case_html(timeline: &Timeline<'_>, transcript: &Transcript) -> String {
     let mut page = Html::default();
-    let missing = write_chapters(&mut page, timeline, "h2", |_| Vec::new());
+    if !transcript.turns.is_empty() {
+        page.text("h2", "Conversation");
+        write_transcript(&mut page, transcript, &timeline.entries, |seq, role| {
+            timeline.contents.get(&(seq, role)).map(|(_, bytes)| *bytes)
+        });
+    }
+
+    let mut timeline = timeline.clone();
+    timeline
+        .contents
+        .retain(|(seq, role), _| !transcript.covers(*seq, role));
+    let missing = write_chapters(&mut page, &timeline, "h2", |_| Vec::new());
     write_not_evidenced(&mut page, &missing, "h2");
     page.markup
 }

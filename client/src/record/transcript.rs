@@ -1,0 +1,158 @@
+//! Reads the contents of a case: all at once, or one record at a time into a transcript.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use candor_ledger::entry::Body;
+use candor_ledger::ids::Seq;
+use candor_records::schema::field;
+use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
+use candor_records::view::Record;
+
+use super::packed::reader::ContentReader;
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::record::KEY_ROLE;
+use crate::response::recorded::RecordContent;
+use crate::response::story::Story;
+use crate::response::trail::AuditTrail;
+
+impl Client {
+    /// Reads a case's contents, and returns its transcript. The ledger records each read.
+    ///
+    /// The story gets the contents that the transcript does not show. It also gets the others, up
+    /// to `raw_len_max` bytes, because the requests of a long conversation may not fit in memory.
+    /// `page` is one of [`Builder::pages`], and limits the steps that are read.
+    ///
+    /// # Errors
+    /// See [`Client::story`].
+    #[doc(hidden)]
+    pub async fn read_transcript(
+        &self,
+        story: &mut Story,
+        page: Option<Range<usize>>,
+        raw_len_max: usize,
+    ) -> Result<Transcript, Error> {
+        let entries: Vec<_> = story
+            .trail
+            .entries
+            .iter()
+            .map(|event| &event.entry)
+            .collect();
+        let mut builder = Builder::new(&entries);
+        let mut reader = CaseReader::new(self, &story.trail);
+        let page = page.unwrap_or(0..usize::MAX);
+        let context = builder.context_of(&page);
+
+        let mut raw_len = 0;
+        for (position, record) in builder.records().into_iter().enumerate() {
+            if position == page.start {
+                builder.start_page();
+            }
+            let is_shown = page.contains(&position) || !transcript::is_step(record);
+            if !is_shown && !context.contains(&position) {
+                continue;
+            }
+
+            // A stream's events have its text too, unless they were cut.
+            let needs_text = raw_len < raw_len_max
+                || record.has(field::CONTENTS)
+                || !reader.has(record, role::ANSWER);
+            let contents = reader
+                .read(record, (!needs_text).then_some(role::ANSWER_TEXT))
+                .await?;
+            let borrowed: Vec<_> = contents
+                .iter()
+                .map(|(role, content)| Content::new(role, &content.media_type, &content.value))
+                .collect();
+            builder.add(record, &borrowed);
+
+            let seq = record.entry.seq;
+            raw_len += contents
+                .iter()
+                .map(|(_, content)| content.value.len())
+                .sum::<usize>();
+            for (role, content) in contents {
+                if is_shown && (raw_len < raw_len_max || !builder.transcript().covers(seq, &role)) {
+                    story.contents.insert((seq, role), content);
+                }
+            }
+        }
+        Ok(builder.finish())
+    }
+
+    /// Reads all contents in a lifecycle that have not been erased. Of a stream it reads the text.
+    pub(super) async fn read_contents(
+        &self,
+        trail: &AuditTrail,
+    ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
+        let mut reader = CaseReader::new(self, trail);
+        let mut contents = BTreeMap::new();
+        for event in &trail.entries {
+            let Some(record) = Record::of(&event.entry) else {
+                continue;
+            };
+            let skipped = reader
+                .has(record, role::ANSWER_TEXT)
+                .then_some(role::ANSWER);
+            for (role, content) in reader.read(record, skipped).await? {
+                contents.insert((record.entry.seq, role), content);
+            }
+        }
+        Ok(contents)
+    }
+}
+
+/// Reads the contents that a case still has.
+struct CaseReader {
+    reader: ContentReader,
+    erased: BTreeSet<[u8; 32]>,
+}
+
+impl CaseReader {
+    fn new(client: &Client, trail: &AuditTrail) -> Self {
+        let erased = trail
+            .entries
+            .iter()
+            .filter_map(|event| match &event.entry.body {
+                Body::Erase(erase) => Some(erase.digest),
+                _ => None,
+            });
+        Self {
+            reader: client.content_reader(),
+            erased: erased.collect(),
+        }
+    }
+
+    fn has(&self, record: Record<'_>, role: &str) -> bool {
+        let content = record.body.content.get(role);
+        content.is_some_and(|content| !self.erased.contains(&content.digest))
+    }
+
+    async fn read(
+        &mut self,
+        record: Record<'_>,
+        skipped_role: Option<&str>,
+    ) -> Result<Vec<(String, RecordContent)>, Error> {
+        let mut contents = Vec::new();
+        for role in record.body.content.keys() {
+            if role == KEY_ROLE || skipped_role == Some(role) || !self.has(record, role) {
+                continue;
+            }
+
+            let stored = self.reader.read(record.entry.seq, role).await;
+            let content = match stored.and_then(|stored| stored.whole()) {
+                // Its key or base was erased, which the timeline says.
+                Err(error) if error.is_erased() => continue,
+                // It belongs to another tenant key. The rest of the timeline is still useful.
+                Err(problem @ Error::NotOpened { .. }) => RecordContent {
+                    media_type: "text/plain; charset=utf-8".to_owned(),
+                    value: format!("{UNREADABLE_PREFIX}{problem}").into(),
+                },
+                read => read?,
+            };
+            contents.push((role.clone(), content));
+        }
+        Ok(contents)
+    }
+}
