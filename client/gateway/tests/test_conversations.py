@@ -112,8 +112,9 @@ class Conversations(unittest.TestCase):
         for record in records("--kind", "inference"):
             if record.get("workflow") == self.name and record.get("purpose") == "a2":
                 names = ["call_id", "candor_turn", "capture", "model", "occurred", "span_id"]
-                forged = json.dumps({name: record[name] for name in names})
-                run("record", "add", new_id(), "--kind", "inference", "--json", forged)
+                forged = self.gateways[0].folder / "forged.json"
+                forged.write_text(json.dumps({name: record[name] for name in names}))
+                run("record", "add", new_id(), "--kind", "inference", "--json", str(forged))
         for gateway in self.gateways:
             gateway.kill()
             gateway.start()
