@@ -362,6 +362,12 @@ async fn apply_rules(
                 "records erased: {}; skipped because of a legal hold: {}",
                 outcome.records, outcome.held
             );
+            if outcome.needed > 0 {
+                println!(
+                    "partly kept until the later turns that repeat them are due: {}",
+                    outcome.needed
+                );
+            }
 
             if let Some(until) = rules
                 .prune_replica(replica, &tables, client, &approver)

@@ -1,14 +1,16 @@
 //! Retention rules for record contents: finding expired contents and erasing them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{ChangeOptions, Client, NewRecord};
+use candor_client::{ChangeOptions, Client, ErrorCode, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
+use candor_records::packing::Dependencies;
 use candor_runtime::now;
 use datafusion::arrow::array::{AsArray as _, RecordBatch};
 use datafusion::arrow::compute::cast;
@@ -114,11 +116,22 @@ struct DueRecord {
     rule: String,
 }
 
+/// What a run does with a due record.
+enum Plan {
+    /// Erases these contents, which are all that remain.
+    Erase(Vec<[u8; 32]>),
+    /// Erases these, and leaves those from which a kept turn is rebuilt to a later run.
+    ErasePartly(Vec<[u8; 32]>),
+    SkipHeld,
+}
+
 /// The number of records erased, skipped because of a legal hold, and failed.
 #[derive(Default)]
 pub(crate) struct EraseOutcome {
     pub(crate) records: usize,
     pub(crate) held: usize,
+    /// The records that keep a content, because a later turn that is not yet due needs it.
+    pub(crate) needed: usize,
     pub(crate) failed: usize,
     /// The error of the first record that failed.
     pub(crate) error: Option<String>,
@@ -259,24 +272,42 @@ impl Rules {
             record_removal(client, approver, "texts", total.try_into()?).await?;
         }
 
-        let erasures = futures::stream::iter(due).map(|due: DueRecord| async move {
-            due.erase(client, approver)
-                .await
+        let mut cases = BTreeMap::<_, Vec<_>>::new();
+        for record in due {
+            cases
+                .entry(record.subject.clone())
+                .or_default()
+                .push(record);
+        }
+
+        let mut plans = Vec::with_capacity(total);
+        for (subject, due) in cases {
+            plans.extend(plan_case(client, &subject, due).await);
+        }
+
+        let erasures = futures::stream::iter(plans).map(|(due, plan)| async move {
+            let done = async { due.erase(plan?, client, approver).await };
+            done.await
                 .with_context(|| format!("contents of entry {}", due.seq))
         });
+
         let mut outcome = EraseOutcome::default();
         let mut erasures = erasures.buffer_unordered(CONCURRENT_ERASURES);
-        while let Some(is_erased) = erasures.next().await {
-            match is_erased {
-                Ok(true) => outcome.records += 1,
-                Ok(false) => outcome.held += 1,
+        while let Some(done) = erasures.next().await {
+            match done {
+                Ok(Plan::Erase(_)) => outcome.records += 1,
+                Ok(Plan::ErasePartly(_)) => outcome.needed += 1,
+                Ok(Plan::SkipHeld) => outcome.held += 1,
                 Err(error) => {
                     outcome.failed += 1;
                     tracing::error!("erasure failed: {error:#}");
                     outcome.error.get_or_insert_with(|| format!("{error:#}"));
                 }
             }
-            progress(outcome.records + outcome.held + outcome.failed, total);
+            progress(
+                outcome.records + outcome.held + outcome.needed + outcome.failed,
+                total,
+            );
         }
         Ok(outcome)
     }
@@ -405,22 +436,65 @@ impl Rule {
     }
 }
 
-impl DueRecord {
-    /// Erases the contents. Returns `false` if the case is under a legal hold.
-    async fn erase(&self, client: &Client, approver: &str) -> anyhow::Result<bool> {
-        let trail = client.auditlog(&self.subject.to_string()).await?;
-        if trail.hold().is_some() {
-            return Ok(false);
+/// Plans the erasure of a case's due records by the ledger, which may be ahead of the replica.
+async fn plan_case(
+    client: &Client,
+    subject: &Subject,
+    due: Vec<DueRecord>,
+) -> Vec<(DueRecord, anyhow::Result<Plan>)> {
+    let trail = match client.auditlog(&subject.to_string()).await {
+        Ok(trail) => trail,
+        Err(error) => {
+            let failed = |record| (record, Err(error.clone().into()));
+            return due.into_iter().map(failed).collect();
         }
+    };
+
+    let is_held = trail.hold().is_some();
+    let due_entries: BTreeSet<_> = due.iter().map(|record| record.seq).collect();
+    let entries = trail.entries.iter().map(|event| &event.entry);
+    let needed = Dependencies::new(entries).needed(|seq| !due_entries.contains(&seq));
+
+    let plan = |record: DueRecord| {
+        let remaining = trail.remaining_contents(record.seq).into_iter();
+        let (kept, erasable): (Vec<_>, Vec<_>) =
+            remaining.partition(|digest| needed.contains(digest));
+        let plan = if is_held {
+            Plan::SkipHeld
+        } else if kept.is_empty() {
+            Plan::Erase(erasable)
+        } else {
+            Plan::ErasePartly(erasable)
+        };
+        (record, Ok(plan))
+    };
+
+    // Newest first, so that a run which stops halfway leaves the earlier turns readable.
+    due.into_iter().rev().map(plan).collect()
+}
+
+impl DueRecord {
+    /// Carries out a plan, and returns it unless a legal hold was placed meanwhile.
+    async fn erase(&self, plan: Plan, client: &Client, approver: &str) -> anyhow::Result<Plan> {
+        let (Plan::Erase(digests) | Plan::ErasePartly(digests)) = &plan else {
+            return Ok(plan);
+        };
 
         let reason = format!("retention:{}", self.rule);
-        for digest in trail.remaining_contents(self.seq) {
+        for &digest in digests {
             let options = ChangeOptions::default();
-            client
+            match client
                 .erase(&self.subject, digest, &reason, approver, options)
-                .await?;
+                .await
+            {
+                Ok(_) => {}
+                Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
+                    return Ok(Plan::SkipHeld);
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
-        Ok(true)
+        Ok(plan)
     }
 }
 

@@ -55,6 +55,9 @@ pub(crate) struct Run {
     pub(crate) is_finished: bool,
     pub(crate) erased: usize,
     pub(crate) held: usize,
+    /// The records that keep a content for a later turn.
+    #[serde(default)]
+    pub(crate) needed: usize,
     pub(crate) error: Option<String>,
 }
 

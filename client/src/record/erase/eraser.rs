@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::packing::Dependencies;
 use candor_records::privacy::{PrivacyPolicy, Storage};
 use candor_records::retraction::Retraction;
 use candor_records::schema::field;
@@ -374,6 +375,7 @@ impl<'e> Eraser<'e> {
         roles: &[String],
     ) -> Result<(), Error> {
         let erased = erased_digests(trail);
+        let first_erased = self.result.erased.len();
         for record in records {
             if !self.seen_records.insert(record.entry.seq) {
                 continue;
@@ -392,6 +394,9 @@ impl<'e> Eraser<'e> {
                 }
             }
         }
+
+        let (_, newly_erased) = self.result.erased.split_at_mut(first_erased);
+        name_affected_turns(trail, newly_erased);
         Ok(())
     }
 
@@ -499,6 +504,28 @@ impl<'e> Eraser<'e> {
 pub(super) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
     let entries = trail.entries.iter().map(|event| &event.entry);
     entries.filter_map(Record::of).collect()
+}
+
+/// Adds to the last value's description the other contents that were rebuilt from these values.
+fn name_affected_turns(trail: &AuditTrail, erased: &mut [ErasedValue]) {
+    let dependencies = Dependencies::new(trail.entries.iter().map(|event| &event.entry));
+    let broken_before = dependencies.broken();
+    let broken = dependencies
+        .without(erased.iter().map(|value| value.digest))
+        .broken();
+
+    let affected: Vec<_> = broken
+        .into_keys()
+        .filter(|content| !broken_before.contains_key(content))
+        .map(|(seq, role)| format!("{} of entry {seq}", escaped(role)))
+        .collect();
+    if let Some(last) = erased.last_mut()
+        && !affected.is_empty()
+    {
+        last.description
+            .push_str("; and, because they repeat erased turns, ");
+        last.description.push_str(&affected.join(", "));
+    }
 }
 
 fn erased_digests(trail: &AuditTrail) -> BTreeSet<[u8; 32]> {

@@ -12,15 +12,13 @@ use candor_ledger::ids::Seq;
 
 use super::diff::{RUN_LEN_MIN, Run, shared_runs, total_len};
 use super::piece::{CHAIN_BYTES_MAX, DEPTH_MAX, PACKED_SIZE_MAX, Piece};
+use crate::record::BYTES_MAX;
 
 /// The number of histories that can alternate in one case, such as those of parallel agents.
 const BRANCHES_MAX: usize = 8;
 
 /// The saving below which a further base is not worth its two reads.
 const SAVING_MIN: usize = RUN_LEN_MIN / 2;
-
-/// More new bytes than this would hardly fit into a record, so compressing them would waste time.
-const OWN_BYTES_MAX: usize = 16 << 20;
 
 /// The newest content of each history, oldest first.
 #[derive(Default)]
@@ -52,7 +50,7 @@ pub(super) struct NewPiece {
 }
 
 impl Branches {
-    /// Returns `None` if the content is too large to pack.
+    /// Returns `None` if the content is too large, or has more new bytes than a record may hold.
     pub(super) fn pack(&self, content: &[u8]) -> Option<NewPiece> {
         if content.len() > PACKED_SIZE_MAX {
             return None;
@@ -147,7 +145,7 @@ impl NewPiece {
             Some(Candidate { base, runs }) => (Some(base), runs),
             None => (None, Vec::new()),
         };
-        if content.len() - total_len(&runs) > OWN_BYTES_MAX {
+        if content.len() - total_len(&runs) > BYTES_MAX {
             return None;
         }
 

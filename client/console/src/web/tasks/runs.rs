@@ -297,6 +297,7 @@ impl Job {
         let outcome = rules.erase(&tables, client, approver, progress).await?;
         run.erased = outcome.records;
         run.held = outcome.held;
+        run.needed = outcome.needed;
         if let Some(error) = outcome.error {
             bail!(
                 "{} failed, first the {error}",
@@ -360,8 +361,14 @@ impl Runs {
 impl RunRow {
     /// `progress` describes the run if it is the one in progress.
     fn new(run: &Run, progress: Option<String>) -> Self {
+        let needed = match run.needed {
+            0 => String::new(),
+            count => {
+                format!(" Partly kept {count} until the later turns that repeat them are due.")
+            }
+        };
         let counts = format!(
-            "Erased the contents of {}; skipped {} under a legal hold.",
+            "Erased the contents of {}; skipped {} under a legal hold.{needed}",
             pluralize(run.erased, "record"),
             run.held
         );

@@ -14,6 +14,7 @@ use candor_ledger::time::Micros;
 use crate::case::Case;
 use crate::json;
 use crate::mandate::{Mandate, Term};
+use crate::packing::{Dependencies, KEY_ROLE};
 use crate::privacy::ERASABLE_FIELDS_ROLE;
 use crate::review::Review;
 use crate::schema::{Field, RecordKind, Text, field};
@@ -28,9 +29,6 @@ pub use crate::view::seconds;
 pub use capture::{Capture, capture};
 use headline::{Headline, describe_stated_review, format_value};
 pub use model_events::irregular_model_events;
-
-/// The role of the content that is the key of a record's other contents.
-const KEY_ROLE: &str = "key";
 
 /// The heading of the records of a tenant's register, which is no case.
 const REGISTER: &str = "The tenant's keys and settings";
@@ -219,6 +217,9 @@ impl Timeline<'_> {
 
         chapters.retain(|chapter| !chapter.steps.is_empty());
         self.flag_model_events(&mut chapters);
+        if self.revision >= Revision::V3 {
+            self.mark_broken_contents(&mut chapters);
+        }
         if self.revision != Revision::V1 {
             mark_retracted(&case, &mut chapters);
         }
@@ -362,6 +363,18 @@ impl Timeline<'_> {
             return find(digest);
         }
         find(digest).or_else(|| find(&record.content.get(KEY_ROLE)?.digest))
+    }
+
+    /// Names the contents that an erasure has made unreadable along with their base.
+    fn mark_broken_contents(&self, chapters: &mut [Chapter]) {
+        let broken = Dependencies::new(self.entries.iter().copied()).broken();
+        for step in chapters.iter_mut().flat_map(|chapter| &mut chapter.steps) {
+            for (label, description) in &mut step.details {
+                if let Some(cause) = broken.get(&(step.seq, label.as_str())) {
+                    *description = format!("erased with entry {cause}, which it repeats");
+                }
+            }
+        }
     }
 
     fn model_lifecycle(&self) -> Vec<Step> {
