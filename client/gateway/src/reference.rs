@@ -32,7 +32,10 @@ fn the_configuration_reference_is_up_to_date() {
         let setting = text.split_once(" = ").filter(|(key, _)| !key.contains(' '));
         if let Some((key, value)) = setting {
             let description = comment.join(" ");
-            let default = if !line.starts_with("# ") && !description.starts_with("Required.") {
+            let is_default = !line.starts_with("# ")
+                && !description.starts_with("Required.")
+                && !description.ends_with("If unset, false.");
+            let default = if is_default {
                 format!("`{value}`")
             } else {
                 format!("none (example: `{value}`)")

@@ -291,6 +291,8 @@ pub(crate) mod tests {
                 .filter(|rest| !rest.starts_with(' '))
                 .unwrap_or(line)
         });
+        // A new file stores contents. An older one, which lacks the keys, does not.
+        let defaults = defaults.filter(|line| !line.ends_with("_content = true"));
         let example = describe(&defaults.collect::<Vec<_>>().join("\n"));
         assert_eq!(example, describe(MINIMAL));
 

@@ -130,6 +130,12 @@ copy = {copy}
     )
 }
 
+/// The gateway's top-level setting for contents, which must precede its tables.
+pub(super) const INGESTED_CONTENT: &str = "\
+# Prompts and answers in telemetry are stored too, like those of the route below.
+store_ingested_content = true
+";
+
 /// Returns a `gateway.toml`.
 pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
     let listen = host.listen_address(GATEWAY_PORT);
@@ -140,6 +146,7 @@ listen = "{listen}"
 client = "client.toml"
 folder = "/var/lib/candor-gateway/journal"
 
+{INGESTED_CONTENT}
 [tls]
 certificate = "tls.crt"
 key = "tls.key"
@@ -166,6 +173,8 @@ callers = {callers}
 [[routes]]
 name = "default"
 upstream = {upstream}
+# Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.
+store_content = true
 {key}"#
     )
 }

@@ -104,7 +104,7 @@ fn chart_values(plan: &Plan, policy: Option<&str>, has_upstream_key: bool) -> Va
         "permanentFields": plan.permanent_fields,
         "gateway": {
             "enabled": enabled, "secret": name("gateway"),
-            "config": configs::gateway_routes(plan, has_upstream_key),
+            "config": format!("{}\n{}", configs::INGESTED_CONTENT, configs::gateway_routes(plan, has_upstream_key)),
         },
         "console": { "enabled": enabled, "secret": name("console") },
         "anchor": {
