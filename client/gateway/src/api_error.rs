@@ -44,9 +44,10 @@ error_codes! {
     /// The path has a `.` or `..` segment or a backslash, so it could leave the upstream's base path.
     InvalidPath = "invalid_path", BAD_REQUEST,
         "Send the resolved path.";
-    /// The body of an ingestion request is not valid JSON, OTLP or gzip.
+    /// The body cannot be decompressed or parsed. Ingestion returns this, and so does a model call on
+    /// a route with `recording = "required"`.
     InvalidBody = "not_understood", BAD_REQUEST,
-        "Check the sender's format. Nothing from the request was recorded.";
+        "Check the sender's format. Nothing from the request was recorded or forwarded.";
     /// The request body could not be read to its end.
     RequestInterrupted = "request_broke_off", BAD_REQUEST,
         "Send the request again. It was not forwarded.";
@@ -68,9 +69,9 @@ error_codes! {
     /// The request body exceeds `max_body_bytes`, before or after decompression.
     RequestTooLarge = "request_too_large", PAYLOAD_TOO_LARGE,
         "Send smaller requests, or raise the limit.";
-    /// An ingestion request has a `Content-Encoding` other than `gzip`.
+    /// A body that the gateway must read has an unknown `Content-Encoding`, or several.
     UnsupportedEncoding = "unknown_encoding", UNSUPPORTED_MEDIA_TYPE,
-        "Use gzip or no compression.";
+        "Use `gzip`, `deflate`, `zstd`, `br` or no compression.";
     /// The request headers exceed `max_header_bytes`.
     HeadersTooLarge = "headers_too_large", REQUEST_HEADER_FIELDS_TOO_LARGE,
         "Send fewer or shorter headers, or raise the limit.";

@@ -33,7 +33,7 @@ class Exchange(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         """Runs the next script, or sends a completion."""
-        self.rfile.read(int(self.headers["content-length"] or 0))
+        self.body = self.rfile.read(int(self.headers["content-length"] or 0))
         self.server.requests.append(self)
         with contextlib.suppress(ConnectionError):
             if self.server.scripts.empty():

@@ -4,12 +4,11 @@
 //! retry unacknowledged requests, and duplicates are recorded once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read as _;
 use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -23,7 +22,7 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
 use crate::journal::PendingRecord;
 use crate::providers::Api;
-use crate::proxy::body::read_body;
+use crate::proxy::body::{decompress, read_body};
 
 mod dead_letters;
 mod litellm;
@@ -190,36 +189,10 @@ async fn read_decompressed(
         }
     };
 
-    match encoding.map(HeaderValue::as_bytes) {
-        None | Some(b"identity" | b"") => return Ok(body),
-        Some(b"gzip") => {}
-        Some(_) => {
-            let code = ErrorCode::UnsupportedEncoding;
-            let message = "unsupported compression: expected `gzip` or none".to_owned();
-            return Err(ApiError::new(Api::Other, code, message));
-        }
+    match encoding {
+        Some(encoding) => decompress(gateway, Api::Other, encoding, body),
+        None => Ok(body),
     }
-
-    let limit = gateway.config.max_body_bytes;
-    let mut decompressed = Vec::new();
-    // One byte more than the limit shows whether the body exceeds it.
-    let result = flate2::read::MultiGzDecoder::new(&*body)
-        .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
-        .read_to_end(&mut decompressed);
-    let (code, message) = match result {
-        Ok(len) if len <= limit => return Ok(decompressed.into()),
-        Ok(_) => {
-            let message = format!(
-                "the decompressed request body exceeds the limit of {limit} bytes (`max_body_bytes`)"
-            );
-            (ErrorCode::RequestTooLarge, message)
-        }
-        Err(error) => (
-            ErrorCode::InvalidBody,
-            format!("invalid gzip data: {error}"),
-        ),
-    };
-    Err(ApiError::new(Api::Other, code, message))
 }
 
 fn json_response(result: Result<ParsedBatch, ApiError>, warnings: &BTreeSet<String>) -> Response {

@@ -18,11 +18,14 @@ use super::response::ParsedResponse;
 use super::session::{end_user, session_id};
 use super::{usage_option, verbatim};
 use crate::config::CacheMode;
+use crate::json::parse_lenient;
 
 /// The fields parsed from a request's path, headers and body.
 #[derive(Clone, Debug)]
 pub(crate) struct ParsedRequest {
     pub(crate) api: Api,
+    /// Whether it is a model call whose body is neither a JSON object nor a form.
+    pub(crate) is_unreadable: bool,
     pub(crate) model: Option<String>,
     /// The end user whom the body names, as it was sent. Record only a pseudonym of it.
     pub(crate) user: Option<String>,
@@ -67,7 +70,11 @@ impl ParsedRequest {
         let provider = api.provider();
         let operation = api.operation();
         let endpoint = Endpoint::new(path, query);
-        let body = read_object(api, headers, bytes).unwrap_or_default();
+        let exact = read_object(api, headers, bytes);
+        let is_exact = exact.is_some();
+        let body = exact
+            .or_else(|| repair_object(api, bytes))
+            .unwrap_or_default();
         let facts = if operation.is_cacheable() && body.is_object() {
             provider.read_request(operation, &endpoint, &body)
         } else {
@@ -87,6 +94,8 @@ impl ParsedRequest {
         // The first reason that applies is the one that the caller sees.
         let bypass_reason = match facts.bypass_reason {
             _ if mode == CacheMode::Off => Some(CACHE_OFF),
+            // Different bodies can be repaired to the same.
+            _ if !is_exact => Some(NOT_UNDERSTOOD),
             Some(NOT_UNDERSTOOD) => Some(NOT_UNDERSTOOD),
             _ if control.no_store => Some("no-store"),
             Some(reason) => Some(reason),
@@ -99,6 +108,7 @@ impl ParsedRequest {
 
         Self {
             api,
+            is_unreadable: api.is_inference() && !body.is_object(),
             model: model.and_then(record_name),
             user: end_user(&body),
             session: session_id(headers, &endpoint, &body),
@@ -214,6 +224,16 @@ fn read_object(api: Api, headers: &HeaderMap, body: &[u8]) -> Option<Value> {
         return Some(form);
     }
     serde_json::from_slice(body).ok().filter(Value::is_object)
+}
+
+/// Reads JSON that providers accept although it is not strictly valid: with half an emoji, or after a
+/// byte order mark.
+fn repair_object(api: Api, body: &[u8]) -> Option<Value> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    if api.operation() == Operation::Auxiliary || !body.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    parse_lenient(body).ok()
 }
 
 /// The directives of a request's `Cache-Control` headers.

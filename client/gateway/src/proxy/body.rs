@@ -1,10 +1,11 @@
-//! Reads request bodies within the limits, and discards those of rejected requests.
+//! Reads and decompresses request bodies within the limits, and discards those of rejected requests.
 
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
@@ -13,12 +14,21 @@ use tokio_stream::StreamExt as _;
 use crate::api_error::{ApiError, ErrorCode};
 use crate::gateway::Gateway;
 use crate::providers::Api;
+use crate::proxy::encoding::Encoding;
 
 /// The longest pause within a request body.
 const CHUNK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The longest time spent on discarding a body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+const DECODED_CHUNK_BYTES: usize = 64 << 10;
+
+/// A body as the caller sent it.
+pub(super) struct CompressedBody {
+    pub(super) encoding: HeaderValue,
+    pub(super) bytes: Bytes,
+}
 
 /// A body that counts against `max_buffered_bytes` until it is dropped.
 #[derive(Default)]
@@ -67,6 +77,42 @@ pub(crate) async fn read_body(
             discard(&HeaderMap::new(), Body::from_stream(chunks)).await;
             return Err(api_error);
         }
+    }
+}
+
+/// Decompresses a body, within the same limits on size and memory.
+pub(crate) fn decompress(
+    gateway: &Gateway,
+    api: Api,
+    encoding: &HeaderValue,
+    body: Bytes,
+) -> Result<Bytes, ApiError> {
+    let Some(encoding) = Encoding::parse(encoding) else {
+        let message =
+            "unsupported compression: expected one of `gzip`, `deflate`, `zstd` and `br`, or none";
+        return Err(ApiError::new(api, ErrorCode::UnsupportedEncoding, message));
+    };
+    if encoding == Encoding::Identity {
+        return Ok(body);
+    }
+
+    let invalid = |error| {
+        let message = format!("failed to decompress the request body: {error}");
+        ApiError::new(api, ErrorCode::InvalidBody, message)
+    };
+    let mut decoder = encoding.decoder(&body).map_err(invalid)?;
+    let mut buffered = Buffered::default();
+    let mut chunk = vec![0; DECODED_CHUNK_BYTES];
+
+    // It does not yield, so that at most one decoder's window for each thread is in memory.
+    loop {
+        let len = decoder.read(&mut chunk).map_err(invalid)?;
+        if len == 0 {
+            return Ok(Bytes::from_owner(buffered));
+        }
+
+        let (filled, _) = chunk.split_at(len);
+        buffered.push(gateway, api, filled)?;
     }
 }
 
@@ -138,6 +184,8 @@ fn check_body_size(gateway: &Gateway, api: Api, size: usize) -> Result<(), ApiEr
     if size <= limit {
         return Ok(());
     }
-    let message = format!("the request body exceeds the limit of {limit} bytes (`max_body_bytes`)");
+    let message = format!(
+        "the request body exceeds the limit of {limit} bytes (`max_body_bytes`), as sent or once decompressed"
+    );
     Err(ApiError::new(api, ErrorCode::RequestTooLarge, message))
 }

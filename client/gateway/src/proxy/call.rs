@@ -23,6 +23,7 @@ use crate::price::TokenUsage;
 use crate::providers::{
     Api, CACHE_OFF, CONTENT_FILTER, Ending, JobResults, ParsedRequest, ParsedResponse,
 };
+use crate::proxy::body::CompressedBody;
 use crate::proxy::capture::CapturedBody;
 use crate::proxy::case::ProvisionalCase;
 use crate::route::ActiveRoute;
@@ -59,7 +60,9 @@ pub(super) struct Call {
     /// The path after the route's prefix.
     pub(super) path: String,
     pub(super) request: Parts,
+    /// The request's body, decompressed if possible. The headers in `request` describe this form.
     pub(super) body: Bytes,
+    pub(super) compressed: Option<CompressedBody>,
     pub(super) parsed: ParsedRequest,
     pub(super) actor: Option<String>,
     pub(super) caller: CallerKey,
@@ -101,7 +104,7 @@ pub(super) enum Status {
     Ok,
     Error,
     Refused,
-    /// The response arrived, but the gateway does not know its format.
+    /// The response arrived, but the gateway does not know its format or that of the request.
     Unknown,
     #[default]
     Incomplete,
@@ -213,6 +216,7 @@ impl Call {
             },
             started: Instant::now(),
             initial_fields: Map::new(),
+            compressed: None,
             cache_slot: None,
             attempt: None,
             persons,
@@ -250,6 +254,8 @@ impl Call {
         struct Start<'a> {
             decision: &'a str,
             kind: &'a str,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            contents: Option<&'a str>,
             #[serde(flatten)]
             fields: &'a Map<String, Value>,
         }
@@ -257,6 +263,8 @@ impl Call {
         let start = Start {
             decision: &self.trace.decision,
             kind: self.kind(),
+            // Whatever the caller has received of the answer by then is lost.
+            contents: self.route.settings.store_content.then_some("partial"),
             fields: &self.initial_fields,
         };
         serde_json::to_string(&start).expect("invariant: JSON values can be serialized")

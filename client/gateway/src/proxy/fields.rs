@@ -47,11 +47,13 @@ impl Call {
             gateway.client.pseudonym(&digest.to_string())
         });
 
+        let input_hash = (!self.body.is_empty()).then(|| TaggedDigest::sha3(sha3_256(&self.body)));
         let mut fields = non_null_fields(record_fields! {
             CAPTURE: CaptureMethod::Gateway.name(),
             CLASS: header("x-candor-class"),
             CREDENTIAL_PSEUDONYM: credential,
             GATEWAY_CALLER: self.actor,
+            INPUT_HASH: input_hash.map(|digest| digest.to_string()),
             OCCURRED: self.occurred.to_string(),
             OPERATION: match api.name() {
                 "other" => path_name(&self.path),
@@ -72,7 +74,11 @@ impl Call {
             record_fields! {
                 CATEGORY: route.category,
                 HARDWARE_CLASS: route.hardware_class,
-                MODEL: self.parsed.model.as_deref().unwrap_or("none"),
+                MODEL: match self.parsed.model.as_deref() {
+                    Some(model) => model,
+                    None if self.parsed.is_unreadable => "unknown",
+                    None => "none",
+                },
                 MODEL_CHECKSUM: route.model_checksum,
                 MODEL_VERSION: route.model_version,
                 SEMANTIC_ROLE: self.semantic_role,
@@ -91,11 +97,9 @@ impl Call {
         outcome: &Outcome,
         prices: &[PriceRule],
     ) -> Map<String, Value> {
-        let input_hash = (!self.body.is_empty()).then(|| TaggedDigest::sha3(sha3_256(&self.body)));
         let mut fields = non_null_fields(record_fields! {
             ERROR_TYPE: outcome.error_type,
             HTTP_STATUS: outcome.http_status.map(|status| status.as_u16()),
-            INPUT_HASH: input_hash.map(|digest| digest.to_string()),
             LATENCY_MS: millis(self.started.elapsed()),
             OUTPUT_HASH: outcome.body.digest().map(|digest| digest.to_string()),
             PROVIDER_REQUEST_ID: self.provider_request_id,

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::{StatusCode, header};
+use candor_journal::oversized::REQUEST_ROLE;
 use candor_records::schema::field;
 use serde_json::{Map, Value, json};
 
@@ -34,6 +35,11 @@ impl Call {
         if outcome.cached.is_none() {
             let reported = outcome.parsed.system_fingerprint.as_deref();
             outcome.other_weights = self.route.check_weights(reported);
+        }
+
+        if self.parsed.is_unreadable && outcome.status == Status::Ok {
+            outcome.status = Status::Unknown;
+            outcome.error_type = Some("unreadable_request".to_owned());
         }
 
         self.update_metrics(gateway, outcome);
@@ -249,14 +255,11 @@ impl Call {
         fields.extend(self.outcome_fields(outcome, &gateway.config.prices));
         let mut contents = Vec::new();
 
-        // A judge's request quotes another call's response, which erasing that call would not reach.
-        if self.route.settings.store_content
-            && !matches!(self.semantic_role, Some(SemanticRole::Judge))
-        {
+        if self.stores_contents() {
             let (fitted, is_complete) = fit(self.contents(outcome));
             contents = fitted;
             if !is_complete || outcome.body.is_truncated() {
-                fields.insert("contents".to_owned(), "partial".into());
+                fields.insert(field::CONTENTS.name().to_owned(), "partial".into());
             }
         }
 
@@ -268,7 +271,14 @@ impl Call {
         }
     }
 
-    fn contents<'a>(&'a self, outcome: &'a Outcome) -> Vec<RawContent<'a>> {
+    /// Whether the route stores contents, and an erasure would reach those of this call.
+    pub(super) fn stores_contents(&self) -> bool {
+        let quotes_another_call = matches!(self.semantic_role, Some(SemanticRole::Judge));
+        let may_hide_its_person = self.parsed.is_unreadable && self.persons.is_empty();
+        self.route.settings.store_content && !quotes_another_call && !may_hide_its_person
+    }
+
+    pub(super) fn request_content(&self) -> RawContent<'_> {
         let declared_type = self
             .request
             .headers
@@ -276,10 +286,18 @@ impl Call {
             .and_then(|value| value.to_str().ok());
         // `curl -d` labels JSON as a form.
         let is_json = self.body.trim_ascii_start().starts_with(b"{");
-        let request_type = match declared_type {
+        let media_type = match declared_type {
             Some(declared_type) if !is_json => declared_type,
             _ => "application/json",
         };
+        RawContent {
+            role: REQUEST_ROLE,
+            media_type,
+            bytes: &self.body,
+        }
+    }
+
+    fn contents<'a>(&'a self, outcome: &'a Outcome) -> Vec<RawContent<'a>> {
         let text = outcome.parsed.text().unwrap_or_default();
 
         let content = |role, media_type, bytes| RawContent {
@@ -288,7 +306,7 @@ impl Call {
             bytes,
         };
         vec![
-            content("request", request_type, &self.body),
+            self.request_content(),
             content("answer", &outcome.media_type, outcome.body.bytes()),
             content("answer_text", "text/plain; charset=utf-8", text.as_bytes()),
         ]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, header};
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 use axum::response::{IntoResponse as _, Response};
+use bytes::Bytes;
 use candor_ledger::entry::Subject;
 use tokio_util::sync::CancellationToken;
 
@@ -15,8 +16,9 @@ use crate::config::Recording;
 use crate::gateway::Gateway;
 use crate::headers::parse_decision;
 use crate::providers::Api;
-use crate::proxy::body::{read_body, reject};
+use crate::proxy::body::{CompressedBody, decompress, read_body, reject};
 use crate::proxy::call::{Admission, Call};
+use crate::proxy::contents::fit;
 use crate::proxy::lookup::look_up;
 use crate::proxy::respond::{forward, serve_cached};
 use crate::route::{ActiveRoute, is_own_path, stays_below_base};
@@ -43,7 +45,8 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
     let disconnected = CancellationToken::new();
     let guard = disconnected.clone().drop_guard();
     let task = tokio::spawn(async move {
-        let call = Call::new(&gateway, admission, parts, body, disconnected);
+        let call = read_call(&gateway, admission, parts, body, disconnected)
+            .inspect_err(|api_error| gateway.count_rejection(api_error.code))?;
         serve(gateway, Box::new(call)).await
     });
     let result = task.await;
@@ -57,6 +60,51 @@ pub(crate) async fn handle(State(gateway): State<Arc<Gateway>>, request: Request
             ApiError::new(api, ErrorCode::Internal, message).into_response()
         }
     }
+}
+
+/// Decompresses and parses the request. A route that requires recording refuses a model call that it
+/// cannot read, because the record would name neither its model nor its person.
+fn read_call(
+    gateway: &Gateway,
+    admission: Admission,
+    mut parts: Parts,
+    mut body: Bytes,
+    disconnected: CancellationToken,
+) -> Result<Call, ApiError> {
+    let api = admission.api;
+    let must_read = api.is_inference() && admission.route.settings.recording == Recording::Required;
+
+    let mut compressed = None;
+    if let Some(encoding) = content_encoding(&parts.headers) {
+        match decompress(gateway, api, &encoding, body.clone()) {
+            Ok(decoded) => {
+                parts.headers.remove(header::CONTENT_ENCODING);
+                let bytes = std::mem::replace(&mut body, decoded);
+                compressed = Some(CompressedBody { encoding, bytes });
+            }
+            Err(api_error) if must_read || api_error.code.is_retryable() => return Err(api_error),
+            Err(_) => {}
+        }
+    }
+
+    let mut call = Call::new(gateway, admission, parts, body, disconnected);
+    call.compressed = compressed;
+    if must_read && call.parsed.is_unreadable {
+        let message = "the gateway cannot read the request body, so the call was not forwarded: \
+                       expected a JSON object, or a multipart form for an upload";
+        return Err(ApiError::new(api, ErrorCode::InvalidBody, message));
+    }
+    Ok(call)
+}
+
+/// Joins the lines of `Content-Encoding`, so that the first cannot pass for all.
+fn content_encoding(headers: &HeaderMap) -> Option<HeaderValue> {
+    let lines = headers.get_all(header::CONTENT_ENCODING);
+    let lines: Vec<_> = lines.iter().map(HeaderValue::as_bytes).collect();
+    if lines.is_empty() {
+        return None;
+    }
+    HeaderValue::from_bytes(&lines.join(&b',')).ok()
 }
 
 /// Runs the checks that need no body, and takes a concurrency permit.
@@ -163,10 +211,15 @@ pub(super) async fn serve(
     let (number, cached) = tokio::join!(journaled, lookup);
     call.number = number.map_err(|error| unavailable(describe_journal_error(&error)))?;
 
-    match cached {
-        Some(cached) => serve_cached(&gateway, call, *cached).await,
-        None => forward(gateway, call).await,
+    if let Some(cached) = cached {
+        return serve_cached(&gateway, call, *cached).await;
     }
+
+    if call.stores_contents() && !call.body.is_empty() {
+        let (contents, _) = fit(vec![call.request_content()]);
+        gateway.journal.keep_request(call.number, contents).await;
+    }
+    forward(gateway, call).await
 }
 
 /// Logs a journal error, and returns the message for the caller.

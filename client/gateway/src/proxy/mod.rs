@@ -5,6 +5,7 @@ mod call;
 mod capture;
 mod case;
 pub(crate) mod contents;
+mod encoding;
 mod fields;
 mod finish;
 pub(crate) mod handler;

@@ -54,10 +54,9 @@ pub(super) async fn forward(
         None
     };
     call.added_usage_option = amended.is_some();
-    let body = amended.unwrap_or_else(|| call.body.clone());
 
     match call
-        .unless_disconnected(send(&gateway.http, &call, body))
+        .unless_disconnected(send(&gateway.http, &call, amended))
         .await
     {
         Some(Ok(response)) => return_response(gateway, call, response).await,

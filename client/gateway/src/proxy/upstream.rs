@@ -53,11 +53,12 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 /// The longest timeout that a caller can announce.
 const ANNOUNCED_TIMEOUT_MAX: Duration = Duration::from_hours(2);
 
-/// Sends the request upstream and waits for the response headers.
+/// Sends the caller's own bytes upstream, or else the `amended` body uncompressed, and waits for the
+/// response headers.
 pub(super) async fn send(
     http: &reqwest::Client,
     call: &Call,
-    body: Bytes,
+    amended: Option<Bytes>,
 ) -> Result<reqwest::Response, ApiError> {
     let mut query: Vec<_> = parameters(&call.request.uri).collect();
     query.retain(|pair| {
@@ -67,6 +68,15 @@ pub(super) async fn send(
 
     let method = &call.request.method;
     let mut headers = request_headers(call);
+    let body = match (amended, &call.compressed) {
+        (Some(amended), _) => amended,
+        (None, Some(compressed)) => {
+            headers.insert(header::CONTENT_ENCODING, compressed.encoding.clone());
+            compressed.bytes.clone()
+        }
+        (None, None) => call.body.clone(),
+    };
+
     if let Some(identity) = &call.route.identity {
         identity.authorize(&call.request, &url, &body, &mut headers).await.map_err(|error| {
             tracing::error!(route = call.route.settings.name, problem = %error, "cannot get the route's cloud credentials");

@@ -16,6 +16,8 @@ mod disk;
 mod file;
 mod held;
 mod journal;
+#[doc(hidden)]
+pub mod oversized;
 mod record;
 mod recorder;
 mod resolver;

@@ -84,7 +84,7 @@ impl Recorder {
             journal,
             last_check: Mutex::new(None),
             is_failing: AtomicBool::new(false),
-            sender: Mutex::new(Sender::new(client.clone())),
+            sender: Mutex::new(Sender::packing(client.clone())),
             client,
         }
     }

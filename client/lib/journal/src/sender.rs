@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
-    NewContent, NewRecord, WaitFor, WaitingRecord,
+    NewContent, NewRecord, Packer, WaitFor, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
@@ -19,6 +19,7 @@ use candor_records::schema::field;
 
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
+use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
 use crate::resolver::Resolver;
 
@@ -42,6 +43,8 @@ pub(crate) struct Sender {
     duplicates: Deduplicator,
     pub(crate) erasures: ErasureGuard,
     pub(crate) resolvers: Vec<Box<dyn Resolver>>,
+    /// `None` for a spool, whose records are stored as its program would store them directly.
+    packer: Option<Packer>,
     has_warned: bool,
 }
 
@@ -62,6 +65,7 @@ struct OutgoingRecord<'a> {
     pending: &'a PendingRecord,
     /// The time from which erasures cover the record.
     since: Micros,
+    request: RequestSize,
     /// The number of its largest contents that the nodes have rejected.
     oversized: usize,
     /// The contents that the form being sent lacks.
@@ -78,14 +82,33 @@ struct OutgoingRecord<'a> {
     derived: Option<DerivedSubjects>,
 }
 
+/// The treatment of a proxied call's request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestSize {
+    Normal,
+    /// It is sent whole, in the hope that it fits once packed.
+    Large,
+    /// That was rejected, so it is shortened.
+    TooLarge,
+}
+
 impl Sender {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             duplicates: Deduplicator::new(client.clone()),
             erasures: ErasureGuard::new(client.clone()),
             resolvers: Vec::new(),
+            packer: None,
             has_warned: false,
             client,
+        }
+    }
+
+    /// Returns a sender that packs contents.
+    pub(crate) fn packing(client: Client) -> Self {
+        Self {
+            packer: Some(Packer::new(client.clone())),
+            ..Self::new(client)
         }
     }
 
@@ -96,6 +119,10 @@ impl Sender {
 
     /// Applies the erasures that were requested while records were being sent.
     pub(crate) async fn settle(&mut self) {
+        if let Some(packer) = &mut self.packer {
+            packer.sweep();
+        }
+
         match self.erasures.settle().await {
             Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
                 tracing::error!(problem = %error, "failed to complete an erasure for a record that arrived after it; run `candor erase` again");
@@ -160,7 +187,10 @@ impl Sender {
             .map(|(item, record)| WaitingRecord::new(record, item.since))
             .collect();
         let (items, records): (Vec<_>, Vec<_>) = outgoing.into_iter().unzip();
-        let outcomes = self.client.add_records(records, OPTIONS).await;
+        let outcomes = match &mut self.packer {
+            Some(packer) => packer.add_records(records, OPTIONS).await,
+            None => self.client.add_records(records, OPTIONS).await,
+        };
 
         let mut rejected = Vec::new();
         for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
@@ -280,6 +310,7 @@ impl<'a> OutgoingRecord<'a> {
             batch,
             pending,
             since: batch.since,
+            request: RequestSize::Normal,
             oversized: 0,
             omitted_contents: Vec::new(),
             stand_in: None,
@@ -366,8 +397,38 @@ impl<'a> OutgoingRecord<'a> {
             }
         }
 
-        self.leave_out_largest(&mut record);
+        self.fit_request(&mut record);
+        if self.request != RequestSize::Large {
+            self.leave_out_largest(&mut record);
+        }
         Ok(record)
+    }
+
+    /// Notes a large request on the first attempt, and shortens it on later ones.
+    fn fit_request(&mut self, record: &mut NewRecord) {
+        let total: usize = record
+            .contents
+            .iter()
+            .map(|content| content.value.len())
+            .sum();
+        if self.batch.origin != Origin::Call || total <= CONTENTS_BYTES_MAX {
+            return;
+        }
+
+        let mut contents = record.contents.iter_mut();
+        let Some(request) = contents.find(|content| content.role == REQUEST_ROLE) else {
+            return;
+        };
+        if self.request != RequestSize::TooLarge {
+            self.request = RequestSize::Large;
+            return;
+        }
+
+        let space = CONTENTS_BYTES_MAX.saturating_sub(total - request.value.len());
+        request.value = shorten(&request.value, space).into();
+        record
+            .record
+            .insert(field::CONTENTS.name().to_owned(), "partial".into());
     }
 
     /// Removes the largest contents until the record fits a message, and then one more for each time
@@ -398,7 +459,7 @@ impl<'a> OutgoingRecord<'a> {
 
         record
             .record
-            .insert("contents".to_owned(), "too-long".into());
+            .insert(field::CONTENTS.name().to_owned(), "too-long".into());
         let describe =
             |content: &NewContent| format!("`{}` ({} bytes)", content.role, content.value.len());
         let list: Vec<_> = self.omitted_contents.iter().map(describe).collect();
@@ -418,6 +479,7 @@ impl<'a> OutgoingRecord<'a> {
         self.omits_person |= is_under_unregistered_key(error);
 
         match self.stand_in {
+            None if self.request == RequestSize::Large => self.request = RequestSize::TooLarge,
             None if is_content_too_large && has_contents => self.oversized += 1,
             None => {
                 self.stand_in = Some(StandIn::Complete);

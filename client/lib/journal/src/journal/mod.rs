@@ -14,6 +14,7 @@
 mod deferred;
 mod operation;
 mod replay;
+mod requests;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -115,6 +116,8 @@ impl Journal {
     pub fn open_with(folder: &Path, options: JournalOptions) -> io::Result<Self> {
         let lock = lock(folder)?;
         let replay = Replay::scan(folder)?;
+        requests::remove_finished(folder, |call| replay.open.contains_key(&call))?;
+
         let name = replay
             .name
             .clone()
@@ -254,6 +257,17 @@ impl Journal {
         self.write(Operation::Begin(fields)).await
     }
 
+    /// Keeps contents for the record that an open call gets if this process dies. A failure is only
+    /// logged, because the call's outcome brings them again.
+    #[doc(hidden)]
+    pub async fn keep_request(&self, call: u64, contents: Vec<(String, String, String)>) {
+        let folder = self.folder.clone();
+        let write = tokio::task::spawn_blocking(move || requests::write(&folder, call, contents));
+        if let Err(error) = write.await.map_err(io::Error::from).flatten() {
+            tracing::warn!(call, problem = %error, "failed to journal a request; if the call is interrupted, only its digest is recorded");
+        }
+    }
+
     /// Durably stores the records of a finished call, even if the journal or the disk is full.
     ///
     /// # Errors
@@ -273,7 +287,11 @@ impl Journal {
         let mut line = Vec::with_capacity(stored_len(&records));
         let mut event = Event::Finished(call, records);
         event.encode(&mut line);
-        let Err(error) = self.write(Operation::End(call, line)).await else {
+        let written = self.write(Operation::End(call, line)).await;
+
+        // Also after an error, because the outcome may need the room.
+        requests::remove(&self.folder, call);
+        let Err(error) = written else {
             return Ok(());
         };
 
@@ -291,7 +309,9 @@ impl Journal {
     /// flight when the previous process stopped.
     pub async fn end_interrupted_calls(&self) {
         for (call, fields) in self.backlog().open {
-            let record = PendingRecord::incomplete(&self.name, call, &fields, "gateway-stopped");
+            let mut record =
+                PendingRecord::incomplete(&self.name, call, &fields, "gateway-stopped");
+            record.contents = requests::read(&self.folder, call).unwrap_or_default();
             if let Err(error) = self.end(call, vec![record]).await {
                 tracing::warn!(call, problem = %error, "the record of an interrupted call waits for the disk");
             }

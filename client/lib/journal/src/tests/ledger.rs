@@ -34,6 +34,10 @@ pub(super) struct Ledger {
 
 impl Ledger {
     pub(super) async fn new() -> Self {
+        Self::with_rules(RULES_NEWEST).await
+    }
+
+    pub(super) async fn with_rules(rules: u32) -> Self {
         let keys =
             SigningKeys::generate("test.example/ledger", &mut |bytes| rand::fill(bytes)).unwrap();
         let folder = tempfile::tempdir().unwrap();
@@ -58,7 +62,7 @@ impl Ledger {
                 node: NodeId(1),
                 cosigner: node.cosigner_key[..].try_into().unwrap(),
             }],
-            rules: RULES_NEWEST,
+            rules,
             params: Params::DEFAULT,
             former: None,
         };

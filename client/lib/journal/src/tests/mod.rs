@@ -3,6 +3,7 @@
 
 pub(crate) mod disk;
 mod ledger;
+mod packing;
 mod recorder;
 mod spool;
 
