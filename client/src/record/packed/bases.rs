@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use candor_ledger::ids::Seq;
 
-use super::diff::{RUN_LEN_MIN, Run, shared_runs, total_len};
+use super::diff::{RUN_LEN_MIN, Run, is_extension, shared_runs, total_len};
 use super::piece::{CHAIN_BYTES_MAX, DEPTH_MAX, PACKED_SIZE_MAX, Piece};
 use crate::record::BYTES_MAX;
 
@@ -24,6 +24,14 @@ const SAVING_MIN: usize = RUN_LEN_MIN / 2;
 #[derive(Default)]
 pub(super) struct Branches {
     tips: Vec<Arc<StoredPiece>>,
+}
+
+/// The contents on which another may build.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sharing {
+    Any,
+    /// Only one that it repeats in full, and whose erasure therefore concerns it too.
+    Extension,
 }
 
 struct StoredPiece {
@@ -51,12 +59,20 @@ pub(super) struct NewPiece {
 
 impl Branches {
     /// Returns `None` if the content is too large, or has more new bytes than a record may hold.
-    pub(super) fn pack(&self, content: &[u8]) -> Option<NewPiece> {
+    pub(super) fn pack(&self, content: &[u8], sharing: Sharing) -> Option<NewPiece> {
         if content.len() > PACKED_SIZE_MAX {
             return None;
         }
 
-        let candidates = self.tips.iter().map(|tip| Candidate::new(tip, content));
+        let is_allowed = |tip: &&Arc<StoredPiece>| match sharing {
+            Sharing::Any => true,
+            Sharing::Extension => is_extension(&tip.piece.slice(0..tip.piece.size), content),
+        };
+        let candidates = self
+            .tips
+            .iter()
+            .filter(is_allowed)
+            .map(|tip| Candidate::new(tip, content));
         let Some(best) = candidates.max_by_key(Candidate::saving) else {
             return NewPiece::new(content, None, 0);
         };
@@ -170,7 +186,11 @@ impl NewPiece {
     }
 
     /// Whether `content`, which this piece holds, would take less space with `other` as its base.
-    pub(super) fn would_gain_from(&self, content: &[u8], other: &[u8]) -> bool {
+    pub(super) fn would_gain_from(&self, content: &[u8], other: &[u8], sharing: Sharing) -> bool {
+        if sharing == Sharing::Extension && !is_extension(other, content) {
+            return false;
+        }
+
         let own_bytes = content.len() - total_len(&shared_runs(other, content));
         own_bytes + SAVING_MIN <= self.piece.own_bytes
     }

@@ -47,6 +47,12 @@ pub(super) fn shared_runs(base: &[u8], content: &[u8]) -> Vec<Run> {
     runs
 }
 
+/// Whether the content is the whole base, with something inserted at one place.
+pub(super) fn is_extension(base: &[u8], content: &[u8]) -> bool {
+    content.len() >= base.len()
+        && common_prefix(base, content) + common_suffix(base, content) >= base.len()
+}
+
 pub(super) fn total_len(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.len).sum()
 }

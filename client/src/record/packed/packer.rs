@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use candor_ledger::canonical::Object;
+use candor_ledger::canonical::{Object, Value};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_records::packing::Form;
-use candor_records::schema::field;
+use candor_records::schema::{CaptureMethod, field};
 use futures::StreamExt as _;
 use tokio::time::Instant;
 
-use super::bases::{Branches, NewPiece};
+use super::bases::{Branches, NewPiece, Sharing};
 use crate::client::Client;
 use crate::error::{Error, Fault};
 use crate::record::conceal::normalize_subject;
@@ -65,13 +65,14 @@ struct CaseMemory {
     last_used: Instant,
 }
 
-/// The contents of one case that may share bytes. An erasure covers all of them or none.
+/// The contents of one case that may share bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Scope {
     /// The fields that name persons and callers, as JSON.
     parties: String,
     kind: String,
     role: String,
+    sharing: Sharing,
 }
 
 struct PackedContent {
@@ -224,6 +225,7 @@ impl Packer {
         // The policy may change the content that holds the erasable fields.
         let record = record.with_policy(&self.client.privacy);
         let parties = parties(&record.record);
+        let sharing = sharing(&record.record);
         let case = self.cases.get(subject);
         let no_branches = Branches::default();
 
@@ -233,11 +235,12 @@ impl Packer {
                 parties: parties.clone(),
                 kind: record.kind.clone(),
                 role: content.role,
+                sharing,
             };
             let branches = case.and_then(|case| case.scopes.get(&scope));
             let whole = content.value;
             if whole.len() >= CONTENT_LEN_MIN
-                && let Some(piece) = branches.unwrap_or(&no_branches).pack(&whole)
+                && let Some(piece) = branches.unwrap_or(&no_branches).pack(&whole, sharing)
             {
                 packed.push(PackedContent {
                     scope,
@@ -313,7 +316,11 @@ impl CaseMemory {
 impl Batch {
     fn has_better_base(&self, subject: &Subject, content: &PackedContent) -> bool {
         let newest = self.newest.get(&(subject.clone(), content.scope.clone()));
-        newest.is_some_and(|newest| content.piece.would_gain_from(&content.whole, newest))
+        newest.is_some_and(|newest| {
+            content
+                .piece
+                .would_gain_from(&content.whole, newest, content.scope.sharing)
+        })
     }
 }
 
@@ -333,6 +340,17 @@ fn parties(fields: &Object) -> String {
         .filter_map(|name| Some((name.to_owned(), fields.get(name)?.clone())))
         .collect();
     parties.to_text()
+}
+
+/// The spans of one trace can name nobody, and later turn out to be copies of different persons' calls.
+fn sharing(fields: &Object) -> Sharing {
+    let capture = fields.get(field::CAPTURE.name()).and_then(Value::as_str);
+    let is_proxied = capture == Some(CaptureMethod::Gateway.name());
+    if is_proxied || fields.get(field::PERSON.name()).is_some() {
+        Sharing::Any
+    } else {
+        Sharing::Extension
+    }
 }
 
 fn by_role(contents: &[PackedContent]) -> PackedContents {

@@ -6,7 +6,7 @@ use candor_ledger::ids::Seq;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::bases::Branches;
+use super::bases::{Branches, Sharing};
 use super::diff::{RUN_LEN_MIN, Run};
 use super::piece::{DEPTH_MAX, PACKED_SIZE_MAX, Piece};
 
@@ -15,7 +15,7 @@ fn text(rng: &mut StdRng, len: usize) -> Vec<u8> {
 }
 
 fn store(branches: &mut Branches, seq: u64, content: &[u8]) -> Arc<Piece> {
-    let new = branches.pack(content).unwrap();
+    let new = branches.pack(content, Sharing::Any).unwrap();
     let piece = Arc::clone(&new.piece);
     branches.push(Seq(seq), new);
     piece
@@ -64,6 +64,23 @@ fn calls_that_share_only_a_system_prompt_form_no_chain() {
             usize::from(call > 0)
         );
     }
+}
+
+#[test]
+fn an_unnamed_span_builds_only_on_a_prompt_that_it_repeats_in_full() {
+    let system = text(&mut StdRng::seed_from_u64(5), 1_000);
+    let prompt = |rest: &str| [&system[..], rest.as_bytes()].concat();
+    let mut branches = Branches::default();
+    store(&mut branches, 1, &prompt("I am Ann]"));
+
+    let base = |rest| {
+        branches
+            .pack(&prompt(rest), Sharing::Extension)
+            .unwrap()
+            .base()
+    };
+    assert_eq!(base("I am Ann, hello]"), Some(Seq(1)));
+    assert_eq!(base("I am Bob, hello]"), None);
 }
 
 #[test]
