@@ -140,7 +140,7 @@ class Bedrock(Case):
         tool = {"toolSpec": {"name": "weather", "inputSchema": {"json": {}}}}
         request = self.ask("Hi") | {"toolConfig": {"tools": [tool]}}
         request["messages"].append(self.client.converse(**request)["output"]["message"])
-        result = {"toolUseId": "use-1", "content": [{"text": "drizzle"}]}
+        result = {"toolUseId": "use-1", "content": [{"text": "drizzle"}], "status": "success"}
         request["messages"].append({"role": "user", "content": [{"toolResult": result}]})
         self.client.converse(**request)
         expected = {"tool": "weather", "status": "ok"}

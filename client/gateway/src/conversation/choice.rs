@@ -37,7 +37,7 @@ pub(super) struct Choice {
     pub(super) origins: Vec<Origin>,
     /// The time for which the call waits before this choice is final.
     pub(super) patience: Duration,
-    /// True if the call that it refers to was not found.
+    /// True if the call that it refers to may not have arrived yet.
     pub(super) is_missing: bool,
     /// True if the call that started a background response has its result already.
     pub(super) has_result: bool,
@@ -70,6 +70,25 @@ pub(super) struct Chooser<'a> {
 }
 
 impl Origin {
+    fn is_strong(&self) -> bool {
+        match self {
+            Self::Missing => false,
+            Self::Ambiguous(evidence) | Self::Found(_, evidence) => *evidence > Evidence::Answer,
+        }
+    }
+
+    /// Returns the time within which a better match, or an equal one, may still arrive.
+    fn patience(&self, depth: u32) -> Duration {
+        match self {
+            Self::Missing => missing_patience(depth),
+            // A trimmed history never matches better, and the next turn misses this one meanwhile.
+            _ if !self.is_strong() => missing_patience(depth).saturating_sub(TRANSIT),
+            Self::Found(_, Evidence::Certain) => Duration::ZERO,
+            _ if depth <= OPENING_DEPTH => TRANSIT * depth,
+            _ => Duration::ZERO,
+        }
+    }
+
     pub(super) fn call(&self) -> Option<&Arc<Summary>> {
         match self {
             Self::Found(call, _) => Some(call),
@@ -189,44 +208,34 @@ impl Chooser<'_> {
         calls
     }
 
-    fn by_history(&self, origins: Vec<Origin>) -> Choice {
-        let mut choice = Choice::default();
-        let (Some(last), Some(last_origin)) = (self.clues.steps.first(), origins.first()) else {
-            return choice;
-        };
+    fn by_history(&self, mut origins: Vec<Origin>) -> Choice {
+        // An answer in an equal history says more than a later one that is equal only by itself.
+        let strong_index = origins.iter().position(Origin::is_strong);
+        let strong = strong_index.and_then(|index| origins.get(index)?.call().cloned());
+        if let Some(strong) = &strong {
+            for origin in origins.iter_mut().take_while(|origin| !origin.is_strong()) {
+                if origin.call().is_none_or(|call| call.case != strong.case) {
+                    *origin = Origin::Missing;
+                }
+            }
+        }
 
-        // An answer in an equal history says more than a later one that is equal by itself.
-        let is_strong = |origin: &Origin| matches!(origin, Origin::Found(_, evidence) | Origin::Ambiguous(evidence) if *evidence > Evidence::Answer);
-        let strong = origins
-            .iter()
-            .zip(&self.clues.steps)
-            .find(|(origin, _)| is_strong(origin));
-        let previous = match strong {
-            Some((Origin::Found(call, _), _)) => Some(call),
-            _ => origins
-                .iter()
-                .take_while(|origin| !is_strong(origin))
-                .find_map(Origin::call),
-        };
-        if let Some(previous) = previous {
+        let mut choice = Choice::default();
+        let mut weak = origins.iter().take_while(|origin| !origin.is_strong());
+        if let Some(previous) = weak.find_map(Origin::call).or(strong.as_ref()) {
             choice.join(previous);
         }
 
-        // Only a tool's record needs the very last call.
-        let has_sufficient_ancestor = !self.clues.has_results()
-            && matches!(strong, Some((Origin::Found(call, _), step))
-                if step.depth > OPENING_DEPTH && call.persons == self.call.persons);
-        choice.patience = match last_origin {
-            _ if has_sufficient_ancestor => Duration::ZERO,
-            Origin::Missing => {
-                choice.is_missing = true;
-                missing_patience(last.depth)
-            }
-            Origin::Found(_, Evidence::Certain) => Duration::ZERO,
-            Origin::Found(_, Evidence::Answer) | Origin::Ambiguous(Evidence::Answer) => TRANSIT * 2,
-            _ if last.depth <= OPENING_DEPTH => TRANSIT * last.depth,
-            _ => Duration::ZERO,
-        };
+        // Past the opening, only a tool's record needs the very last call.
+        let strong_step = strong_index.and_then(|index| self.clues.steps.get(index));
+        let is_settled = !self.clues.has_results()
+            && strong_step.is_some_and(|step| step.depth > OPENING_DEPTH)
+            && strong.is_some_and(|call| call.persons == self.call.persons);
+        if !is_settled && let Some((origin, step)) = origins.first().zip(self.clues.steps.first()) {
+            choice.is_missing = !origin.is_strong();
+            choice.patience = origin.patience(step.depth);
+        }
+
         choice.origins = origins;
         choice
     }

@@ -81,7 +81,7 @@ impl Linker {
                 names.push(Name::Id(turn.id.clone()));
             }
         }
-        if !names.is_empty() {
+        if is_current || !names.is_empty() {
             self.index.refresh(is_current).await?;
             self.index.fetch(names).await?;
         }

@@ -108,6 +108,7 @@ async fn a_history_that_is_regenerated_edited_trimmed_or_partly_unrecorded_stays
         (None, "c C d D", 1),
         (None, "a A b B unseen U f F", 1),
         (None, "other A g G", 8),
+        (None, "other A g G c C h H", 8),
     ])
     .await;
 }

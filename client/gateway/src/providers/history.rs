@@ -213,7 +213,8 @@ impl History {
             (None, None) => return,
         };
 
-        if self.steps.is_empty() {
+        // A result without its call belongs to an answer that the request leaves out.
+        if call.is_none() && !self.ends_in_result && !self.has_new_result {
             self.answering_step();
         }
         if let Some(step) = self.steps.back_mut()
