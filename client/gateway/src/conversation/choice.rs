@@ -125,7 +125,7 @@ impl Clues {
         names
     }
 
-    fn has_results(&self) -> bool {
+    pub(super) fn has_results(&self) -> bool {
         self.steps.iter().any(|step| step.has_results)
     }
 }

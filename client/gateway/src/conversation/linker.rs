@@ -86,21 +86,21 @@ impl Linker {
             self.index.fetch(names).await?;
         }
 
-        let mut waiting_traces = self.waiting.traces();
+        let mut waiting_cases = self.waiting.cases();
         for (batch, turn) in batches.iter_mut().zip(turns) {
             let Some(turn) = turn else {
                 self.follow_parents(batch);
                 continue;
             };
 
-            let trace_id = turn.call.summary.trace_id.clone();
-            if turn.must_follow_trace(batch.since, &waiting_traces) {
+            let case = turn.call.summary.case.clone();
+            if turn.must_stay_behind(batch.since, &waiting_cases) {
                 batch.must_wait = true;
             } else {
                 self.link(batch, turn, is_current).await?;
             }
             if batch.must_wait {
-                waiting_traces.entry(trace_id).or_insert(batch.since);
+                waiting_cases.entry(case).or_insert(batch.since);
             }
         }
         Ok(())
@@ -147,13 +147,9 @@ impl Linker {
             choice.patience = Duration::ZERO;
         }
 
-        batch.must_wait = self.waiting.must_wait(
-            &id,
-            &call.summary.trace_id,
-            batch.since,
-            &choice,
-            is_current,
-        );
+        batch.must_wait =
+            self.waiting
+                .must_wait(&id, &call.summary.case, batch.since, &choice, is_current);
         if batch.must_wait {
             return Ok(());
         }
@@ -289,19 +285,16 @@ impl Turn {
         names
     }
 
-    /// Whether the call has its case from its trace, in which an earlier call still waits.
-    fn must_follow_trace(
-        &self,
-        journaled: Micros,
-        waiting_traces: &HashMap<String, Micros>,
-    ) -> bool {
-        let call = &self.call;
-        let goes_by_trace = call.fields.contains_key(field::SEMANTIC_ROLE.name())
-            || (call.clues.source == CaseSource::Trace && call.clues.steps.is_empty());
-        goes_by_trace
-            && waiting_traces
-                .get(&call.summary.trace_id)
-                .is_some_and(|first| *first < journaled)
+    /// Whether the call needs no wait of its own, but an earlier call of its case or trace waits.
+    fn must_stay_behind(&self, journaled: Micros, waiting_cases: &HashMap<String, Micros>) -> bool {
+        let clues = &self.call.clues;
+        let is_independent = match clues.source {
+            CaseSource::Explicit => !clues.has_results(),
+            CaseSource::Trace => clues.steps.is_empty(),
+            CaseSource::Random | CaseSource::Session(_) => false,
+        };
+        let first = waiting_cases.get(&self.call.summary.case);
+        is_independent && clues.fetches.is_none() && first.is_some_and(|first| *first < journaled)
     }
 }
 

@@ -30,7 +30,7 @@ pub(super) struct WaitingCalls {
 }
 
 struct Wait {
-    trace_id: String,
+    case: String,
     journaled: Micros,
     first_try: Instant,
     last_try: Instant,
@@ -54,16 +54,14 @@ impl WaitingCalls {
         self.by_id.contains_key(id)
     }
 
-    /// Returns the traces in which a call waits, with the time at which the first was journaled.
-    pub(super) fn traces(&self) -> HashMap<String, Micros> {
-        let mut traces = HashMap::new();
+    /// Returns the provisional cases in which a call waits, and when the first was journaled.
+    pub(super) fn cases(&self) -> HashMap<String, Micros> {
+        let mut cases = HashMap::new();
         for wait in self.by_id.values() {
-            let first = traces
-                .entry(wait.trace_id.clone())
-                .or_insert(wait.journaled);
+            let first = cases.entry(wait.case.clone()).or_insert(wait.journaled);
             *first = wait.journaled.min(*first);
         }
-        traces
+        cases
     }
 
     /// Whether a call has waited long enough.
@@ -88,7 +86,7 @@ impl WaitingCalls {
     pub(super) fn must_wait(
         &mut self,
         id: &str,
-        trace_id: &str,
+        case: &str,
         journaled: Micros,
         choice: &Choice,
         is_current: bool,
@@ -96,7 +94,7 @@ impl WaitingCalls {
         let time = Instant::now();
         let is_late = Duration::from_micros(now().0.saturating_sub(journaled.0)) > STALL;
         let wait = self.by_id.entry(id.to_owned()).or_insert_with(|| Wait {
-            trace_id: trace_id.to_owned(),
+            case: case.to_owned(),
             journaled,
             first_try: time,
             last_try: time,

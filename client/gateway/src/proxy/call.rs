@@ -205,7 +205,14 @@ impl Call {
             .map(|person| gateway.client.deferred_pseudonym(person))
             .collect();
 
-        let case = ProvisionalCase::new(gateway, &caller, &persons, headers, &parsed);
+        let case = ProvisionalCase::new(
+            gateway,
+            &route.settings,
+            &caller,
+            &persons,
+            headers,
+            &parsed,
+        );
         let mut call = Self {
             // The journal assigns the number when the call begins.
             number: 0,

@@ -5,6 +5,7 @@ use candor_ledger::entry::Subject;
 use candor_records::action::is_unique_id;
 use serde_json::{Map, Value, json};
 
+use crate::config::RouteSettings;
 use crate::conversation::{CaseSource, ClueMaker, Clues, PENDING_FIELD};
 use crate::gateway::Gateway;
 use crate::headers::parse_decision;
@@ -25,6 +26,7 @@ pub(super) struct ProvisionalCase {
 impl ProvisionalCase {
     pub(super) fn new(
         gateway: &Gateway,
+        route: &RouteSettings,
         caller: &CallerKey,
         persons: &[String],
         headers: &HeaderMap,
@@ -79,7 +81,11 @@ impl ProvisionalCase {
             source,
             own_case,
             remembered,
-            fetches: request.stored_response.clone(),
+            // A poll is part of the conversation only if it stores a copy of the answer.
+            fetches: request
+                .stored_response
+                .clone()
+                .filter(|_| route.store_content),
             ..maker.clues(&request.history)
         };
         fields.insert(PENDING_FIELD.to_owned(), json!(clues));
