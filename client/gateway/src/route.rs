@@ -94,6 +94,7 @@ impl ActiveRoute {
         let provider_headers = ["anthropic-version", "x-goog-api-key"];
         let keeps_version = base.is_empty()
             && (path.contains(':')
+                || path.contains("/interactions")
                 || provider_headers
                     .iter()
                     .any(|name| headers.contains_key(*name)));
@@ -299,6 +300,11 @@ mod tests {
             ("https://a.example/v1/", "/v1/models", "/v1/models?q=1"),
             ("https://a.example/v1", "/models", "/v1/models?q=1"),
             ("https://a.example", "/v1/models", "/models?q=1"),
+            (
+                "https://a.example",
+                "/v1/interactions",
+                "/v1/interactions?q=1",
+            ),
             ("https://a.example", "/v1beta/models", "/v1beta/models?q=1"),
             (
                 "https://a.example",
