@@ -17,7 +17,7 @@ use super::types::{Count, Decimal, Field, Flag, Json, Labelled, List, Text, Time
 ";
 
 /// The kinds that Candor writes without a schema.
-const OTHER_KINDS: [&str; 5] = [
+const OTHER_KINDS: [&str; 6] = [
     "console_task",
     "content_search",
     erasure_request::KIND,
