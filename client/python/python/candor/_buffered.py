@@ -15,7 +15,7 @@ from candor._candor import Buffer, after_fork
 from candor._client import Client
 from candor._disabled import DisabledBuffer
 from candor._exit import ExitHooks
-from candor._requests import Identifier, Record, to_record
+from candor._requests import Identifier, RawRecord, Record, to_record
 from candor.errors import SpoolError, Unavailable
 
 _log = logging.getLogger("candor")
@@ -129,13 +129,16 @@ class BufferedClient:
             SpoolFull: The records would exceed `max_bytes`. They leave a gap in the numbering.
             SpoolError: The write failed, or the client is closed.
         """
-        self._check_open()
         connection = self.client._connection
         converted = [to_record(connection, record, deduplicate, unique=True) for record in records]
+        self._append(converted, deduplicate)
+
+    def _append(self, records: list[RawRecord], deduplicate: bool) -> None:
+        self._check_open()
         if self._exit_hooks:
             _hooks.install()
         self._has_given_up = False
-        _warn(self._buffer.append(converted, deduplicate))
+        _warn(self._buffer.append(records, deduplicate))
 
     def flush(self, timeout: float | None = 30.0) -> None:
         """Waits until the ledger has this process's records, and those that dead processes left.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from candor._columns import check_alignment, to_column
 from candor._decision import Content, link_to_enclosing
-from candor._requests import Record, format_time, to_record
+from candor._requests import RawRecord, Record, format_time, to_record
 from candor._tables import by_name
 from candor._values import invalid, simplify, to_identifier
 from candor.errors import CandorError
@@ -122,32 +122,39 @@ class RecordedModel:
     def _add(self, records: list[Record]) -> None:
         # Records are permanent, so one invalid row must stop the call before any is sent.
         connection = self.logger.client._connection
+        is_buffered = self.logger.buffer is not None
+        converted = []
         for position, record in enumerate(records):
-            if problem := connection.find_problem(to_record(connection, record, False)):
+            raw = to_record(connection, record, False, unique=is_buffered, permanent="score")
+            if problem := connection.find_problem(raw):
                 raise invalid("X", f"the row at position {position} is invalid: {problem}")
+            converted.append(raw)
 
         for start in range(0, len(records), _BATCH_SIZE):
-            batch = records[start : start + _BATCH_SIZE]
+            batch = slice(start, start + _BATCH_SIZE)
             try:
-                self._send(batch)
+                self._send(converted[batch])
             except CandorError as error:
                 message = (
                     f"recording stopped after at least {start} of {len(records)} rows: {error}"
                 )
                 raise type(error)(message, error.code, error.fault, error.request_id) from None
+            finally:
+                # Even after an error, some may be in the ledger, where an erasure must find them.
+                for record in records[batch]:
+                    link_to_enclosing(self.logger._link, record.subject, record.fields["person"])
 
-    def _send(self, records: list[Record]) -> None:
-        try:
-            if self.logger.buffer is not None:
-                self.logger.buffer.add_all(records)
-                return
-            for outcome in self.logger.client.add_all(records, sealed=False):
-                if isinstance(outcome, CandorError):
-                    raise outcome
-        finally:
-            # Even after an error, some may be in the ledger, where an erasure must find them.
-            for record in records:
-                link_to_enclosing(self.logger._link, record.subject, record.fields["person"])
+    def _send(self, records: list[RawRecord]) -> None:
+        if self.logger.buffer is not None:
+            self.logger.buffer._append(records, deduplicate=False)
+            return
+
+        connection = self.logger.client._connection
+        for outcome in connection.add(
+            records, [None] * len(records), sealed=False, deduplicate=False
+        ):
+            if isinstance(outcome, CandorError):
+                raise outcome
 
 
 def _to_ids(ids: Any, count: int) -> list[str]:

@@ -13,7 +13,8 @@ from candor._requests import RawRecord
 from candor._rows import to_records
 from candor._values import invalid, simplify
 
-_NAIVE_MIDNIGHT = re.compile(r"T00:00:00(\.0+)?$")
+# pandas holds a date as midnight without a zone.
+_DATE = re.compile(r"^(\d{4}-\d\d-\d\d)(T00:00:00(\.0+)?)?$")
 
 
 @dataclass
@@ -59,9 +60,9 @@ def _to_label(value: Any) -> Any:
 
 
 def _to_time(value: Any) -> Any:
-    """pandas holds a date as midnight without a zone."""
+    """A date means that day in UTC, as in a search."""
     value = simplify(value, "occurred")
-    return _NAIVE_MIDNIGHT.sub("", value) if isinstance(value, str) else value
+    return _DATE.sub(r"\1T00:00:00Z", value) if isinstance(value, str) else value
 
 
 def _stated_time(record: RawRecord) -> str:

@@ -103,12 +103,18 @@ def to_bytes(value: str | bytes) -> bytes:
 
 
 def to_record(
-    connection: Connection, record: Record, deduplicate: bool, *, unique: bool = False
+    connection: Connection,
+    record: Record,
+    deduplicate: bool,
+    *,
+    unique: bool = False,
+    permanent: str = "",
 ) -> RawRecord:
     """Converts a record.
 
     Unless it has a `source_id`, it gets one: its own digest if `deduplicate` is set, because the
-    SDK does not compare contents, or else a random one if `unique` is set.
+    SDK does not compare contents, or else a random one if `unique` is set. `permanent`
+    names a field that this call has always stored permanently, so that it needs no warning.
     """
     fields = to_record_fields(record)
     if (deduplicate or unique) and simplify(fields.get("source_id"), "source_id") is None:
@@ -122,7 +128,8 @@ def to_record(
     check_subject(subject)
     check_names(kind, schema, fields)
     for message in connection.warnings((subject, kind, schema, text, [])):
-        warn(message)
+        if not message.startswith(f"`{permanent}` is stored permanently"):
+            warn(message)
     return raw
 
 
