@@ -20,6 +20,7 @@ from scipy.sparse import csr_matrix
 from sklearn.linear_model import LinearRegression, LogisticRegression
 from sklearn.metrics import accuracy_score
 from sklearn.model_selection import FixedThresholdClassifier
+from sklearn.naive_bayes import GaussianNB
 from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import StandardScaler
 from sklearn.svm import LinearSVC
@@ -49,6 +50,7 @@ class ModelTest(ClusterTest):
             "booleans": (LogisticRegression(), csr_matrix(X), Y == 1),
             "codes": (LogisticRegression(), X, Y.map({0: "007", 1: "7"})),
             "amounts": (LinearRegression(), X.to_numpy().tolist(), Y / 3e9),
+            "extremes": (GaussianNB(), X.assign(debt=X["debt"] + 15 * Y), Y),
             "lists": (DecisionTreeClassifier(max_depth=1), X, np.c_[Y, 1 - Y]),
         }
         for name, (model, rows, truth) in cases.items():

@@ -18,9 +18,9 @@ _LABEL_COLUMNS = ("prediction", "result", "truth")
 _NUMBER_COLUMNS = ("confidence", "score")
 _FIRST_COLUMNS = ("decision_id", *_LABEL_COLUMNS, "occurred", "truth_occurred", *_NUMBER_COLUMNS)
 
-# Longer integers would lose digits in a column of numbers.
+# Longer ones may not fit into 64 bits.
 _INTEGER = re.compile(r"-?(0|[1-9]\d{0,17})")
-_NUMBER = re.compile(rf"{_INTEGER.pattern}(\.\d+)?")
+_NUMBER = re.compile(r"-?(0|[1-9]\d*)(\.\d+)?")
 
 _BATCH_SIZE = 256
 
@@ -105,7 +105,10 @@ def _common_type(labels: list[tuple[str, str]]) -> tuple[dict[str, Any], str]:
     if all(_INTEGER.fullmatch(key) for key in texts):
         return {key: int(key) for key in texts}, "Int64"
     if all(_NUMBER.fullmatch(key) for key in texts):
-        return {key: float(key) for key in texts}, "float64"
+        numbers = {key: float(key) for key in texts}
+        # Long codes that differ only in their last digits stay text.
+        if len(set(numbers.values())) == len(numbers) or any("." in key for key in texts):
+            return numbers, "float64"
 
     if all(key.startswith("[") for key in texts):
         with contextlib.suppress(ValueError):

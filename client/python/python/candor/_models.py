@@ -26,6 +26,9 @@ _RECORDED_METHODS = ("predict", "predict_proba", "predict_log_proba", "decision_
 # One request, so that an outage costs one timeout.
 _BATCH_SIZE = 256
 
+# The ledger writes numbers out, and naive Bayes returns 1e-300, which would not fit into a field.
+_DECIMALS_MAX = 100
+
 
 @dataclass(eq=False)
 class RecordedModel:
@@ -93,12 +96,12 @@ class RecordedModel:
         return results
 
     def _decision_fields(self, row: dict[str, Any], classes: Any) -> dict[str, Any]:
-        prediction = row["predict"]
+        prediction = _rounded(row["predict"])
         if isinstance(prediction, list) and len(prediction) == 1:
             (prediction,) = prediction
 
         confidence = score = None
-        probabilities = row.get("predict_proba")
+        probabilities = _rounded(row.get("predict_proba"))
         if isinstance(probabilities, list) and not isinstance(prediction, list):
             by_class = dict(zip(classes or [], probabilities, strict=False))
             # Under a tuned threshold, this is not the highest probability.
@@ -155,6 +158,12 @@ class RecordedModel:
         ):
             if isinstance(outcome, CandorError):
                 raise outcome
+
+
+def _rounded(value: Any) -> Any:
+    if isinstance(value, list):
+        return [_rounded(item) for item in value]
+    return round(value, _DECIMALS_MAX) if isinstance(value, float) else value
 
 
 def _to_ids(ids: Any, count: int) -> list[str]:
