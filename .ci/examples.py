@@ -1,6 +1,7 @@
 """Runs the shell and Python examples of the manual, and compares what they print with the page.
 
-Each page gets an empty directory with a new `candor dev --no-demo --gateway` cluster in it.
+Each page gets an empty directory with a new `candor dev --no-demo --gateway` cluster in it,
+unless it says that it needs none.
 docs/CONTRIBUTING.md describes the markup. The Python that runs this file also runs the examples.
 """
 
@@ -21,6 +22,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TIMEOUT_SECONDS = 300
+NO_CLUSTER = "<!-- no cluster -->"
 BLOCK = re.compile(
     r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
@@ -75,7 +77,8 @@ class Example:
         if self.block["key"] == "file":
             command = f"install -D -m 644 {source} {shlex.quote(self.block['value'])}"
         elif self.block["language"] == "python":
-            command = f"python -u {source}"
+            # As for a script in the reader's directory, the page's files can be imported.
+            command = f'PYTHONPATH=".:${{PYTHONPATH-}}" python -u {source}'
         else:
             command = f". {source}"
         if self.status:
@@ -148,22 +151,22 @@ def cluster(directory: Path, log: Path, environment: dict[str, str]) -> Iterator
         yield
 
 
-def run(examples: list[Example], programs: Path) -> list[str]:
+def run(examples: list[Example], programs: Path, needs_cluster: bool = True) -> list[str]:
     """Runs the examples of one page in one shell, and returns the output of each."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         scratch = Path(name)
         directory = scratch / "work"
         directory.mkdir()
         environment = {key: value for key, value in os.environ.items() if "CANDOR" not in key}
-        environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
         environment["PATH"] = f"{programs}:{Path(sys.executable).parent}:{os.environ['PATH']}"
         stems = [scratch / str(example.line) for example in examples]
         script = "".join(map(Example.script, examples, stems))
         shell = ["bash", "-e", "-o", "pipefail", "-c", script]
-        with (
-            cluster(directory, scratch / "cluster.log", environment),
-            process_group(shell, cwd=directory, env=environment) as process,
-        ):
+        with contextlib.ExitStack() as running:
+            if needs_cluster:
+                environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
+                running.enter_context(cluster(directory, scratch / "cluster.log", environment))
+            process = running.enter_context(process_group(shell, cwd=directory, env=environment))
             process.wait(TIMEOUT_SECONDS)
         outputs = map(output_of, examples, stems)
         return [output.replace(f"{directory}/", "") for output in outputs]
@@ -182,8 +185,9 @@ def check(page: Path, programs: Path, update: bool) -> None:
     examples = list(examples_of(page, text))
     if not any(example.block["output"] is not None for example in examples):
         raise ExampleError("the page has no example with its output")
+    outputs = run(examples, programs, needs_cluster=NO_CLUSTER not in text)
     differences = []
-    for example, actual in reversed(list(zip(examples, run(examples, programs), strict=True))):
+    for example, actual in reversed(list(zip(examples, outputs, strict=True))):
         expected = example.block["output"]
         if expected is None or matches(expected, actual, example.varying):
             continue
