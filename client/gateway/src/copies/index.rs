@@ -46,8 +46,8 @@ pub(super) enum Key<'k> {
 pub(super) struct SightingId(u64);
 
 pub(super) enum State {
-    /// It has waited for its place since this time.
-    Waiting(u64),
+    /// It has no place yet.
+    Waiting,
     /// It has its place, and may or may not have reached the ledger.
     Placed(Box<Placement>),
     Recorded,
@@ -99,7 +99,7 @@ impl Index {
         let excess = self.oldest_first.len().saturating_sub(CAPACITY);
         let oldest: Vec<_> = self.oldest_first.drain(..excess).collect();
         for id in oldest {
-            if let Some((_, State::Waiting(_))) = self.get(id) {
+            if let Some((_, State::Waiting)) = self.get(id) {
                 self.oldest_first.push_back(id);
             } else {
                 self.remove(id);
@@ -128,7 +128,12 @@ impl Index {
     }
 
     pub(super) fn is_waiting(&self, sighting: &Sighting) -> bool {
-        matches!(self.get(self.id_of(sighting)), Some((_, State::Waiting(_))))
+        matches!(self.get(self.id_of(sighting)), Some((_, State::Waiting)))
+    }
+
+    /// Whether this process has placed it.
+    pub(super) fn is_own(&self, sighting: &Sighting) -> bool {
+        matches!(self.get(self.id_of(sighting)), Some((_, State::Placed(_))))
     }
 
     /// Whether a report has its place, and counts there.

@@ -21,9 +21,6 @@ const REFRESH_INTERVAL: u64 = SECOND / 2;
 /// The pause after a denial, each of which the nodes record.
 const DENIED_INTERVAL: u64 = 600 * SECOND;
 
-/// A proxied call that is this old may have been overtaken by a report without an ID.
-const LATE: u64 = 2 * SECOND;
-
 /// The most records that are read of one trace or ID.
 const RECORDS_PER_NAME: u32 = 128;
 
@@ -94,8 +91,8 @@ impl Lookup {
 
         let mut needs = Needs::default();
         for id in ids {
-            if let Some((sighting, State::Waiting(_))) = index.get(*id) {
-                needs.add(sighting, now.0);
+            if let Some((sighting, State::Waiting)) = index.get(*id) {
+                needs.add(sighting);
             }
         }
 
@@ -192,7 +189,7 @@ impl Lookup {
 }
 
 impl Needs {
-    fn add(&mut self, sighting: &Sighting, now: u64) {
+    fn add(&mut self, sighting: &Sighting) {
         let is_report = !sighting.is_proxied();
         let call_id = sighting.call_id.iter().filter(|id| {
             is_unique_id(id) && (is_report || sighting.activity == Activity::ToolCall)
@@ -212,7 +209,6 @@ impl Needs {
         ids.retain(|id| name_problem(id).is_none());
         self.names.extend(ids.into_iter().map(|id| id_name(id)));
 
-        let is_late = now.saturating_sub(sighting.end) > LATE;
         let kinds: &[_] = match sighting.activity {
             Activity::ToolCall if is_report => &[
                 RecordKind::AgentStep,
@@ -220,7 +216,7 @@ impl Needs {
                 RecordKind::Tool,
             ],
             Activity::ToolCall => &[RecordKind::AgentStep, RecordKind::Tool],
-            _ if is_report || is_late => &[RecordKind::AgentStep, RecordKind::Inference],
+            _ if is_report || sighting.is_late() => &[RecordKind::AgentStep, RecordKind::Inference],
             _ => &[],
         };
 
@@ -241,7 +237,7 @@ fn add_recorded(index: &mut Index, newest_first: &[Recorded]) {
         // A placed one stays: its step lacks the IDs by which a further span is recognised.
         if matches!(
             index.get(index.id_of(&sighting)),
-            None | Some((_, State::Waiting(_)))
+            None | Some((_, State::Waiting))
         ) {
             index.insert(sighting, State::Recorded);
         }

@@ -20,6 +20,12 @@ const SHORT_WAIT: u64 = 3 * SECOND;
 /// The same for another gateway's report, which has to wait itself.
 const LONG_WAIT: u64 = 7 * SECOND;
 
+/// The most by which a wait is extended. Beyond 16 seconds in all, it would hold up the journal.
+const EXTENSION_MAX: u64 = 8 * SECOND;
+
+/// The most calls that are examined for that.
+const NEARBY_CALLS_MAX: usize = 32;
+
 /// The wait from the end of a call while `candor mcp` exits. Clients kill it after two seconds.
 const EXIT_WAIT: u64 = SECOND + SECOND / 4;
 
@@ -93,11 +99,12 @@ impl Placer {
         };
         for batch in batches {
             let ids = batch.records.iter().map(|record| {
-                let sighting = Sighting::from_pending(record, keys)?;
+                let mut sighting = Sighting::from_pending(record, keys)?;
+                sighting.arrived = now.0;
                 let id = self.index.id_of(&sighting);
                 if self.index.get(id).is_none() {
                     round.may_repeat |= batch.may_be_recorded && !sighting.is_proxied();
-                    self.index.insert(sighting, State::Waiting(now.0));
+                    self.index.insert(sighting, State::Waiting);
                 }
                 Some(id)
             });
@@ -145,7 +152,7 @@ impl Placer {
 
         for (batch, ids) in batches.iter_mut().zip(&round.batches) {
             let is_waiting =
-                |id: &SightingId| matches!(self.index.get(*id), Some((_, State::Waiting(_))));
+                |id: &SightingId| matches!(self.index.get(*id), Some((_, State::Waiting)));
             batch.must_wait = ids.iter().flatten().any(is_waiting);
             if !batch.must_wait {
                 batch.records = self.rewrite(std::mem::take(&mut batch.records), ids);
@@ -155,12 +162,12 @@ impl Placer {
 
     /// Returns a sighting that has no place yet. A span has the persons of its ancestors.
     fn waiting(&self, id: SightingId, now: Micros) -> Option<(Sighting, Waited)> {
-        let (sighting, State::Waiting(since)) = self.index.get(id)? else {
+        let (sighting, State::Waiting) = self.index.get(id)? else {
             return None;
         };
         let is_past_exit_wait =
             sighting.observer == Observer::Mcp && now.0.abs_diff(sighting.end) >= EXIT_WAIT;
-        let waited = match now.0.abs_diff(*since) {
+        let waited = match now.0.abs_diff(self.start_of_wait(sighting, now)) {
             _ if self.is_exiting && is_past_exit_wait => Waited::Long,
             SHORT_WAIT.. if self.is_exiting => Waited::Long,
             LONG_WAIT.. => Waited::Long,
@@ -173,6 +180,29 @@ impl Placer {
             sighting.persons = nearest_persons(&self.index, &sighting);
         }
         Some((sighting, waited))
+    }
+
+    /// The wait starts again while the calls of that time still trickle in. That happens when each
+    /// turn of a quick conversation waits for the one before it at another gateway.
+    fn start_of_wait(&self, report: &Sighting, now: Micros) -> u64 {
+        if self.is_exiting || report.is_proxied() {
+            return report.arrived;
+        }
+
+        let late_calls = self
+            .calls_near(report)
+            .take(NEARBY_CALLS_MAX)
+            .filter(|call| call.is_late());
+        let latest = late_calls.map(|call| call.arrived.min(now.0)).max();
+        latest
+            .unwrap_or(0)
+            .clamp(report.arrived, report.arrived + EXTENSION_MAX)
+    }
+
+    fn calls_near(&self, report: &Sighting) -> impl Iterator<Item = &Sighting> {
+        let from = report.start.saturating_sub(PROXY_NEARBY);
+        let until = report.end.saturating_add(PROXY_NEARBY);
+        self.index.find_ending(Key::ProxiedCalls, from..=until)
     }
 
     fn match_model_call(&self, report: &Sighting, waited: Waited) -> Option<Decision> {
@@ -239,21 +269,12 @@ impl Placer {
 
     /// Whether a longer wait may still show where a report belongs.
     fn expects_more(&self, report: &Sighting) -> bool {
-        let period =
-            report.start.saturating_sub(PROXY_NEARBY)..=report.end.saturating_add(PROXY_NEARBY);
         let mut trace = self.index.find(Key::Trace(report.trace.as_deref()));
         match report.activity {
             Activity::PersonSpan if trace.all(|span| span.activity == Activity::PersonSpan) => true,
             // The matched calls of its batch must not wait with it.
             Activity::ModelCall => false,
-            _ => {
-                !report.has_case()
-                    && self
-                        .index
-                        .find_ending(Key::ProxiedCalls, period)
-                        .next()
-                        .is_some()
-            }
+            _ => !report.has_case() && self.calls_near(report).next().is_some(),
         }
     }
 
@@ -273,7 +294,9 @@ impl Placer {
     fn follow_nested_tool(&self, report: &Sighting) -> Option<Placement> {
         let other =
             tool_call::nested(&self.index, report).find(|other| !self.index.is_waiting(other))?;
-        if report.observer == Observer::Telemetry && tool_call::states_all_of(other, report) {
+        if report.observer == Observer::Telemetry
+            && tool_call::states_all_of(&self.index, other, report)
+        {
             return Some(as_step_of(other, report));
         }
 

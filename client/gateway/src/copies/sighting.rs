@@ -20,6 +20,9 @@ pub(super) const SECOND: u64 = 1_000_000;
 /// The most by which two observers' times of one event may differ.
 pub(super) const CLOCK_TOLERANCE: u64 = SECOND;
 
+/// A journal sends its records twice a second.
+const USUAL_DELAY_MAX: u64 = SECOND + SECOND / 4;
+
 /// The operations of the spans of tool calls.
 const TOOL_OPERATIONS: [&str; 3] = ["execute_tool", "tool", MCP_OPERATION];
 const MCP_OPERATION: &str = "tools/call";
@@ -57,6 +60,8 @@ pub(super) struct Sighting {
     pub(super) user: Option<String>,
     pub(super) start: u64,
     pub(super) end: u64,
+    /// The time at which it reached the ledger, or this step on its way there.
+    pub(super) arrived: u64,
     /// The tool, or the model that was requested and the one that answered.
     pub(super) names: Vec<String>,
     pub(super) server: Option<String>,
@@ -93,6 +98,7 @@ impl Sighting {
         let record = Record::of(entry)?.body;
 
         let mut sighting = Self::new(case, &record.kind, &record.record)?;
+        sighting.arrived = entry.time.0;
         sighting.persons = tenant::persons(entry).into_iter().collect();
         Some(sighting)
     }
@@ -167,6 +173,7 @@ impl Sighting {
             persons: BTreeSet::new(),
             user: None,
             start,
+            arrived: 0,
             end: start.saturating_add(latency_ms.saturating_mul(1_000)),
             names: names
                 .into_iter()
@@ -195,6 +202,11 @@ impl Sighting {
 
     pub(super) fn is_proxied(&self) -> bool {
         self.observer == Observer::Proxy
+    }
+
+    /// Whether it took so long to arrive that a report may have overtaken it.
+    pub(super) fn is_late(&self) -> bool {
+        self.arrived.saturating_sub(self.end) > USUAL_DELAY_MAX
     }
 
     pub(super) fn name(&self) -> &str {

@@ -47,8 +47,8 @@ impl SpanTree {
         let calls = self.calls_below(ancestor);
         let first = *calls.first()?;
 
-        let is_stranger =
-            span.is_about_others_than(first) && span.persons != nearest_persons(index, ancestor);
+        let is_stranger = span.is_about_others_than(first)
+            && !span.persons.is_subset(&nearest_persons(index, ancestor));
         (!is_stranger && calls.iter().all(|call| call.case == first.case)).then_some(first)
     }
 
@@ -64,18 +64,22 @@ impl SpanTree {
     }
 }
 
-/// Returns the persons of a span or else of its nearest ancestor that names any.
+/// Returns the persons of a span, or else those that its nearest ancestor states.
 pub(super) fn nearest_persons(index: &Index, span: &Sighting) -> BTreeSet<String> {
-    let is_request =
-        |root: &&Sighting| root.activity == Activity::PersonSpan && root.parent.is_none();
-    let named = lineage(index, span)
+    if !span.persons.is_empty() {
+        return span.persons.clone();
+    }
+
+    let trace = index.find(Key::Trace(span.trace.as_deref()));
+    let requests =
+        trace.filter(|root| root.activity == Activity::PersonSpan && root.parent.is_none());
+    lineage(index, span)
+        .chain(requests)
         .find(|ancestor| !ancestor.persons.is_empty())
-        .or_else(|| {
-            index
-                .find(Key::Trace(span.trace.as_deref()))
-                .find(is_request)
-        });
-    named.map(|span| span.persons.clone()).unwrap_or_default()
+        // One that has moved has the persons of a call, which say nothing about its other children.
+        .filter(|ancestor| !ancestor.has_case() || ancestor.case == span.case)
+        .map(|ancestor| ancestor.persons.clone())
+        .unwrap_or_default()
 }
 
 /// Keeps the candidates in a case to which the report's trace has led already, if there are any.

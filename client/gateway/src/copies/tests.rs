@@ -264,3 +264,28 @@ fn each_name_of_a_person_is_linked_and_a_request_without_calls_leaves_nothing() 
     assert_eq!(deliver(&[&child, &root]), ["trace: a", "trace: also login"]);
     assert_eq!(deliver(&[&root]), [""; 0]);
 }
+
+#[test]
+fn a_span_waits_on_while_delayed_calls_arrive() {
+    let start = Micros::parse("2026-01-01T00:00:00Z").unwrap();
+    let mut placer = Placer::default();
+    let mut batches = Vec::new();
+    let records = [
+        chat("a", "run", "Yes."),
+        proxied("bob", "No."),
+        proxied("cy", "No."),
+        proxied("ann", "Yes."),
+        proxied("di", "No."),
+    ];
+    for (seconds, record) in [0, 2, 4, 6, 15].into_iter().zip(&records) {
+        let now = start.plus_millis(seconds * 1_000);
+        batches.retain(|batch: &Unresolved| batch.must_wait);
+        batches.push(Unresolved::new(vec![pending(record)], now));
+        let round = placer.note(&batches, &Unkeyed, now);
+        placer.place(&round, &mut batches, &Unkeyed, now);
+    }
+    assert_eq!(
+        describe(&batches[0].records[0]).unwrap(),
+        "ann: a = ann-call"
+    );
+}

@@ -150,23 +150,21 @@ impl<'i> Request<'i> {
             .or(returned_id)
             .or(Some(self.id.to_owned()));
 
-        if report.observer == Observer::Telemetry {
+        // In a case of its own it stays a record, because that case has its own mandate.
+        let is_elsewhere = report.has_case() && report.case != self.requester.case;
+        if is_elsewhere {
+            placement.links.extend(
+                self.returned
+                    .map(|returned| link(Link::SameCall, report, returned)),
+            );
+        } else if report.observer == Observer::Telemetry {
             let counted = self
                 .records(index)
-                .find(|other| states_all_of(other, report));
+                .find(|other| states_all_of(index, other, report));
             placement.same_call_as = counted.map(|other| other.counted_id().to_owned());
         } else if report.parent.is_none() {
             placement.trace.clone_from(&self.requester.trace);
             placement.parent = Some(self.requester.id.clone());
-        }
-
-        // A case finds only the copies among its own records.
-        if let Some(returned) = self.returned
-            && placement.same_call_as.is_none()
-            && report.has_case()
-            && report.case != returned.case
-        {
-            placement.links.push(link(Link::SameCall, report, returned));
         }
         placement
     }
@@ -286,7 +284,7 @@ pub(super) fn place_returned(index: &Index, returned: &Sighting) -> Placement {
                 continue;
             }
             placement.links.push(link(Link::SameCall, report, returned));
-        } else if report.observer == Observer::Mcp && states_all_of(report, returned) {
+        } else if report.observer == Observer::Mcp && states_all_of(index, report, returned) {
             placement.same_call_as = Some(report.id.clone());
         }
         matched.push(report);
@@ -295,13 +293,15 @@ pub(super) fn place_returned(index: &Index, returned: &Sighting) -> Placement {
 }
 
 /// Whether judging `counted` shows any violation that judging `copy` would.
-pub(super) fn states_all_of(counted: &Sighting, copy: &Sighting) -> bool {
+pub(super) fn states_all_of(index: &Index, counted: &Sighting, copy: &Sighting) -> bool {
     // Agents put the server's name before a tool's, and replace characters that providers reject.
     let has_server_prefix = counted.server.as_ref().is_some_and(|server| {
         let plain = |name: &str| name.replace(|char: char| !char.is_ascii_alphanumeric(), "");
         plain(copy.name().trim_start_matches("mcp_")) == plain(server) + &plain(counted.name())
     });
-    (copy.name() == counted.name() || has_server_prefix)
+
+    // Another writer's record must not give a tool another name.
+    (copy.name() == counted.name() || (has_server_prefix && index.is_own(counted)))
         && (copy.server.is_none() || copy.server == counted.server)
         && (copy.is_refused || !counted.is_refused)
 }
