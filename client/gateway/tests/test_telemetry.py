@@ -69,9 +69,10 @@ class Telemetry(unittest.TestCase):
         self.export(*spans, {"gen_ai.request.model": "m", "gen_ai.usage.input_tokens": "7"})
         self.gateway.wait_until_recorded()
         found = records("--decision", self.case)[::-1]
-        costs = [None, "0.000008", "0.000008", None, "0.000007"]
-        self.assertEqual([record.get("cost") for record in found], costs)
-        self.assertEqual(found[3]["same_call_as"], found[1]["span_id"])
+        costs = [record["cost"] for record in found if "cost" in record]
+        self.assertEqual((costs, len(found)), (["0.000008", "0.000008", "0.000007"], 6))
+        copied = [record["same_call_as"] for record in found if "same_call_as" in record]
+        self.assertEqual(copied, [record["span_id"] for record in found[1:3]])
 
     def test_an_agents_logs_arrive_over_grpc_once_and_can_be_erased(self) -> None:
         address = f"{self.case}@example.org"
