@@ -171,7 +171,7 @@ fn no_valid_spelling_of_an_attribute_costs_an_export() {
         &json!({ "gen_ai.request.model": "m", "other": "VALUE" }),
     );
     let body = traces(&[call]);
-    let expected = records(Signal::Traces, &body, &ReportIndex::default());
+    let expected = records(Signal::Traces, &body);
     assert_eq!(column(&expected, "model"), "m");
 
     for value in [
@@ -188,13 +188,9 @@ fn no_valid_spelling_of_an_attribute_costs_an_export() {
     ] {
         let changed = body.replace(r#"{"stringValue":"VALUE"}"#, value);
         assert_ne!(changed, body);
-        assert_eq!(
-            records(Signal::Traces, &changed, &ReportIndex::default()),
-            expected,
-            "{value}"
-        );
+        assert_eq!(records(Signal::Traces, &changed), expected, "{value}");
     }
-    assert!(records(Signal::Logs, "{}", &ReportIndex::default()).is_empty());
+    assert!(records(Signal::Logs, "{}").is_empty());
 }
 
 #[test]
@@ -229,7 +225,7 @@ fn claude_codes_events_and_spans_state_the_same_calls() {
     });
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": events }] }] });
 
-    let logged = records(Signal::Logs, &body.to_string(), &ReportIndex::default());
+    let logged = records(Signal::Logs, &body.to_string());
     assert_eq!(
         column(&logged, "kind"),
         "user_prompt inference agent_step inference tool_permission tool agent_step"
@@ -261,7 +257,7 @@ fn claude_codes_events_and_spans_state_the_same_calls() {
         named("tool", 5, 9, json!({ "tool_name": "Bash" })),
         named("tool", 6, 9, json!({ "tool_name": "Edit" })),
     ]);
-    let traced = records(Signal::Traces, &body, &ReportIndex::default());
+    let traced = records(Signal::Traces, &body);
     assert_eq!(
         column(&traced, "status"),
         "ok error error refused refused unknown"
@@ -292,7 +288,7 @@ fn only_the_inner_spans_of_vercels_sdk_are_model_calls() {
         span(id, 0, &attributes)
     }).collect();
 
-    let found = records(Signal::Traces, &traces(&spans), &ReportIndex::default());
+    let found = records(Signal::Traces, &traces(&spans));
     assert_eq!(
         column(&found, "kind"),
         "agent inference inference inference tool agent_step inference"
