@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use candor_admin::cluster::{CALL_TIMEOUT, Cluster};
 use candor_client::operator::messages::GetStatusResponse;
+use candor_client::operator::{AlarmCode, NodeStatus};
 use candor_client::{Client, Connection, KeyRing, Operator};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::ClusterId;
@@ -86,10 +87,11 @@ async fn make_ready(address: &str) -> anyhow::Result<()> {
         initialize(&operator).await?;
     }
 
-    let is_leading = |status: &GetStatusResponse| {
-        status.leader_id == Some(status.node_id) && status.sealed_size > 0
-    };
-    let status = wait_for(&operator, is_leading).await?;
+    let status = wait_for(&operator, is_serving).await?;
+    // What a crash or a restore left unsealed becomes provable first. A node with an alarm, such as
+    // a full disk, may be unable to seal, and is still good for reading.
+    let is_sealed = |now: &NodeStatus| now.status.sealed_size >= status.ledger_size;
+    wait_for(&operator, |now| is_sealed(now) || !now.alarms.is_empty()).await?;
     update_address(&operator, &status, address).await?;
 
     if is_first_start {
@@ -98,6 +100,13 @@ async fn make_ready(address: &str) -> anyhow::Result<()> {
         file::replace(Path::new(layout::POLICY), policy)?;
     }
     Ok(())
+}
+
+fn is_serving(NodeStatus { status, alarms, .. }: &NodeStatus) -> bool {
+    let is_restoring = alarms
+        .iter()
+        .any(|alarm| alarm.code == Some(AlarmCode::Restoring));
+    status.leader_id == Some(status.node_id) && status.sealed_size > 0 && !is_restoring
 }
 
 async fn initialize(operator: &Operator) -> anyhow::Result<()> {
@@ -160,13 +169,13 @@ fn owner_client(cluster: Cluster, address: &str, policy: &str) -> anyhow::Result
 
 async fn wait_for(
     operator: &Operator,
-    is_reached: impl Fn(&GetStatusResponse) -> bool,
+    is_reached: impl Fn(&NodeStatus) -> bool,
 ) -> anyhow::Result<GetStatusResponse> {
     let deadline = Instant::now() + WAIT_TIMEOUT;
     loop {
-        let problem = match operator.status().await {
-            Ok(status) if is_reached(&status) => return Ok(status),
-            Ok(status) => {
+        let problem = match operator.status_with_alarms().await {
+            Ok(node) if is_reached(&node) => return Ok(node.status),
+            Ok(NodeStatus { status, .. }) => {
                 let is_disk_full = status.health.is_some_and(|health| health.disk_full);
                 ensure!(
                     !is_disk_full || status.sealed_size > 0,
