@@ -88,10 +88,6 @@ async fn make_ready(address: &str) -> anyhow::Result<()> {
     }
 
     let status = wait_for(&operator, is_serving).await?;
-    // What a crash or a restore left unsealed becomes provable first. A node with an alarm, such as
-    // a full disk, may be unable to seal, and is still good for reading.
-    let is_sealed = |now: &NodeStatus| now.status.sealed_size >= status.ledger_size;
-    wait_for(&operator, |now| is_sealed(now) || !now.alarms.is_empty()).await?;
     update_address(&operator, &status, address).await?;
 
     if is_first_start {
@@ -102,11 +98,12 @@ async fn make_ready(address: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn is_serving(NodeStatus { status, alarms, .. }: &NodeStatus) -> bool {
-    let is_restoring = alarms
-        .iter()
-        .any(|alarm| alarm.code == Some(AlarmCode::Restoring));
-    status.leader_id == Some(status.node_id) && status.sealed_size > 0 && !is_restoring
+/// Other alarms, such as a full disk, do not pass by themselves, and are reported by the calls.
+fn is_serving(node: &NodeStatus) -> bool {
+    use AlarmCode::{NoCheckpoint, NoLeader, NotInitialized, Restoring};
+
+    let mut codes = node.alarms.iter().filter_map(|alarm| alarm.code);
+    !codes.any(|code| matches!(code, NotInitialized | NoLeader | NoCheckpoint | Restoring))
 }
 
 async fn initialize(operator: &Operator) -> anyhow::Result<()> {
