@@ -78,6 +78,8 @@ mod config;
 mod dial;
 mod environment;
 mod error;
+#[doc(hidden)]
+pub mod find;
 mod follower;
 mod index;
 mod local;

@@ -45,7 +45,7 @@ pub const SEARCHED_KINDS: &[&str] = &[
 ];
 
 /// How far a stated time may be ahead of its entry's for a search by time to find it: one day.
-const AHEAD_MAX_MICROS: u64 = 86_400_000_000;
+pub(crate) const AHEAD_MAX_MICROS: u64 = 86_400_000_000;
 
 /// Entries requested per page.
 const PAGE_SIZE: u32 = 500;
@@ -123,7 +123,7 @@ impl SearchCursor {
 
 impl NextPage {
     /// Returns the cursor for the first page of searches whose names are as the ledger stores them.
-    pub(super) fn new(searches: impl IntoIterator<Item = Search>) -> Self {
+    pub(crate) fn new(searches: impl IntoIterator<Item = Search>) -> Self {
         let cursor = |search| SearchCursor {
             search,
             token: Some(String::new()),
@@ -227,7 +227,16 @@ impl Client {
         position: Option<Seq>,
         size: u32,
     ) -> Result<SearchPage, Error> {
-        let mut first = NextPage::new(self.searches(search).await?).with_page_size(size);
+        let first = NextPage::new(self.searches(search).await?).with_page_size(size);
+        self.find_from(first, position).await
+    }
+
+    /// Returns the first page of a search, from a position backwards.
+    pub(crate) async fn find_from(
+        &self,
+        mut first: NextPage,
+        position: Option<Seq>,
+    ) -> Result<SearchPage, Error> {
         let Some(position) = position else {
             return self.find_more(&first).await;
         };
@@ -316,7 +325,7 @@ impl Client {
     }
 
     /// Returns a search for each combination of the names that the ledger may have stored.
-    pub(super) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
+    pub(crate) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
         let spellings_if_set =
             |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
 
@@ -518,7 +527,7 @@ fn to_wire(search: &Search, page_size: u32) -> wire::FindRequest {
 }
 
 /// Returns the spellings of a name that a ledger can hold. If there is none, the nodes say why.
-pub(super) fn spellings(typed: &str) -> Vec<String> {
+pub(crate) fn spellings(typed: &str) -> Vec<String> {
     let (valid, mut invalid): (Vec<_>, Vec<_>) = names::spellings(typed)
         .into_iter()
         .partition(|name| name_problem(name).is_none());
@@ -527,7 +536,7 @@ pub(super) fn spellings(typed: &str) -> Vec<String> {
 }
 
 /// Replaces each search with one for each name, unless there is no name.
-pub(super) fn expand_searches(
+pub(crate) fn expand_searches(
     searches: &mut Vec<Search>,
     names: &[String],
     criterion: fn(&mut Search) -> &mut Option<String>,

@@ -11,6 +11,7 @@ use candor_records::schema::CaptureMethod;
 use serde_json::{Map, Value};
 
 use crate::copies::marks;
+use crate::credentials::is_candor_token;
 use crate::gateway::Gateway;
 use crate::headers::header_text;
 use crate::json::{non_null_fields, record_fields};
@@ -42,10 +43,14 @@ impl Call {
             .user
             .as_deref()
             .map(|name| gateway.client.deferred_pseudonym(name));
-        let credential = (!credentials.is_empty()).then(|| {
-            let digest = TaggedDigest::sha3(sha3_256(&credentials.join(&b'\n')));
-            gateway.client.pseudonym(&digest.to_string())
-        });
+        let credential =
+            (!credentials.is_empty()).then(|| gateway.client.credential_pseudonym(credentials));
+
+        // That pseudonym covers a Candor token too, so the provider's key alone would not find it.
+        let mut keys = credentials.to_vec();
+        keys.retain(|key| !is_candor_token(key));
+        let has_key_and_token = !keys.is_empty() && keys.len() < credentials.len();
+        let api_key = has_key_and_token.then(|| gateway.client.credential_pseudonym(&keys));
 
         let input_hash = (!self.body.is_empty()).then(|| TaggedDigest::sha3(sha3_256(&self.body)));
         let mut fields = non_null_fields(record_fields! {
@@ -72,6 +77,7 @@ impl Call {
 
         let kind_fields = if api.is_inference() {
             record_fields! {
+                API_KEY_ID: api_key,
                 CATEGORY: route.category,
                 HARDWARE_CLASS: route.hardware_class,
                 MODEL: match self.parsed.model.as_deref() {

@@ -1,0 +1,168 @@
+//! Decides which records an ID or an API key names.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::canonical::Value;
+use candor_ledger::digest::{TaggedDigest, sha3_256, sha256_parts};
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::rules::id_name;
+use candor_records::names;
+use candor_records::schema::{Field, Text, field};
+use candor_records::view::{Record, value_text};
+
+use crate::client::Client;
+use crate::request::key_ring::KeyRing;
+use crate::request::record::Search;
+
+/// The fields that stand for a caller's API key.
+pub const API_KEY_FIELDS: &[Field<Text>] = &[field::API_KEY_ID.text(), field::CREDENTIAL_PSEUDONYM];
+
+/// A permanent field whose name ends so holds an ID, also if it is a custom one.
+const ID_SUFFIX: &str = "_id";
+
+const OTHER_ID_FIELDS: [&str; 6] = [
+    field::CONVERSATION.name(),
+    field::EXPLANATION_REF.name(),
+    field::MCP_SESSION.name(),
+    field::REFERENCE.name(),
+    field::SAME_CALL_AS.name(),
+    field::USER_PSEUDONYM.name(),
+];
+
+/// The stored forms of what somebody typed. It has no `Debug`, because that may be an API key.
+#[derive(Clone)]
+pub struct IdQuery {
+    ids: BTreeSet<String>,
+    key_digests: BTreeSet<String>,
+}
+
+impl Client {
+    /// Returns the `credential_pseudonym` of a request with these credentials, which are sorted.
+    #[doc(hidden)]
+    pub fn credential_pseudonym(&self, credentials: &[Vec<u8>]) -> String {
+        self.pseudonym(&credentials_digest(credentials).to_string())
+    }
+}
+
+impl IdQuery {
+    /// Looks for a text as any ID, and as an API key.
+    pub fn any(client: &Client, typed: &str) -> Self {
+        let id = names::normalise(typed);
+        let mut query = Self::api_key(client, &id);
+        query.ids.extend(names::spellings(typed));
+        query.ids.insert(client.session_key(&id));
+        if let Ok(Subject::Decision(case)) = Subject::parse(&id) {
+            query.ids.insert(case);
+        }
+
+        // Tools show hex digits in either case, and a trace's ID also as a `traceparent`.
+        let hex = id.trim_start_matches("0x").to_ascii_lowercase();
+        if hex
+            .bytes()
+            .all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        {
+            if let ["00", trace, _, _] = hex.split('-').collect::<Vec<_>>().as_slice() {
+                query.ids.insert((*trace).to_owned());
+            }
+            query
+                .ids
+                .extend([client.session_key(&hex), hex.to_ascii_uppercase(), hex]);
+        }
+        query.ids.remove("");
+        query
+    }
+
+    /// Looks for an API key, for several that were sent together, or for a key's recorded digest.
+    /// The query holds only digests.
+    pub fn api_key(client: &Client, typed: &str) -> Self {
+        let words: Vec<_> = typed
+            .split_whitespace()
+            .filter(|word| !word.eq_ignore_ascii_case("bearer"))
+            .collect();
+        let key = words.join(" ");
+
+        let credentials: BTreeSet<_> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
+        let mut digests = client.under_each_key(credentials_digest(&Vec::from_iter(credentials)));
+        // One credential can have a space too, as in `Basic dXNlcg==`.
+        digests.extend(client.under_each_key(credentials_digest(&[key.clone().into_bytes()])));
+        digests.extend(TaggedDigest::parse_tagged(&key));
+
+        // LiteLLM reports a key's SHA-256, and its pages show that in place of the key.
+        let reported = hex::encode(sha256_parts(&[key.as_bytes()]));
+        for tenant_key in client.key_ring().map(KeyRing::keys).unwrap_or_default() {
+            for hash in [&reported, &key] {
+                let digest = TaggedDigest::sha3(sha3_256(hash.as_bytes()));
+                digests.push(tenant_key.pseudonym(field::API_KEY_ID.name(), digest));
+            }
+        }
+
+        Self {
+            ids: BTreeSet::new(),
+            key_digests: digests
+                .iter()
+                .map(ToString::to_string)
+                .chain([reported])
+                .collect(),
+        }
+    }
+
+    /// Returns whether an entry is of the case with this ID, or has the ID or the API key.
+    pub fn matches(&self, entry: &Entry) -> bool {
+        matches!(&entry.subject, Subject::Decision(case) if self.ids.contains(case))
+            || self.id_field(entry).is_some()
+            || self.key_digest(entry).is_some()
+    }
+
+    /// Returns the name of the field in which a record has the ID.
+    pub fn id_field<'e>(&self, entry: &'e Entry) -> Option<&'e str> {
+        let has_id = |(name, value): &(&str, &Value)| {
+            (name.ends_with(ID_SUFFIX) || OTHER_ID_FIELDS.contains(name))
+                && self.ids.contains(&*value_text(value))
+        };
+        let (name, _) = Record::of(entry)?.body.record.iter().find(has_id)?;
+        Some(name)
+    }
+
+    /// Returns the digest by which a record names the API key.
+    pub fn key_digest<'e>(&self, entry: &'e Entry) -> Option<&'e str> {
+        let record = Record::of(entry)?;
+        API_KEY_FIELDS
+            .iter()
+            .filter_map(|field| record.get(*field))
+            .find(|digest| self.key_digests.contains(*digest))
+    }
+
+    /// Returns texts of which the line of each record with the ID or the key has one. Searching for
+    /// them is much faster than parsing.
+    pub fn needles(&self) -> Vec<String> {
+        let texts = self.ids.iter().chain(&self.key_digests);
+        let integers = self.ids.iter().filter(|id| id.parse::<i64>().is_ok());
+        texts
+            .map(|text| Value::from(text.clone()).to_text())
+            .chain(integers.flat_map(|id| [format!(":{id},"), format!(":{id}}}")]))
+            .collect()
+    }
+
+    /// Returns the searches for those kinds of ID that the nodes index.
+    pub(super) fn indexed_searches(&self) -> Vec<Search> {
+        let mut searches = Vec::new();
+        for id in self.ids.iter().filter(|id| name_problem(id).is_none()) {
+            searches.push(Search {
+                decision: Some(id.clone()),
+                ..Search::default()
+            });
+            for name in [id.clone(), id_name(id)] {
+                searches.push(Search {
+                    trace_id: Some(name),
+                    ..Search::default()
+                });
+            }
+        }
+        searches
+    }
+}
+
+fn credentials_digest(credentials: &[Vec<u8>]) -> TaggedDigest {
+    TaggedDigest::sha3(sha3_256(&credentials.join(&b'\n')))
+}
