@@ -60,7 +60,7 @@ pub(super) struct FindOptions<'a> {
     pub(super) search: Option<Search>,
     pub(super) limit: usize,
     pub(super) connection: &'a Connection,
-    pub(super) format_match: fn(&Recorded) -> String,
+    pub(super) format_match: &'a dyn Fn(&Recorded) -> String,
 }
 
 impl EvidenceArgs {

@@ -23,6 +23,7 @@ mod complete;
 pub(crate) mod erase;
 mod find;
 mod import;
+mod phrase;
 mod retract;
 mod show;
 

@@ -23,6 +23,7 @@ mod interruptions;
 mod journal;
 mod later_imports;
 mod personal_data;
+mod search;
 mod tenant_keys;
 
 const HOUR: Duration = Duration::from_hours(1);
