@@ -299,13 +299,9 @@ fn own_entry(snapshot: &Snapshot) -> Option<Seq> {
         .find_map(|part| part.outline.own_first.map(Seq))
 }
 
-/// Formats a time for display, to the second.
+/// Formats a time in UTC, for commands and for texts that all users share.
 pub(crate) fn format_time(time: Micros) -> String {
-    let text = time.to_string().replace('T', " ");
-    format!(
-        "{} UTC",
-        text.get(.."YYYY-MM-DD hh:mm:ss".len()).unwrap_or(&text)
-    )
+    candor_records::zone::Zone::default().format(time)
 }
 
 /// Describes a checkpoint, noting if the entries before `first` were pruned.

@@ -2,6 +2,8 @@
 
 use askama::Template;
 use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use candor_records::zone::Zone;
 use datafusion::arrow::array::{Array as _, RecordBatch};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
@@ -41,6 +43,8 @@ pub(crate) struct Cell {
     pub(crate) text: String,
     pub(crate) is_number: bool,
     pub(crate) is_time: bool,
+    /// The instant, if the text is a time in UTC.
+    pub(crate) instant: Option<Micros>,
     /// The class of the badge to show the text in: `ok`, `warn`, `bad` or `neutral`.
     pub(crate) badge: Option<&'static str>,
     pub(crate) link: Option<String>,
@@ -121,11 +125,22 @@ impl Cell {
             }
             _ => Self {
                 is_number,
+                instant: parse_instant(&text, data_type),
                 is_time: data_type.is_temporal(),
                 case: (column == "decision" && !text.is_empty()).then(|| text.clone()),
                 ..Self::text(&text)
             },
         }
+    }
+}
+
+/// A query that asks for another zone, or for a date, keeps what it asked for.
+fn parse_instant(text: &str, data_type: &DataType) -> Option<Micros> {
+    match data_type {
+        DataType::Timestamp(_, Some(zone)) if ["UTC", "+00:00"].contains(&&**zone) => {
+            Micros::parse_typed(&format!("{text}Z")).ok()
+        }
+        _ => None,
     }
 }
 
@@ -154,6 +169,18 @@ fn heading(name: &str, names: &[String]) -> String {
 }
 
 impl Table {
+    /// Shows the times in a zone. Where they then differ from UTC, they name it.
+    pub(crate) fn in_zone(mut self, zone: &Zone) -> Self {
+        for cell in self.rows.iter_mut().flatten() {
+            if let Some(time) = cell.instant
+                && zone.wall_time(time) != time
+            {
+                cell.text = zone.format(time);
+            }
+        }
+        self
+    }
+
     pub(crate) fn is_numeric(&self, column: usize) -> bool {
         self.rows
             .first()

@@ -7,10 +7,9 @@ use candor_records::findings::Kind;
 
 use super::Console;
 use super::frame::url;
-use super::unit::format_thousands;
+use super::unit::{format_thousands, format_time, with_plain_times};
 use crate::findings::{Disposition, FindingStatus};
 use crate::monitoring::saved::SavedAnalysis;
-use crate::replica::format_time;
 
 /// The number of findings that the overview lists.
 const OVERVIEW_MAX: usize = 5;
@@ -109,11 +108,11 @@ impl FindingItem {
             } else {
                 "neutral"
             },
-            summary: escape_text(&facts.summary).replace('`', ""),
+            summary: escape_text(&with_plain_times(&facts.summary)).replace('`', ""),
             details: facts
                 .details
                 .iter()
-                .map(|text| escape_text(text).replace('`', "\""))
+                .map(|text| escape_text(&with_plain_times(text)).replace('`', "\""))
                 .collect(),
             case: facts
                 .case

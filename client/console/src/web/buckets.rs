@@ -1,6 +1,7 @@
 //! Divides a time range into the periods of a chart.
 
 use candor_ledger::time::Micros;
+use candor_records::zone::Zone;
 
 use super::chart::Period;
 
@@ -25,7 +26,7 @@ const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
 ];
 
-/// Consecutive periods in UTC. Weeks start on Monday.
+/// Consecutive periods in a time zone. Weeks start on Monday.
 pub(super) struct Buckets {
     pub(super) periods: Vec<Period>,
     /// The length of a period in words, such as "per day".
@@ -36,15 +37,27 @@ pub(super) struct Buckets {
 
 impl Buckets {
     /// Returns the shortest periods of which few enough cover `first` to `last`.
-    pub(super) fn covering(first: Micros, last: Micros) -> Self {
+    pub(super) fn covering(first: Micros, last: Micros, zone: &Zone) -> Self {
         let first = first.min(last);
+        let wall_first = zone.wall_time(first);
+        let wall_last = zone.wall_time(last).max(wall_first);
         let fixed = WIDTHS.into_iter().find_map(|(width, name)| {
             // 1 January 1970 was a Thursday.
-            let start = first.0.checked_sub((first.0 + 3 * DAY) % width)?;
+            let elapsed = (wall_first.0 + 3 * DAY) % width;
+
+            // Days follow the clocks when those change. Shorter periods keep their length.
+            let (first, last) = if width < DAY {
+                (first, last)
+            } else {
+                (wall_first, wall_last)
+            };
+            let start = first.0.checked_sub(elapsed)?;
             let count = (last.0 - start) / width + 1;
-            (count <= PERIODS_MAX).then(|| Self::fixed(start, width, count, name))
+            (count <= PERIODS_MAX).then(|| Self::fixed(start, width, count, name, zone))
         });
-        fixed.unwrap_or_else(|| Self::months(month_number(first), month_number(last)))
+        fixed.unwrap_or_else(|| {
+            Self::months(month_number(wall_first), month_number(wall_last), zone)
+        })
     }
 
     /// Returns the position of a time's period.
@@ -63,13 +76,21 @@ impl Buckets {
     /// Returns a length of time whose multiples never cross from one period into the next.
     pub(super) fn grain(&self) -> u64 {
         let fits = |width: &u64| self.starts.iter().all(|start| start.is_multiple_of(*width));
-        [DAY, HOUR].into_iter().find(fits).unwrap_or(MINUTE)
+        [DAY, HOUR, 15 * MINUTE]
+            .into_iter()
+            .find(fits)
+            .unwrap_or(MINUTE)
     }
 
-    /// Returns `count` periods of `width` microseconds each. `name` is that width in words.
-    fn fixed(start: u64, width: u64, count: u64, name: &str) -> Self {
-        let period = |index: u64| {
+    /// Returns `count` periods of `width` microseconds each. `name` is that width in words. For days
+    /// and weeks, `start` is a wall time.
+    fn fixed(start: u64, width: u64, count: u64, name: &str, zone: &Zone) -> Self {
+        let instant = |index: u64| {
             let time = Micros(start + index * width);
+            if width < DAY { time } else { zone.start(time) }
+        };
+        let period = |index: u64| {
+            let time = zone.wall_time(instant(index));
             let text = time.to_string();
             let part = |range: std::ops::Range<usize>| text.get(range).unwrap_or_default();
             // The text is in RFC 3339, such as `2026-05-14T10:00:00Z`.
@@ -89,12 +110,12 @@ impl Buckets {
         Self {
             periods: (0..count).map(period).collect(),
             note: format!("per {name}"),
-            starts: (0..count).map(|index| start + index * width).collect(),
+            starts: (0..count).map(|index| instant(index).0).collect(),
         }
     }
 
     /// Covers the months from `first` to `last`, which count from the year 0.
-    fn months(first: u64, last: u64) -> Self {
+    fn months(first: u64, last: u64, zone: &Zone) -> Self {
         let (width, name) = match last - first {
             ..PERIODS_MAX => (1, "month"),
             months if months < 90 * 12 => (12, "year"),
@@ -115,7 +136,7 @@ impl Buckets {
         let start_of = |period: &Period| Micros::parse_typed(&format!("{}-01", period.name));
         let starts = periods
             .iter()
-            .map(|period| start_of(period).map_or(0, |time| time.0));
+            .map(|period| start_of(period).map_or(0, |time| zone.start(time).0));
         Self {
             starts: starts.collect(),
             periods,
@@ -131,7 +152,7 @@ pub(super) fn every_month<'n>(names: impl Iterator<Item = &'n str>) -> Vec<Perio
         return Vec::new();
     };
 
-    let single = |month| Buckets::months(month, month).periods;
+    let single = |month| Buckets::months(month, month, &Zone::default()).periods;
     (*first..=*last).flat_map(single).collect()
 }
 
@@ -153,4 +174,36 @@ fn month_name(month: u64) -> &'static str {
         .and_then(|index| MONTHS.get(index))
         .copied()
         .unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+
+    use super::*;
+
+    #[test]
+    fn periods_follow_the_clocks_of_the_zone() {
+        let zone = Zone::parse("America/Los_Angeles").unwrap();
+        let covering = |first, last| {
+            Buckets::covering(
+                zone.parse_start(first).unwrap(),
+                zone.parse_end(last).unwrap(),
+                &zone,
+            )
+        };
+        assert_eq!(covering("2026-11-01", "2026-11-01").periods.len(), 25);
+
+        for (first, count) in [("2026-10-20", 22), ("2026-01-05", 45), ("2024-01-01", 35)] {
+            let buckets = covering(first, "2026-11-10");
+            assert_eq!(buckets.periods.len(), count);
+            for (period, (start, _)) in buckets.periods.iter().zip(buckets.bounds()) {
+                let start = zone.format(start);
+                assert!(
+                    start.starts_with(&period.name) && start.contains(" 00:00:00 "),
+                    "{start}"
+                );
+            }
+        }
+    }
 }

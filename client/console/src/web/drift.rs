@@ -69,7 +69,9 @@ type Indexes = BTreeMap<String, BTreeMap<String, f64>>;
 pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let view = console.view().await?;
     let frame = Frame::current();
-    let selection = frame.range.selection(frame.param("model"));
+    let selection = frame
+        .range
+        .calendar_selection(frame.param("model"), &frame.zone);
     let compared = drift::compare(&view.snapshot, &selection)?;
     let distributions = distributions(&console.monitor.store(), &compared);
 

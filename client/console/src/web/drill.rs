@@ -9,6 +9,7 @@ use candor_runtime::now;
 
 use super::Console;
 use super::frame::Frame;
+use super::range::zoned_bound;
 use super::session::User;
 use crate::reports::table::Table;
 use crate::sql::saved;
@@ -38,11 +39,7 @@ impl Drill {
         if until.is_empty() {
             let half_a_year_ago = Micros(now().0.saturating_sub(HALF_A_YEAR_MICROS));
             return Self {
-                until: half_a_year_ago
-                    .to_string()
-                    .chars()
-                    .take("YYYY-MM-DD".len())
-                    .collect(),
+                until: Frame::current().zone.day(half_a_year_ago),
                 result: None,
             };
         }
@@ -59,7 +56,10 @@ async fn retrieve(console: &Console, user: &User, until: &str) -> anyhow::Result
     let started = Instant::now();
     let view = console.view().await?;
     let query = saved::find("drill")?;
-    let params = vec![("until".to_owned(), until.to_owned())];
+    let params = vec![(
+        "until".to_owned(),
+        zoned_bound("until", until, &Frame::current().zone),
+    )];
     let params = query.bind(&user.client, &params).await?;
     let cases = Table::from_batches("", &view.tables.query(query.sql, params, None).await?)?;
     let Some(id) = cases.rows.into_iter().flatten().find_map(|cell| cell.case) else {

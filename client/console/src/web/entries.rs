@@ -15,7 +15,7 @@ use super::error::{PageResult, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
-use crate::replica::format_time;
+use super::unit::format_time;
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 

@@ -193,7 +193,12 @@ pub(super) async fn start(
         return Err(anyhow!("there is no file `{}` in `{GROUPS_DIR}`", form.groups).into());
     }
 
-    let range = Range::requested(&form.range, &form.since, &form.until)?;
+    let range = Range::requested(
+        &form.range,
+        &form.since,
+        &form.until,
+        &Frame::current().zone,
+    )?;
     let view = console.view().await?;
     let (run, is_new) = console.analyses.add(AnalysisRun {
         id: new_secret(),

@@ -10,7 +10,7 @@ use tokio::task::block_in_place;
 use super::buckets::Buckets;
 use super::filter::PageFilter;
 use super::filtered_totals;
-use super::frame::url;
+use super::frame::{Frame, url};
 use super::range::Range;
 use super::view::View;
 use crate::replica::Snapshot;
@@ -59,7 +59,11 @@ impl Figures {
     async fn within(view: &View, range: &Range) -> anyhow::Result<Self> {
         let span = extent(&view.snapshot, range);
         let mut figures = Self {
-            buckets: Buckets::covering(Micros(span.first), Micros(span.last)),
+            buckets: Buckets::covering(
+                Micros(span.first),
+                Micros(span.last),
+                &Frame::current().zone,
+            ),
             columns: BTreeMap::new(),
             uses_by_model: BTreeMap::new(),
             previous: None,
@@ -119,7 +123,7 @@ impl Figures {
     /// Returns, for each period, the URL of a list that is restricted to it and to the filter.
     pub(super) fn links(&self, path: &str, only: &str) -> Vec<String> {
         let link = |(start, end)| {
-            let range = self.range.key_within(start, end);
+            let range = self.range.key_within(start, end, &Frame::current().zone);
             let [model, environment] = self.filter.pairs();
             url(
                 path,

@@ -18,10 +18,10 @@ use super::frame::{Frame, url};
 use super::session::User;
 use super::status::Status;
 use super::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use super::unit::format_time;
 use super::{Console, Shared};
 use crate::findings::steps::{self, StepDraft};
 use crate::findings::{Facts, FindingStatus};
-use crate::replica::format_time;
 
 /// The most characters of an owner's name, and of a note.
 const OWNER_MAX: usize = 100;

@@ -9,9 +9,11 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use candor_client::Caller;
+use candor_records::zone::Zone;
 
 use super::error::PageError;
 use super::form::{FormState, InvalidInput, RejectedForm};
+use super::origin::cookie;
 use super::range::Range;
 use super::{Shared, navigation};
 use crate::sql::saved::{self, ParameterError};
@@ -20,7 +22,7 @@ use crate::sql::saved::{self, ParameterError};
 pub(super) const RANGE_PARAMS: [&str; 3] = ["range", "since", "until"];
 
 /// The pages to which the time range applies, besides the dashboards and most saved queries.
-const TIMED: [&str; 8] = [
+const TIMED: [&str; 9] = [
     "/",
     "/cache",
     "/cases",
@@ -29,7 +31,11 @@ const TIMED: [&str; 8] = [
     "/fairness",
     "/findings",
     "/models",
+    "/search/api-key",
 ];
+
+/// The cookie with the IANA name of the user's time zone.
+pub(super) const ZONE_COOKIE: &str = "candor-console-zone";
 
 tokio::task_local! {
     static FRAME: Arc<Frame>;
@@ -44,6 +50,8 @@ pub(crate) struct Frame {
     params: Vec<(String, String)>,
     /// The selected range. Pages on which time has no meaning only pass it on in their links.
     pub(crate) range: Range,
+    /// The zone in which times are shown and days are chosen.
+    pub(crate) zone: Zone,
     /// The form that this page is shown again for.
     refused: Option<RejectedForm>,
 }
@@ -63,11 +71,13 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
         caller,
     };
     let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let zone = cookie(request.headers(), ZONE_COOKIE).and_then(|name| Zone::named(&name));
     let mut frame = Frame {
         identity: console.sessions.holder(request.headers()).map(identify),
         path: navigation::current_path(request.uri().path()),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
+        zone: zone.unwrap_or_default(),
         refused: request.extensions().get().cloned(),
     };
 
@@ -118,6 +128,10 @@ impl Frame {
             .iter()
             .find(|(key, _)| key == name)
             .map_or("", |(_, value)| value)
+    }
+
+    pub(crate) fn zone_name(&self) -> String {
+        self.zone.name().unwrap_or_default().replace('_', " ")
     }
 
     /// Returns whether the time range applies to this page.
@@ -244,9 +258,9 @@ impl Frame {
         let until = self.param("until");
         // On other pages, such as the drill, these names have a meaning of their own.
         if self.has_range() {
-            return Range::requested(self.param("range"), since, until);
+            return Range::requested(self.param("range"), since, until, &self.zone);
         }
-        Range::parse(self.param("range"))
+        Range::parse(self.param("range"), &self.zone)
     }
 }
 

@@ -3,9 +3,10 @@
 use candor_ledger::entry::{Entry, tenant};
 use candor_records::view::Record;
 
-const KINDS: [&str; 8] = [
+const KINDS: [&str; 9] = [
     tenant::KIND,
     "console_task",
+    "content_search",
     "erasure",
     "finding_step",
     "removal",

@@ -89,7 +89,7 @@ impl View {
             .map(|field| field.name().clone())
             .collect();
 
-        let mut table = Table::from_batches(listing.title, &batches)?;
+        let mut table = Table::from_batches(listing.title, &batches)?.in_zone(&frame.zone);
         let empty = match (state.window.filter, state.page) {
             ("", 1) => listing.empty,
             (_, 1) => "No rows match the filter.",

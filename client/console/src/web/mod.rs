@@ -62,8 +62,9 @@ mod submission;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod time_zone;
 mod trace;
-mod unit;
+pub(crate) mod unit;
 mod upload;
 mod verdicts;
 mod view;
@@ -80,11 +81,13 @@ pub(crate) use oidc::Provider;
 use session::{Sessions, User};
 pub(crate) use tasks::OutsideArgs;
 
-/// Security headers for every response. Pages load nothing from other origins.
+/// Security headers for every response. Pages load nothing from other origins, and the only script
+/// is `detect-zone.html`.
 const HEADERS: [(HeaderName, &str); 5] = [
     (
         header::CONTENT_SECURITY_POLICY,
-        "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+        "default-src 'none'; style-src 'self'; img-src data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'; \
+         script-src 'sha256-Pp7oze6yHSLb4UXF+RuJ7CVoaJNClL7lG+G9KpSSFBg='",
     ),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "same-origin"),
@@ -118,6 +121,7 @@ struct Console {
     analyses: fairness::AnalysisRuns,
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
+    searches: search::phrase::PhraseRuns,
     monitor: Arc<Monitor>,
     scrapers: alerts::Scrapers,
     submissions: submission::Submissions,
@@ -228,6 +232,13 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/fairness", get(fairness::page).post(fairness::start))
         .route("/drift", get(drift::page))
         .route("/search", get(search::help).post(search::search))
+        .route(
+            "/search/contents",
+            get(search::phrase::page).post(search::phrase::start),
+        )
+        .route("/search/stop", post(search::phrase::stop))
+        .route("/search/api-key", get(search::ids::api_key_page))
+        .route("/time-zone", get(time_zone::page).post(time_zone::choose))
         .route("/trace", get(trace::page))
         .route("/entries", get(entries::list))
         .route("/entry", get(entries::entry))
@@ -297,6 +308,7 @@ impl Console {
             health: Mutex::default(),
             analyses: fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
+            searches: search::phrase::PhraseRuns::default(),
             scrapers: alerts::Scrapers::default(),
             submissions: submission::Submissions::default(),
             base_path: options.base_path,

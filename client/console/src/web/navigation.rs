@@ -48,7 +48,7 @@ pub(crate) type Tab = (&'static str, &'static str);
 /// The pages of each such item. The item leads to the first.
 #[rustfmt::skip]
 const TABS: [&[Tab]; 4] = [
-    &[("/cases", "Cases"), ("/dashboards/reviews", "Reviews")],
+    &[("/cases", "Cases"), ("/dashboards/reviews", "Reviews"), ("/search", "Search")],
     &[("/fairness", "Fairness"), ("/drift", "Drift")],
     &[("/access-request", "Access request"), ("/erase", "Erase a person"), ("/retention", "Retention")],
     &[("/queries", "Saved queries"), ("/sql", "SQL"), ("/entries", "Ledger entries")],

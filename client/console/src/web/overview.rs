@@ -12,11 +12,12 @@ use super::figures::Figures;
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
+use super::unit::format_time;
 use super::verdicts::QuestionCounts;
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
-use crate::replica::{CheckResult, format_time};
+use crate::replica::CheckResult;
 use crate::reports::verdict::{Verdict, governed};
 
 #[derive(Default, Template)]

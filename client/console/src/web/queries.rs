@@ -13,7 +13,7 @@ use super::filter::PageFilter;
 use super::form::InField as _;
 use super::frame::{Frame, RANGE_PARAMS, url};
 use super::listing::{Listing, ROWS_COMPACT, ROWS_FULL_PAGE};
-use super::range::Range;
+use super::range::{Range, zoned_bound};
 use super::session::User;
 use super::view::View;
 use crate::reports::table::Table;
@@ -112,7 +112,7 @@ pub(super) async fn run_saved(
     });
     let owned = supplied
         .iter()
-        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        .map(|(name, value)| ((*name).to_owned(), zoned_bound(name, value, &frame.zone)));
     let mut params: Vec<_> = owned.collect();
     if query.has_range() {
         params.extend(frame.range.bounds()?);

@@ -3,6 +3,7 @@
 use anyhow::{Context as _, ensure};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
+use candor_records::zone::Zone;
 use candor_runtime::now;
 
 use crate::monitoring::Selection;
@@ -51,16 +52,21 @@ impl Default for Range {
 
 impl Range {
     /// Returns the range that a request's `since` and `until` select, or else its `range`.
-    pub(super) fn requested(key: &str, since: &str, until: &str) -> anyhow::Result<Self> {
+    pub(super) fn requested(
+        key: &str,
+        since: &str,
+        until: &str,
+        zone: &Zone,
+    ) -> anyhow::Result<Self> {
         if since.is_empty() && until.is_empty() {
-            return Self::parse(key);
+            return Self::parse(key, zone);
         }
-        Self::between(since, until)
+        Self::between(since, until, zone)
     }
 
-    pub(super) fn parse(key: &str) -> anyhow::Result<Self> {
+    pub(super) fn parse(key: &str, zone: &Zone) -> anyhow::Result<Self> {
         if let Some((since, until)) = key.split_once("..") {
-            return Self::between(since, until);
+            return Self::between(since, until, zone);
         }
 
         PRESETS
@@ -74,7 +80,7 @@ impl Range {
     }
 
     /// Parses two dates or times. An empty one is unlimited.
-    fn between(since: &str, until: &str) -> anyhow::Result<Self> {
+    fn between(since: &str, until: &str, zone: &Zone) -> anyhow::Result<Self> {
         let since = since.trim();
         let until = until.trim();
         let label = match (since, until) {
@@ -84,8 +90,8 @@ impl Range {
             (since, until) => format!("{since} to {until}"),
         };
 
-        let first = Micros::parse(&time_bound("since", since)?)?;
-        let last = Micros::parse(&time_bound("until", until)?)?;
+        let first = Micros::parse(&time_bound("since", &zoned_bound("since", since, zone))?)?;
+        let last = Micros::parse(&time_bound("until", &zoned_bound("until", until, zone))?)?;
         ensure!(
             first <= last,
             "the time range {label} ends before it starts"
@@ -121,7 +127,7 @@ impl Range {
     }
 
     /// Returns the key of the part of this range from `start` up to, but not including, `end`.
-    pub(super) fn key_within(&self, start: Micros, end: Option<Micros>) -> String {
+    pub(super) fn key_within(&self, start: Micros, end: Option<Micros>, zone: &Zone) -> String {
         let first = self.since.map_or(start, |since| since.max(start));
         let last = end
             .map(|end| Micros(end.0.saturating_sub(1)))
@@ -132,9 +138,16 @@ impl Range {
         // A bound at the edge of a day is written as a date. The last microsecond is inclusive, so
         // it is one before midnight.
         let bound = |time: Option<Micros>, offset: u64| {
-            let is_midnight =
-                time.is_some_and(|time| (time.0 + offset).is_multiple_of(24 * HOUR_MICROS));
-            if is_midnight { day(time) } else { text(time) }
+            let is_midnight = time.is_some_and(|time| {
+                zone.wall_time(Micros(time.0 + offset))
+                    .0
+                    .is_multiple_of(24 * HOUR_MICROS)
+            });
+            if is_midnight {
+                day(time, zone)
+            } else {
+                text(time)
+            }
         };
         format!("{}..{}", bound(Some(first), 0), bound(last, 1))
     }
@@ -156,12 +169,35 @@ impl Range {
         }
     }
 
-    pub(crate) fn first_day(&self) -> String {
-        day(self.since)
+    /// Like [`Self::selection`], for figures by calendar month. Those are the same in every zone.
+    pub(super) fn calendar_selection(&self, model: &str, zone: &Zone) -> Selection {
+        Selection {
+            model: model.to_owned(),
+            since: text(self.since.map(|time| zone.wall_time(time))),
+            until: text(self.until.map(|time| zone.wall_time(time))),
+        }
     }
 
-    pub(crate) fn last_day(&self) -> String {
-        day(self.until)
+    pub(crate) fn first_day(&self, zone: &Zone) -> String {
+        day(self.since, zone)
+    }
+
+    pub(crate) fn last_day(&self, zone: &Zone) -> String {
+        day(self.until, zone)
+    }
+}
+
+/// Adds the zone's time of day and offset to a date in the parameter `since` or `until`, unless it
+/// means the same without them. Anything else is left for [`time_bound`] to judge.
+pub(super) fn zoned_bound(name: &str, typed: &str, zone: &Zone) -> String {
+    let times = match name {
+        "since" => Micros::parse_typed(typed).map(|time| (time, zone.start(time))),
+        "until" => Micros::parse_typed_end(typed).map(|time| (time, zone.end(time))),
+        _ => return typed.to_owned(),
+    };
+    match times {
+        Ok((in_utc, in_zone)) if in_utc != in_zone && !typed.contains(':') => zone.rfc3339(in_zone),
+        _ => typed.to_owned(),
     }
 }
 
@@ -169,6 +205,6 @@ fn text(time: Option<Micros>) -> String {
     time.map(|time| time.to_string()).unwrap_or_default()
 }
 
-fn day(time: Option<Micros>) -> String {
-    text(time).chars().take("YYYY-MM-DD".len()).collect()
+fn day(time: Option<Micros>, zone: &Zone) -> String {
+    time.map(|time| zone.day(time)).unwrap_or_default()
 }

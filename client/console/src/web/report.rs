@@ -11,7 +11,9 @@ use serde::Deserialize;
 use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::form::{InField as _, invalid};
+use super::frame::Frame;
 use super::queries::file;
+use super::range::zoned_bound;
 use super::session::User;
 use crate::reports::law::Law;
 use crate::reports::{Disclosure, ReportArgs, Sources};
@@ -69,7 +71,8 @@ pub(super) async fn report(
     let mut args = ReportArgs::default();
     let laws = Law::built_in()?;
     for (name, value) in form {
-        let text = Some(value.trim().to_owned()).filter(|text| !text.is_empty());
+        let text = Some(zoned_bound(&name, value.trim(), &Frame::current().zone))
+            .filter(|text| !text.is_empty());
         match name.as_str() {
             "case" => args.filter.case = text,
             "person" => args.filter.person = text,

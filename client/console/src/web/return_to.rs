@@ -60,7 +60,7 @@ fn page_cookie(page: &str, seconds: u32, secure: &str) -> String {
 }
 
 /// Another port of the host can set the cookie, so it must lead neither away nor to a recorded read.
-fn is_allowed(page: &str) -> bool {
+pub(super) fn is_allowed(page: &str) -> bool {
     let is_local = page.starts_with('/') && !page.starts_with("//") && !page.contains('\\');
     let is_plain = page.len() <= URL_BYTES_MAX && page.bytes().all(|byte| byte.is_ascii_graphic());
     is_local && is_plain && page.parse::<Uri>().is_ok_and(|uri| !reads_contents(&uri))

@@ -23,7 +23,7 @@ use super::origin::{cookie, secure_attribute};
 use super::{Console, Shared, return_to};
 
 const COOKIE: &str = "candor-console";
-const SESSION_LIFETIME: Duration = Duration::from_hours(12);
+pub(super) const SESSION_LIFETIME: Duration = Duration::from_hours(12);
 
 /// The interval at which a session's token is rechecked. A revoked token works until then.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(30);

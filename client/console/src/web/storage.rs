@@ -8,7 +8,8 @@ use candor_client::Client;
 use candor_client::operator::messages::{ArchiveStatus, StorageStatus};
 use candor_ledger::time::Micros;
 
-use crate::replica::{Snapshot, format_time};
+use super::unit::format_time;
+use crate::replica::Snapshot;
 
 /// The page must also appear while the cluster is unreachable.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);

@@ -4,6 +4,8 @@ use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use candor_records::names;
 
+use super::frame::Frame;
+
 /// The unit of a figure.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unit {
@@ -116,16 +118,39 @@ pub(super) fn sentence(reason: &str) -> String {
     text + "."
 }
 
-/// Writes each time such as `2026-05-14T10:00:00Z` as all pages do.
-pub(super) fn with_plain_times(text: &str) -> String {
-    let plain = |word: &str| {
-        let (time, rest) = word.split_at_checked("YYYY-MM-DDThh:mm:ssZ".len())?;
-        let (day, clock) = time.strip_suffix('Z')?.split_once('T')?;
-        Micros::parse_typed(time).ok()?;
-        Some(format!("{day} {clock} UTC{rest}"))
-    };
-    let word = |word: &str| plain(word).unwrap_or_else(|| word.to_owned());
-    text.split(' ').map(word).collect::<Vec<_>>().join(" ")
+/// Formats a time in the user's zone. Outside a request, that is UTC.
+pub(super) fn format_time(time: Micros) -> String {
+    Frame::current().zone.format(time)
+}
+
+/// Moves the times in one of Candor's own sentences to the user's zone: `2026-05-14T10:00:00Z`, and
+/// `2026-05-14 10:00:00 UTC` from a task that all users share. Names in backticks stay as they are.
+pub(crate) fn with_plain_times(mut text: &str) -> String {
+    let mut plain = String::new();
+    let mut is_quoted = false;
+    while !text.is_empty() {
+        if !is_quoted && let Some((time, rest)) = split_time(text) {
+            plain.push_str(&format_time(time));
+            text = rest;
+        }
+
+        let end = text.find([' ', '(']).map_or(text.len(), |index| index + 1);
+        let (word, rest) = text.split_at(end);
+        is_quoted ^= word.matches('`').count() % 2 == 1;
+        plain.push_str(word);
+        text = rest;
+    }
+    plain
+}
+
+/// Reads the time in UTC with which a text starts.
+fn split_time(text: &str) -> Option<(Micros, &str)> {
+    let (time, rest) = text.split_at_checked("YYYY-MM-DDThh:mm:ss".len())?;
+    let rest = rest.trim_start_matches(|char: char| char == '.' || char.is_ascii_digit());
+    let rest = rest
+        .strip_prefix('Z')
+        .or_else(|| rest.strip_prefix(" UTC"))?;
+    Some((Micros::parse_typed(&format!("{time}Z")).ok()?, rest))
 }
 
 /// Returns a stored name as it was typed, with invisible characters escaped.

@@ -13,9 +13,8 @@ use candor_records::schema::{Field, Json, RecordKind, Status, field};
 use candor_records::view::{Record, value_text};
 
 use super::timeline::Timeline;
-use crate::replica::format_time;
 use crate::web::frame::url;
-use crate::web::unit::{display_name, pluralize, sentence};
+use crate::web::unit::{display_name, format_time, pluralize, sentence};
 
 /// The number of sentences of one kind. The timeline and the answers have all.
 const SENTENCES_MAX: usize = 4;

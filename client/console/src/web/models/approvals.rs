@@ -13,7 +13,7 @@ use candor_runtime::now;
 
 use super::escape_text;
 use super::terms::Proposal;
-use crate::replica::format_time;
+use crate::web::unit::format_time;
 
 pub(super) struct Approval {
     pub(super) seq: Seq,

@@ -12,7 +12,6 @@ use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
 use serde::Deserialize;
 
 use super::{escape_text, version_in_form};
-use crate::replica::format_time;
 use crate::web::Shared;
 use crate::web::error::PageError;
 use crate::web::form::{Fields, invalid};
@@ -20,6 +19,7 @@ use crate::web::queries::file;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
+use crate::web::unit::format_time;
 use crate::web::upload::{FIELD, FILE_MIB_MAX, Upload};
 
 const UNKNOWN_TYPE: &str = "application/octet-stream";

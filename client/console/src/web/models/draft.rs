@@ -20,13 +20,13 @@ use serde_json::json;
 use super::terms::Proposal;
 use super::version_in_form;
 use crate::governance::approvers;
-use crate::replica::format_time;
 use crate::web::Shared;
 use crate::web::error::PageError;
 use crate::web::form::{Fields, invalid};
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
 use crate::web::tasks::record_task;
+use crate::web::unit::format_time;
 
 const DIRECTORY: &str = "drafts";
 

@@ -18,7 +18,7 @@ use tokio::task::block_in_place;
 
 use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::governance::Judge;
-use crate::replica::{Snapshot, format_time};
+use crate::replica::Snapshot;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
@@ -28,7 +28,7 @@ use crate::web::frame::Frame;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
-use crate::web::unit::display_name;
+use crate::web::unit::{display_name, format_time};
 
 /// The reason code of a record of kind `access` that answers a request.
 const REASON: &str = "access-request";
@@ -130,7 +130,7 @@ pub(super) async fn page(
         person: person.unwrap_or_default().to_owned(),
         held,
         answered: closed_requests(&user.client, person).await?,
-        today: day(now()),
+        today: Frame::current().zone.day(now()),
         guard: HiddenFields::new(&user),
         as_of: view.snapshot.as_of(),
     })

@@ -18,18 +18,18 @@ use futures::future::try_join_all;
 use serde::Deserialize;
 
 use super::{count, escape_text, format_thousands, time};
-use crate::replica::format_time;
 use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;
 use crate::sql::output::csv;
 use crate::web::Shared;
 use crate::web::error::{PageError, render};
 use crate::web::form::invalid;
+use crate::web::frame::Frame;
 use crate::web::queries::{file, spreadsheet};
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
-use crate::web::unit::display_name;
+use crate::web::unit::{display_name, format_time};
 
 /// The number of answers in a list, and of events in a history.
 const LISTED_MAX: usize = 25;
@@ -188,7 +188,8 @@ pub(super) async fn page(
         history(tables, client, &condition),
         tables.query(SERVED_SQL, sql_params, Some(COUNTED_MAX)),
     )?;
-    let mut served = Table::from_batches("Who was served this answer", &served)?;
+    let mut served =
+        Table::from_batches("Who was served this answer", &served)?.in_zone(&Frame::current().zone);
     served.csv_url = Some(format!("/cached-answers/{hex}?format=excel"));
 
     let page = AnswerPage {

@@ -7,14 +7,14 @@ use axum::extract::State;
 
 use super::readiness::replica_item;
 use super::witnesses::{self, OutsideEvidence};
-use crate::replica::{Snapshot, format_time};
+use crate::replica::Snapshot;
 use crate::web::Shared;
 use crate::web::drill::Drill;
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
 use crate::web::status::ChecklistItem;
 use crate::web::storage::Storage;
-use crate::web::unit::format_thousands;
+use crate::web::unit::{format_thousands, format_time};
 
 #[derive(Template)]
 #[template(path = "tasks/integrity.html")]

@@ -31,8 +31,7 @@ mod witnesses;
 use super::Console;
 use super::status::ChecklistItem;
 use super::submission::TASKS_CASE;
-use super::unit::pluralize;
-use crate::replica::format_time;
+use super::unit::{format_time, pluralize};
 use cached::Cached;
 
 /// The kind under which changes of settings and retention runs are recorded.

@@ -17,13 +17,13 @@ use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
 use crate::governance::{GOVERNED, Judge, Tally, approvers};
-use crate::replica::format_time;
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
 use crate::web::error::{PageResult, render};
 use crate::web::session::User;
 use crate::web::status::{Check, ChecklistItem, Status};
+use crate::web::unit::format_time;
 use crate::web::{Console, Shared, overview};
 
 /// The days after which a review is overdue, if no mandate sets a deadline.

@@ -10,17 +10,18 @@ use candor_client::{Client, ErrorCode};
 use super::cached::Dated;
 use super::runs::RunRow;
 use super::{escape_text, format_thousands, pluralize};
-use crate::replica::format_time;
 use crate::reports::table::Table;
 use crate::retention::Rules;
 use crate::retention::forecast::Forecast;
 use crate::retention::schedule::{self, Schedule};
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::form::{Fields, InField as _, invalid};
+use crate::web::frame::Frame;
 use crate::web::frame::url;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
+use crate::web::unit::format_time;
 use crate::web::{Console, Shared};
 
 #[derive(Template)]
@@ -199,7 +200,10 @@ impl Plan {
         let table = if records.is_empty() {
             None
         } else {
-            Some(Table::from_batches("Due now or within 90 days", records)?)
+            Some(
+                Table::from_batches("Due now or within 90 days", records)?
+                    .in_zone(&Frame::current().zone),
+            )
         };
 
         Ok(Self {

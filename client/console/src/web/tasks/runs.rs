@@ -13,7 +13,7 @@ use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
 
 use super::{pluralize, record_task};
-use crate::replica::{CheckResult, format_time};
+use crate::replica::CheckResult;
 use crate::retention::Rules;
 use crate::retention::schedule::{self, Run, Schedule, next_hour};
 use crate::sql::{Engine, Limits};
@@ -21,6 +21,7 @@ use crate::web::error::PageError;
 use crate::web::form::Fields;
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
+use crate::web::unit::format_time;
 use crate::web::{Console, Shared};
 
 /// The interval at which the schedule is compared with the clock.

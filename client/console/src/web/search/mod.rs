@@ -1,11 +1,19 @@
-//! The search box. It is a `POST`, so that a person's name is in no URL, history or proxy log.
+//! The search box. It is a `POST`, so that neither a person's name nor an API key is in a URL, a
+//! history or a proxy's log.
 
 use askama::Template;
 use axum::Form;
 use axum::extract::State;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use candor_client::find::IdQuery;
+use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
+use candor_ledger::time::Micros;
+use candor_records::schema::field;
 use serde::Deserialize;
+
+pub(super) mod ids;
+pub(super) mod phrase;
 
 use super::Shared;
 use super::error::{PageError, PageResult, render};
@@ -13,8 +21,14 @@ use super::frame::{Frame, url};
 use super::session::User;
 use super::unit::{display_name, format_thousands};
 use crate::sql::persons::pseudonyms;
+use ids::{IdMatches, MATCHES_MAX};
+use phrase::PhraseForm;
 
-const TEXT_BYTES_MAX: usize = 2_000;
+/// Enough for an access token, which can serve as an API key.
+const TEXT_BYTES_MAX: usize = 8_000;
+
+/// The starts of common keys. A page does not repeat one, even if it matches nothing.
+const KEY_PREFIXES: [&str; 5] = ["AIza", "Bearer ", "candor_", "eyJ", "sk-"];
 
 /// A shorter prefix of a fingerprint would match by chance.
 const FINGERPRINT_DIGITS_MIN: usize = 8;
@@ -34,19 +48,22 @@ const SQL: &str = "SELECT what, CASE what WHEN 'Trace' THEN trace_id
   ) AS matched
   WHERE what IS NOT NULL GROUP BY 1, 2 ORDER BY what = 'Similar case', what, name LIMIT 25";
 
-#[derive(Default, Template)]
-#[template(path = "search.html")]
+#[derive(Template)]
+#[template(path = "search/page.html")]
 struct SearchPage {
     text: String,
     matches: Vec<Match>,
     /// The reason why persons could not be searched.
     error: Option<String>,
+    form: PhraseForm,
     as_of: String,
 }
 
 struct Match {
     what: String,
     name: String,
+    /// The field that has the ID, if the ID is not the name.
+    field: Option<String>,
     entries: String,
     url: String,
 }
@@ -56,8 +73,14 @@ pub(super) struct SearchForm {
     q: String,
 }
 
-pub(super) async fn help(_: User) -> PageResult {
-    render(&SearchPage::default())
+pub(super) async fn help(user: User) -> PageResult {
+    render(&SearchPage {
+        text: String::new(),
+        matches: Vec::new(),
+        error: None,
+        form: PhraseForm::new(&user, ""),
+        as_of: String::new(),
+    })
 }
 
 /// Searches all time, and goes straight to the only exact match.
@@ -71,7 +94,7 @@ pub(super) async fn search(
         return Err(anyhow::anyhow!("the search text exceeds {TEXT_BYTES_MAX} bytes").into());
     }
     if text.is_empty() {
-        return Ok(render(&SearchPage::default())?.into_response());
+        return Ok(help(user).await?.into_response());
     }
 
     let view = console.view().await?;
@@ -82,6 +105,10 @@ pub(super) async fn search(
         .ok()
         .filter(|seq| *seq < view.snapshot.checkpoint.size().0);
     let mut matches = Vec::from_iter(seq.map(|seq| Match::new("Entry", &seq.to_string(), "1")));
+
+    if !text.contains(':') && Micros::parse_typed(text).is_ok() {
+        matches.push(Match::new("Day", text, ""));
+    }
 
     let mut error = None;
     match pseudonyms(&user.client, text).await {
@@ -108,6 +135,10 @@ pub(super) async fn search(
     let sql = SQL.replace("SHOWN", &super::internal::exclusion_sql());
     view.tables.each_row(&sql, params.into(), add).await?;
 
+    let by_id = IdMatches::find(&view.tables, &IdQuery::any(&user.client, text)).await?;
+    let is_key = by_id.key_calls > 0 || KEY_PREFIXES.iter().any(|prefix| text.starts_with(prefix));
+    add_id_matches(&mut matches, by_id);
+
     let exact: Vec<_> = matches
         .iter()
         .filter(|result| result.what != "Similar case")
@@ -119,12 +150,52 @@ pub(super) async fn search(
     }
 
     let page = SearchPage {
-        text: escaped(text).to_string(),
+        text: escaped(if is_key {
+            "••••••••"
+        } else {
+            text
+        })
+        .to_string(),
+        form: PhraseForm::new(&user, if is_key { "" } else { text }),
         matches,
         error,
         as_of: view.snapshot.as_of(),
     };
     Ok(render(&page)?.into_response())
+}
+
+fn add_id_matches(matches: &mut Vec<Match>, by_id: IdMatches) {
+    if by_id.key_calls > 0 {
+        let digests = Vec::from_iter(by_id.key_digests).join(",");
+        matches.push(Match::new(
+            "API key",
+            &digests,
+            &by_id.key_calls.to_string(),
+        ));
+    }
+
+    // A trace's page leads to its cases.
+    let has_trace = matches.iter().any(|known| known.what == "Trace");
+    let trace_fields = [
+        field::PARENT_SPAN_ID,
+        field::SAME_CALL_AS,
+        field::SPAN_ID,
+        field::TRACE_ID,
+    ];
+    for (subject, (name, records)) in by_id.subjects {
+        if has_trace && trace_fields.iter().any(|field| field.name() == name) {
+            continue;
+        }
+
+        let mut found = match &subject {
+            Subject::Decision(id) => Match::new("Case", id, &records.to_string()),
+            other => Match::new("Subject", &other.to_string(), &records.to_string()),
+        };
+        found.field = Some(escaped(&name.replace('_', " ")).to_string());
+        matches.retain(|known| known.url != found.url);
+        matches.push(found);
+    }
+    matches.sort_by_key(|result| result.what == "Similar case");
 }
 
 /// Returns the start of the subject that the text names as a fingerprint. If it is none, returns a
@@ -144,6 +215,8 @@ impl Match {
         let ranged = |path, key| Frame::current().link(&url(path, &[(key, name)]));
         // The lists leave the range behind, which could hide what was just found.
         let url = match what {
+            "API key" => url("/search/api-key", &[("digest", name)]),
+            "Day" => url("/cases", &[("since", name), ("until", name)]),
             "Entry" => ranged("/entry", "seq"),
             "Trace" => ranged("/trace", "id"),
             "Person" => url("/cases", &[("person", name)]),
@@ -156,6 +229,7 @@ impl Match {
         Self {
             what: if is_fingerprint { "Fingerprint" } else { what }.to_owned(),
             name: display_name(name),
+            field: None,
             entries: format_thousands(entries),
             url,
         }
