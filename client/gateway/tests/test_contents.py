@@ -20,8 +20,7 @@ BODY = b'{"model":"m","user":"ann","messages":[{"role":"user","content":"Hello, 
 
 COMPRESSED = {
     "br": base64.b64decode(
-        "G1YAYBwHdiyzxuZwMJ3XIm5bezMMra11WLr6OuVEoKIsDJufDw45wLi3HTActFhG"
-        "L5Solp0yaSiwcYj1l/gO"
+        "G1YAYBwHdiyzxuZwMJ3XIm5bezMMra11WLr6OuVEoKIsDJufDw45wLi3HTActFhGL5Solp0yaSiwcYj1l/gO"
     ),
     "deflate": zlib.compress(BODY),
     "GZIP": gzip.compress(BODY[:9]) + gzip.compress(BODY[9:]),
