@@ -20,17 +20,12 @@ POLICY = Path(os.environ["CANDOR_CONFIG"]).resolve().parent / "policy"
 SYSTEM = "Never offer more than seven Zorkmids."
 HOSTILE = "</p></script><img src=//127.0.0.1:9/x onerror=document.title='obeyed'>"
 PIXEL = "data:image/gif;base64,R0lGODlhAQABAIAAAAAAAP///yH5BAEAAAAALAAAAAABAAEAAAIBRAA7"
-SVG = base64.b64encode(
-    b"<svg xmlns='http://www.w3.org/2000/svg' onload='alert(1)'/>"
-).decode()
+SVG = base64.b64encode(b"<svg xmlns='http://www.w3.org/2000/svg' onload='alert(1)'/>").decode()
 IMAGES = [PIXEL, f"data:image/png;base64,{SVG}", "http://127.0.0.1:9/cat.png"]
 CALL = {"id": "c1", "function": {"name": "refund", "arguments": '{"order": 17}'}}
 MESSAGES = [
     {"role": "system", "content": SYSTEM},
-    {
-        "role": "user",
-        "content": [{"type": "image_url", "image_url": url} for url in IMAGES],
-    },
+    {"role": "user", "content": [{"type": "image_url", "image_url": url} for url in IMAGES]},
     {"role": "user", "content": HOSTILE},
     {"role": "assistant", "tool_calls": [CALL]},
     {"role": "tool", "tool_call_id": "c1", "content": "refunded"},
@@ -53,15 +48,8 @@ class Conversations(BrowserTest):
     def setUpClass(cls) -> None:
         super().setUpClass()
         for length in (3, 5):
-            contents = {
-                "request": {"messages": MESSAGES[:length]},
-                "answer": MESSAGES[length],
-            }
-            options = [
-                "--kind=inference",
-                "--field=model=clerk",
-                f"--field=person={cls.person}",
-            ]
+            contents = {"request": {"messages": MESSAGES[:length]}, "answer": MESSAGES[length]}
+            options = ["--kind=inference", "--field=model=clerk", f"--field=person={cls.person}"]
             for role, body in contents.items():
                 file = cls.folder / f"{role}.json"
                 file.write_text(json.dumps(body))
@@ -71,13 +59,7 @@ class Conversations(BrowserTest):
 
     def report(self, *options: str) -> Path:
         out = self.folder / f"{uuid.uuid4().hex}.html"
-        command = [
-            "--folder",
-            str(self.folder / "reports"),
-            "report",
-            "--contents",
-            "--no-proof",
-        ]
+        command = ["--folder", str(self.folder / "reports"), "report", "--contents", "--no-proof"]
         run(CONSOLE, *command, "--out", str(out), *options)
         return out
 
@@ -86,26 +68,18 @@ class Conversations(BrowserTest):
         page = self.page()
         page.goto(url)
         said = page.locator(".message .text, .tool .code").all_inner_texts()
-        self.assertEqual(
-            said, [HOSTILE, '{"order": 17}', "refunded", "It is on its way."]
-        )
-        images = page.evaluate(
-            "[...document.images].map(image => [image.src, image.naturalWidth])"
-        )
+        self.assertEqual(said, [HOSTILE, '{"order": 17}', "refunded", "It is on its way."])
+        images = page.evaluate("[...document.images].map(image => [image.src, image.naturalWidth])")
         self.assertEqual(images, [[PIXEL, 1]])
         self.assertEqual(page.locator(".transcript :is(svg, a[href^=http])").count(), 0)
         return page
 
-    def test_the_page_has_each_message_once_and_the_raw_request_a_click_away(
-        self,
-    ) -> None:
+    def test_the_page_has_each_message_once_and_the_raw_request_a_click_away(self) -> None:
         page = self.read(f"{self.url}/case?id={self.case}&contents=1")
         self.assert_accessible(page, "conversation")
         page.get_by_role("link", name="raw request").first.click()
         page.wait_for_url("**/case/raw?**")
-        self.assertEqual(
-            page.locator("pre").inner_text(), json.dumps({"messages": MESSAGES[:3]})
-        )
+        self.assertEqual(page.locator("pre").inner_text(), json.dumps({"messages": MESSAGES[:3]}))
 
         foreign = page.request.get(page.url, headers={"sec-fetch-site": "cross-site"})
         key = page.request.get(page.url.replace("=request", "=key"))
@@ -128,7 +102,9 @@ class Conversations(BrowserTest):
     def test_a_report_verifies_until_a_message_on_its_page_is_changed(self) -> None:
         report = self.report("--case", self.case)
         verify = ["audit", "verify", str(report), "--trust", str(POLICY)]
-        run(CANDOR, *verify)
+        # It was made without the proof of completeness, which is all that it lacks.
+        problems = re.findall(r"\[([a-z-]+)\]\n", run(CANDOR, *verify, code=4))
+        self.assertEqual(problems, ["not-complete"])
         report.write_text(report.read_text().replace("on its way", "refused", 1))
         run(CANDOR, *verify, code=1)
 

@@ -1,6 +1,6 @@
 //! JSON helpers for reading messages and building records.
 
-use candor_records::wire::fields::without_lone_surrogates;
+pub(crate) use candor_records::wire::fields::parse_lenient;
 use serde_json::{Map, Value};
 
 /// Like `json!` for a record's fields, which it names by their constants in
@@ -21,9 +21,4 @@ pub(crate) fn non_null_fields(object: Value) -> Map<String, Value> {
             .collect(),
         _ => Map::new(),
     }
-}
-
-/// Parses JSON, even if a string in it is not valid Unicode.
-pub(crate) fn parse_lenient(bytes: &[u8]) -> serde_json::Result<Value> {
-    serde_json::from_slice(bytes).or_else(|_| serde_json::from_str(&without_lone_surrogates(bytes)))
 }

@@ -40,6 +40,15 @@ fn function_bodies_are_written_for_the_reader() {
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
+/// The code that reads other systems' JSON, through methods with the names of `Record`'s.
+const FOREIGN_PARSERS: [&str; 5] = [
+    "client/gateway/",
+    "client/lib/records/src/transcript/body.rs",
+    "client/lib/records/src/transcript/message.rs",
+    "client/lib/records/src/transcript/stream.rs",
+    "client/lib/records/src/wire/",
+];
+
 /// Returns whether a line calls one of `Record`'s untyped accessors with a literal name.
 fn looks_up_by_literal(line: &str) -> bool {
     [".field(\"", ".is(\"", ".text(\""]
@@ -56,8 +65,8 @@ fn stored_records_are_read_through_their_types() {
 
     let mut violations = Vec::new();
     for (path, text) in super::sources("rs") {
-        // The gateway reads other systems' JSON through methods of the same names.
-        let is_reader = path.starts_with("client/") && !path.starts_with("client/gateway/");
+        let is_parser = FOREIGN_PARSERS.iter().any(|start| path.starts_with(start));
+        let is_reader = path.starts_with("client/") && !is_parser;
         if !is_reader || !super::product(&path) {
             continue;
         }

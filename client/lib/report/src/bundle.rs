@@ -247,8 +247,10 @@ pub fn is_html(text: &str) -> bool {
 impl Bundle {
     /// Returns the conversation of a case, if the layout shows one.
     pub(crate) fn transcript(&self, case: &str) -> Option<&Transcript> {
-        let transcript = self.unverified.transcripts.get(case);
-        transcript.filter(|_| self.revision() >= Revision::V3)
+        if self.revision() < Revision::V3 {
+            return None;
+        }
+        self.unverified.transcripts.get(case)
     }
 
     /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.

@@ -241,10 +241,11 @@ fn read_output(holder: &Value) -> Vec<Part> {
             .map(|text| Part::Reasoning(text.to_owned())),
     );
 
-    // A `message` that is a mere text is an error's, and not the model's.
-    let output = holder
-        .first_non_null(OUTPUTS)
-        .filter(|_| !holder.at("message").is_string());
+    let output = match holder.at("message") {
+        // Such a message is an error's, and not the model's.
+        Value::String(_) => None,
+        _ => holder.first_non_null(OUTPUTS),
+    };
     let is_readable = |output: &&Value| {
         !output.is_object() || is_message(output) || output.get("content").is_some()
     };

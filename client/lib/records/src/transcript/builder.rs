@@ -12,6 +12,7 @@ use super::history::History;
 use super::model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
 use super::source::Source;
 use super::tools::{Observer, ToolCalls};
+use crate::case::Case;
 use crate::names;
 use crate::schema::{CaptureMethod, RecordKind, field};
 use crate::view::Record;
@@ -126,6 +127,7 @@ impl<'e> Builder<'e> {
         let has = |role| record.body.content.contains_key(role);
         match record.kind() {
             Some(RecordKind::Inference) => self.add_call(&mut source),
+            Some(RecordKind::ApiCall) if source.has_model_output() => self.add_call(&mut source),
             Some(RecordKind::Tool) => self.add_tool(&mut source),
             Some(RecordKind::UserPrompt) => self.add_prompt(&mut source),
             Some(RecordKind::AgentStep) if has(role::ARGUMENTS) || has(role::RESULT) => {
@@ -202,6 +204,9 @@ impl<'e> Builder<'e> {
             self.logged_answer.clear();
             blocks = self.changed_setup(seq, &request);
             blocks.append(&mut self.new_messages(record, request));
+        } else if record.is_a(RecordKind::ApiCall) {
+            // Each poll of a finished job returns its answer again.
+            answer.retain(|block| !self.history.has(block));
         } else if record.is_a(RecordKind::AgentStep) {
             let logged: HashSet<_> = self.logged_answer.drain(..).collect();
             answer.retain(|block| !logged.contains(block));
@@ -349,17 +354,13 @@ pub fn is_step(record: Record<'_>) -> bool {
 
 /// Returns the record that counts, for each second report of a call.
 fn find_originals<'e>(records: &[Record<'e>]) -> BTreeMap<Seq, Record<'e>> {
-    let spans: HashMap<_, _> = records
+    let by_seq: BTreeMap<_, _> = records
         .iter()
-        .filter_map(|record| Some((record.get(field::SPAN_ID)?, *record)))
+        .map(|record| (record.entry.seq, *record))
         .collect();
-    records
-        .iter()
-        .filter_map(|record| {
-            Some((
-                record.entry.seq,
-                *spans.get(record.get(field::SAME_CALL_AS)?)?,
-            ))
-        })
+    let copies = Case::new(records.iter().map(|record| record.entry)).copies();
+    copies
+        .into_iter()
+        .filter_map(|(copy, original)| Some((copy, *by_seq.get(&original?)?)))
         .collect()
 }

@@ -49,10 +49,16 @@ impl Caption {
     fn new(record: Record<'_>) -> Self {
         let display = |name| names::display(name).into_owned();
         let mut facts = Vec::new();
-        let model = record
-            .get(field::OBSERVED_MODEL)
-            .or(record.get(field::MODEL));
-        facts.extend(model.map(display));
+        match (
+            record.get(field::OBSERVED_MODEL),
+            record.get(field::MODEL),
+            record.get(field::MODEL_VERSION),
+        ) {
+            (None, Some(name), Some(version)) => {
+                facts.push(format!("{} {}", display(name), display(version)));
+            }
+            (observed, requested, _) => facts.extend(observed.or(requested).map(display)),
+        }
         facts.extend(
             record
                 .get(field::MCP_SERVER)

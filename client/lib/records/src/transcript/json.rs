@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::wire::fields::{is_blank, without_lone_surrogates};
+use crate::wire::fields::{is_blank, parse_lenient, without_lone_surrogates};
 
 /// The most levels in the name of an attribute.
 const FLAT_DEPTH_MAX: usize = 16;
@@ -12,8 +12,7 @@ pub(super) fn parse(bytes: &[u8]) -> Option<Value> {
     if !starts_like_json(bytes) {
         return None;
     }
-    let repaired = || serde_json::from_str(&without_lone_surrogates(bytes)).ok();
-    serde_json::from_slice(bytes).ok().or_else(repaired)
+    parse_lenient(bytes).ok()
 }
 
 pub(super) fn starts_like_json(bytes: &[u8]) -> bool {

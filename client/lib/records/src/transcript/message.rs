@@ -13,6 +13,7 @@ use crate::wire::fields::{Fields as _, to_text};
 const BOOKKEEPING: &[&str] = &[
     "cachePoint",
     "cache_control",
+    "channel",
     "finish_reason",
     "id",
     "index",

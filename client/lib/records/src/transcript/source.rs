@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::body::Request;
-use super::content::{Content, UNREADABLE_PREFIX, role};
+use super::body::{Request, read_response};
+use super::content::{Content, Decoded, UNREADABLE_PREFIX, role};
 use super::json;
 use super::model::{Block, Part, Speaker};
 use crate::schema::{RecordKind, field};
@@ -83,6 +83,19 @@ impl<'s> Source<'s> {
             blocks.push(Block::remark("The answer is empty."));
         }
         blocks
+    }
+
+    /// Returns whether the answer has a model's words, as that of a background job's poll has, or
+    /// that of an endpoint which the gateway did not know.
+    pub(super) fn has_model_output(&self) -> bool {
+        let Some(Decoded::Json(body)) = self.find(role::ANSWER).map(Content::decode) else {
+            return false;
+        };
+        let is_output = |block: &Block| {
+            block.speaker == Speaker::Assistant
+                && matches!(block.part, Part::Text(_) | Part::Tool(_))
+        };
+        read_response(&body).iter().any(is_output)
     }
 
     fn find(&self, role: &str) -> Option<Content<'s>> {

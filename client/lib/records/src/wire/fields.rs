@@ -77,9 +77,14 @@ pub fn to_text(value: &Value) -> String {
     }
 }
 
+/// Parses JSON, even if a string in it is not valid Unicode.
+pub fn parse_lenient(bytes: &[u8]) -> serde_json::Result<Value> {
+    serde_json::from_slice(bytes).or_else(|_| serde_json::from_str(&without_lone_surrogates(bytes)))
+}
+
 /// Replaces what JavaScript accepts in a string but Rust does not. A program that cuts a text in the
 /// middle of an emoji sends half a surrogate pair.
-pub fn without_lone_surrogates(bytes: &[u8]) -> String {
+pub(crate) fn without_lone_surrogates(bytes: &[u8]) -> String {
     const ESCAPE_LEN: usize = r"\uXXXX".len();
 
     let text = String::from_utf8_lossy(bytes);

@@ -145,3 +145,19 @@ fn what_several_observers_report_is_shown_once_and_their_differences_stay() {
         r#"U:a A:mcp__shop__pay{"n":1}>paid>declined T:pay{"n":1}>again A:A"#
     );
 }
+
+#[test]
+fn a_background_answer_is_shown_once_however_often_it_is_polled() {
+    let response = |output: Value| stored(json!({"object": "response", "output": output}));
+    let mut case = TestCase::default();
+    case.call(stored(json!({"input": "a"})), response(json!([])));
+    let done = json!([{"role": "assistant", "content": "A"}]);
+    for output in [json!([]), done.clone(), done] {
+        case.add(
+            "api_call",
+            json!({}),
+            vec![(role::ANSWER, response(output))],
+        );
+    }
+    assert_eq!(case.outline(), "U:a N:The answer is empty. A:A");
+}
