@@ -1,6 +1,6 @@
 //! Reads the contents of a case: all at once, or one record at a time into a transcript.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use candor_ledger::entry::Body;
@@ -16,6 +16,9 @@ use crate::request::record::KEY_ROLE;
 use crate::response::recorded::RecordContent;
 use crate::response::story::Story;
 use crate::response::trail::AuditTrail;
+
+/// The contents that are fetched at once.
+const BATCH_CONTENTS: usize = 32;
 
 impl Client {
     /// Reads a case's contents, and returns its transcript. The ledger records each read.
@@ -44,30 +47,32 @@ impl Client {
         let page = page.unwrap_or(0..usize::MAX);
         let context = builder.context_of(&page);
 
-        let mut raw_len = 0;
+        let mut steps = Vec::new();
         for (position, record) in builder.records().into_iter().enumerate() {
+            let is_shown = page.contains(&position) || !transcript::is_step(record);
+            if is_shown || context.contains(&position) {
+                // A stream's events have its text too, unless they were cut.
+                let needs_text = raw_len_max > 0
+                    || record.has(field::CONTENTS)
+                    || !reader.has(record, role::ANSWER);
+                reader.enqueue(record, (!needs_text).then_some(role::ANSWER_TEXT));
+                steps.push((position, record, is_shown));
+            }
+        }
+
+        let mut raw_len = 0;
+        for (position, record, is_shown) in steps {
             if position == page.start {
                 builder.start_page();
             }
-            let is_shown = page.contains(&position) || !transcript::is_step(record);
-            if !is_shown && !context.contains(&position) {
-                continue;
-            }
-
-            // A stream's events have its text too, unless they were cut.
-            let needs_text = raw_len < raw_len_max
-                || record.has(field::CONTENTS)
-                || !reader.has(record, role::ANSWER);
-            let contents = reader
-                .read(record, (!needs_text).then_some(role::ANSWER_TEXT))
-                .await?;
+            let seq = record.entry.seq;
+            let contents = reader.read(seq).await?;
             let borrowed: Vec<_> = contents
                 .iter()
                 .map(|(role, content)| Content::new(role, &content.media_type, &content.value))
                 .collect();
             builder.add(record, &borrowed);
 
-            let seq = record.entry.seq;
             raw_len += contents
                 .iter()
                 .map(|(_, content)| content.value.len())
@@ -87,7 +92,6 @@ impl Client {
         trail: &AuditTrail,
     ) -> Result<BTreeMap<(Seq, String), RecordContent>, Error> {
         let mut reader = CaseReader::new(self, trail);
-        let mut contents = BTreeMap::new();
         for event in &trail.entries {
             let Some(record) = Record::of(&event.entry) else {
                 continue;
@@ -95,8 +99,13 @@ impl Client {
             let skipped = reader
                 .has(record, role::ANSWER_TEXT)
                 .then_some(role::ANSWER);
-            for (role, content) in reader.read(record, skipped).await? {
-                contents.insert((record.entry.seq, role), content);
+            reader.enqueue(record, skipped);
+        }
+
+        let mut contents = BTreeMap::new();
+        for event in &trail.entries {
+            for (role, content) in reader.read(event.entry.seq).await? {
+                contents.insert((event.entry.seq, role), content);
             }
         }
         Ok(contents)
@@ -107,6 +116,9 @@ impl Client {
 struct CaseReader {
     reader: ContentReader,
     erased: BTreeSet<[u8; 32]>,
+    /// The contents that are still to be read, in order.
+    queue: VecDeque<(Seq, String)>,
+    read_count: usize,
 }
 
 impl CaseReader {
@@ -121,6 +133,8 @@ impl CaseReader {
         Self {
             reader: client.content_reader(),
             erased: erased.collect(),
+            queue: VecDeque::new(),
+            read_count: 0,
         }
     }
 
@@ -129,18 +143,34 @@ impl CaseReader {
         content.is_some_and(|content| !self.erased.contains(&content.digest))
     }
 
-    async fn read(
-        &mut self,
-        record: Record<'_>,
-        skipped_role: Option<&str>,
-    ) -> Result<Vec<(String, RecordContent)>, Error> {
-        let mut contents = Vec::new();
+    fn enqueue(&mut self, record: Record<'_>, skipped_role: Option<&str>) {
         for role in record.body.content.keys() {
-            if role == KEY_ROLE || skipped_role == Some(role) || !self.has(record, role) {
-                continue;
+            if role != KEY_ROLE && skipped_role != Some(role) && self.has(record, role) {
+                self.queue.push_back((record.entry.seq, role.clone()));
             }
+        }
+    }
 
-            let stored = self.reader.read(record.entry.seq, role).await;
+    async fn prefetch(&mut self) {
+        let mut wanted = BTreeSet::new();
+        for (seq, role) in self.queue.iter().take(BATCH_CONTENTS) {
+            wanted.extend([(*seq, role.clone()), (*seq, KEY_ROLE.to_owned())]);
+        }
+        self.reader.prefetch(wanted.into_iter().collect()).await;
+    }
+
+    /// Reads a record's contents from the front of the queue.
+    async fn read(&mut self, seq: Seq) -> Result<Vec<(String, RecordContent)>, Error> {
+        let mut contents = Vec::new();
+        while let Some((_, role)) = self.queue.front().filter(|(next, _)| *next == seq).cloned() {
+            // The first goes alone, so that a user without the right is refused only once.
+            if self.read_count % BATCH_CONTENTS == 1 {
+                self.prefetch().await;
+            }
+            self.queue.pop_front();
+            self.read_count += 1;
+
+            let stored = self.reader.read(seq, &role).await;
             let content = match stored.and_then(|stored| stored.whole()) {
                 // Its key or base was erased, which the timeline says.
                 Err(error) if error.is_erased() => continue,
@@ -151,7 +181,7 @@ impl CaseReader {
                 },
                 read => read?,
             };
-            contents.push((role.clone(), content));
+            contents.push((role, content));
         }
         Ok(contents)
     }

@@ -1,7 +1,6 @@
 //! Reads, decrypts and unpacks contents. Every reader of contents goes through here.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -27,6 +26,8 @@ pub struct ContentReader {
     contents: BTreeMap<(Seq, String), StoredContent>,
     /// The contents that were found to be erased, or to need an erased one.
     erased: BTreeMap<(Seq, String), Error>,
+    /// The responses that were fetched ahead of their use.
+    prefetched: BTreeMap<(Seq, String), Result<(Subject, RecordContent), Error>>,
 }
 
 /// A decrypted content, which is rebuilt from its pieces on demand.
@@ -57,6 +58,7 @@ impl Client {
             keys: BTreeMap::new(),
             contents: BTreeMap::new(),
             erased: BTreeMap::new(),
+            prefetched: BTreeMap::new(),
         }
     }
 }
@@ -99,15 +101,45 @@ impl ContentReader {
         Ok(content.expect("invariant: the content was known, or is the last of the chain"))
     }
 
+    /// Fetches contents and keys at once, for the reads that follow. Each waits for its entry in
+    /// the ledger, and many entries share a commit.
+    pub(crate) async fn prefetch(&mut self, mut wanted: Vec<(Seq, String)>) {
+        wanted.retain(|item| match item {
+            (seq, role) if role == KEY_ROLE => !self.keys.contains_key(seq),
+            _ => !self.contents.contains_key(item),
+        });
+
+        let mut reads = Vec::new();
+        for (seq, role) in &wanted {
+            reads.push(self.client.read_stored(*seq, role));
+        }
+        let responses = futures::future::join_all(reads).await;
+        self.prefetched.extend(wanted.into_iter().zip(responses));
+    }
+
+    async fn read_stored(
+        &mut self,
+        seq: Seq,
+        role: &str,
+    ) -> Result<(Subject, RecordContent), Error> {
+        match self.prefetched.remove(&(seq, role.to_owned())) {
+            Some(response) => response,
+            None => self.client.read_stored(seq, role).await,
+        }
+    }
+
     async fn fetch(&mut self, seq: Seq, role: &str) -> Result<Plaintext, Error> {
         if let Some(error) = self.erased.get(&(seq, role.to_owned())) {
             return Err(error.clone());
         }
 
-        let (subject, stored) = self.client.read_stored(seq, role).await?;
-        let key = match self.keys.entry(seq) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(unknown) => unknown.insert(read_key(&self.client, seq).await?),
+        let (subject, stored) = self.read_stored(seq, role).await?;
+        let key = if let Some(key) = self.keys.get(&seq) {
+            key
+        } else {
+            let (_, stored_key) = self.read_stored(seq, KEY_ROLE).await?;
+            let key = open_key(&self.client, seq, stored_key)?;
+            self.keys.entry(seq).or_insert(key)
         };
 
         let (ciphertext_type, form) = Form::parse(&stored.media_type);
@@ -207,9 +239,8 @@ impl StoredContent {
     }
 }
 
-/// Reads a record's own key, which is encrypted too if the writer had a tenant key.
-async fn read_key(client: &Client, seq: Seq) -> Result<TenantKey, Error> {
-    let (_, key) = client.read_stored(seq, KEY_ROLE).await?;
+/// Opens a record's own key, which is encrypted too if the writer had a tenant key.
+fn open_key(client: &Client, seq: Seq, key: RecordContent) -> Result<TenantKey, Error> {
     let (media_type, secret) = if key.media_type == KEY_MEDIA_TYPE {
         (key.media_type, key.value)
     } else {
