@@ -89,7 +89,11 @@ impl<'i> Originals<'i> {
             .iter()
             .copied()
             .find(|call| rivals(index, report, call).next().is_none());
-        let call = unexplained.or(self.certain().filter(|_| self.evidence >= Evidence::Id))?;
+        let call = match unexplained {
+            Some(call) => call,
+            None if self.evidence >= Evidence::Id => self.certain()?,
+            None => return None,
+        };
 
         let mut placement = Placement::default();
         if self.certain().is_some() {

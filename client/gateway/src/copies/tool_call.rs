@@ -211,7 +211,11 @@ pub(super) fn nested<'i>(
     index: &'i Index,
     report: &'i Sighting,
 ) -> impl Iterator<Item = &'i Sighting> {
-    let parent = index.parent(report).filter(|_| report.is_mcp());
+    let parent = if report.is_mcp() {
+        index.parent(report)
+    } else {
+        None
+    };
     let children = index.children(report).filter(|child| child.is_mcp());
     children
         .chain(parent)

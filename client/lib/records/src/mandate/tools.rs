@@ -267,7 +267,11 @@ fn fuller_records<'a>(calls: &[Record<'a>], revision: Revision) -> BTreeMap<Seq,
         let server = counted.get(field::MCP_SERVER);
 
         // Any writer can state a record, so one of another actor must not rename the tool.
-        let trusted_server = server.filter(|_| counted.entry.actor == copy.entry.actor);
+        let trusted_server = if counted.entry.actor == copy.entry.actor {
+            server
+        } else {
+            None
+        };
         let states_all = names_tool(
             copy.get(field::TOOL)?,
             counted.get(field::TOOL)?,
