@@ -8,6 +8,7 @@ use super::index::{Index, Key};
 use super::placement::{LINKS_MAX, Placement, link};
 use super::sighting::{Activity, CLOCK_TOLERANCE, SECOND, Sighting};
 use super::span_tree::{prefer, prefer_own_trace};
+use crate::journal::PendingRecord;
 
 /// The most by which the ends of two records in one case may differ, if no ID joins them.
 pub(super) const SAME_CASE_TOLERANCE: u64 = 5 * SECOND;
@@ -167,6 +168,27 @@ pub(super) fn early_reports<'i>(index: &'i Index, call: &Sighting) -> Vec<(&'i S
         }
     }
     reports
+}
+
+/// Returns the links of a report that was sent before its original could be seen.
+pub(super) fn late_links(index: &Index, report: &Sighting) -> Vec<PendingRecord> {
+    let Some(originals) = Originals::find(index, report) else {
+        return Vec::new();
+    };
+
+    let is_unexplained = |call: &Sighting| index.find(Key::CopiesOf(&call.id)).next().is_none();
+    match originals.certain() {
+        Some(call) if originals.evidence >= Evidence::Id => {
+            vec![link(Link::SameCall, report, call)]
+        }
+        Some(call) if is_unexplained(call) => {
+            vec![
+                link(Link::SameCall, report, call),
+                link(Link::PossiblySameCall, report, call),
+            ]
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the model calls that have anything in common with one. Some occur twice.

@@ -1,6 +1,6 @@
 //! Decides where each record goes, and how long it waits for that. It does no I/O.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 use candor_journal::Unresolved;
 use candor_ledger::time::Micros;
@@ -16,6 +16,9 @@ use crate::journal::PendingRecord;
 
 /// The time in which another gateway's call can be expected in the ledger.
 const SHORT_WAIT: u64 = 3 * SECOND;
+
+/// The same for a call that first waits for the turn before it.
+const MEDIUM_WAIT: u64 = 5 * SECOND;
 
 /// The same for another gateway's report, which has to wait itself.
 const LONG_WAIT: u64 = 7 * SECOND;
@@ -35,6 +38,9 @@ const PROXY_NEARBY: u64 = 10 * SECOND;
 /// The most waiting MCP calls with which a returned result is compared.
 const CONFIRMED_MAX: usize = 4;
 
+/// The most model calls whose original is still looked for after they were sent.
+const UNMATCHED_MAX: usize = 256;
+
 /// The most person links to remember. One that is forgotten is only recorded again.
 const PERSON_LINKS_MAX: usize = 10_000;
 
@@ -46,6 +52,8 @@ pub(super) struct Placer {
     pub(super) has_one_person: bool,
     /// The case, the further name and the known names of each person link that was made.
     person_links: HashSet<(String, String, BTreeSet<String>)>,
+    /// The latest model calls that were sent without an original.
+    unmatched: VecDeque<SightingId>,
     /// By trace, for one round.
     trees: HashMap<Option<String>, SpanTree>,
 }
@@ -63,6 +71,7 @@ pub(super) struct Round {
 enum Waited {
     None,
     Short,
+    Medium,
     Long,
 }
 
@@ -158,6 +167,42 @@ impl Placer {
                 batch.records = self.rewrite(std::mem::take(&mut batch.records), ids);
             }
         }
+
+        if let Some(batch) = batches.iter_mut().find(|batch| !batch.must_wait) {
+            batch.records.extend(self.link_crossed_calls(keys));
+        }
+    }
+
+    /// Links the reports that were on their way to the ledger at the same time as their originals,
+    /// so that neither gateway saw the other's record.
+    fn link_crossed_calls(&mut self, keys: &impl Keys) -> Vec<PendingRecord> {
+        let mut links = Vec::new();
+        for id in std::mem::take(&mut self.unmatched) {
+            let Some((report, _)) = self
+                .index
+                .get(id)
+                .filter(|(report, _)| self.index.counts(report))
+            else {
+                continue;
+            };
+
+            let new_links = model_call::late_links(&self.index, report);
+            if new_links.is_empty() {
+                self.unmatched.push_back(id);
+            }
+            self.note_links(&new_links, keys);
+            links.extend(new_links);
+        }
+        links
+    }
+
+    fn note_links(&mut self, links: &[PendingRecord], keys: &impl Keys) {
+        for link in links
+            .iter()
+            .filter_map(|link| Sighting::from_pending(link, keys))
+        {
+            self.index.insert(link, State::Recorded);
+        }
     }
 
     /// Returns a sighting that has no place yet. A span has the persons of its ancestors.
@@ -171,6 +216,7 @@ impl Placer {
             _ if self.is_exiting && is_past_exit_wait => Waited::Long,
             SHORT_WAIT.. if self.is_exiting => Waited::Long,
             LONG_WAIT.. => Waited::Long,
+            MEDIUM_WAIT.. => Waited::Medium,
             SHORT_WAIT.. => Waited::Short,
             _ => Waited::None,
         };
@@ -234,7 +280,8 @@ impl Placer {
             return None;
         }
 
-        let is_last_chance = !can_gain || waited == Waited::Long || !self.expects_more(report);
+        let is_last_chance =
+            !can_gain || waited == Waited::Long || !self.expects_more(report, waited);
         let mut fallback = Placement::default();
         match report.activity {
             Activity::ModelCall => {
@@ -268,12 +315,12 @@ impl Placer {
     }
 
     /// Whether a longer wait may still show where a report belongs.
-    fn expects_more(&self, report: &Sighting) -> bool {
+    fn expects_more(&self, report: &Sighting, waited: Waited) -> bool {
         let mut trace = self.index.find(Key::Trace(report.trace.as_deref()));
         match report.activity {
             Activity::PersonSpan if trace.all(|span| span.activity == Activity::PersonSpan) => true,
-            // The matched calls of its batch must not wait with it.
-            Activity::ModelCall => false,
+            // Other spans may be waiting for the matched calls of its batch.
+            Activity::ModelCall if waited >= Waited::Medium => false,
             _ => !report.has_case() && self.calls_near(report).next().is_some(),
         }
     }
@@ -396,13 +443,15 @@ impl Placer {
             placement.persons.clear();
         }
 
-        for link in placement
-            .links
-            .iter()
-            .filter_map(|link| Sighting::from_pending(link, keys))
+        if sighting.activity == Activity::ModelCall
+            && !sighting.is_proxied()
+            && placement.same_call_as.is_none()
         {
-            self.index.insert(link, State::Recorded);
+            self.unmatched.push_front(id);
+            self.unmatched.truncate(UNMATCHED_MAX);
         }
+
+        self.note_links(&placement.links, keys);
         if self.person_links.len() > PERSON_LINKS_MAX {
             self.person_links.clear();
         }

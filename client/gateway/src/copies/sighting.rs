@@ -141,10 +141,7 @@ impl Sighting {
     fn new(case: &str, kind: &str, fields: &Object) -> Option<Self> {
         let observer = Observer::from_fields(fields)?;
         let name = |field: Field<Text>| field.read(fields).map(names::name);
-        let marks = field::CANDOR_ACTION
-            .read(fields)
-            .and_then(|marks| serde_json::from_str(&marks.to_text()).ok());
-        let marks: Marks = marks.unwrap_or_default();
+        let marks = Marks::from_fields(fields).unwrap_or_default();
 
         let start = field::OCCURRED.read(fields).map_or(0, |time| time.0);
         let latency_ms = field::LATENCY_MS.raw().read(fields).and_then(Value::as_int);

@@ -5,9 +5,10 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
+use super::index::State;
 use super::marks;
 use super::placer::Placer;
-use super::sighting::{Keys, SECOND};
+use super::sighting::{Keys, SECOND, Sighting};
 use crate::journal::PendingRecord;
 
 const ID: &str = "chatcmpl-0123456789";
@@ -287,5 +288,28 @@ fn a_span_waits_on_while_delayed_calls_arrive() {
     assert_eq!(
         describe(&batches[0].records[0]).unwrap(),
         "ann: a = ann-call"
+    );
+}
+
+#[test]
+fn a_span_that_crossed_its_call_is_linked_with_the_next_batch() {
+    let send = |placer: &mut Placer, record: Value| {
+        let mut batches = [Unresolved::new(vec![pending(&record)], Micros(0))];
+        let round = placer.note(&batches, &Unkeyed, Micros(0));
+        placer.place(&round, &mut batches, &Unkeyed, Micros(20 * SECOND));
+        batches[0]
+            .records
+            .iter()
+            .filter_map(describe)
+            .collect::<Vec<_>>()
+    };
+    let mut placer = Placer::default();
+    assert_eq!(send(&mut placer, chat("a", "run", "Yes.")), ["trace: a"]);
+
+    let call = Sighting::from_pending(&pending(&proxied("ann", "Yes.")), &Unkeyed).unwrap();
+    placer.index.insert(call, State::Recorded);
+    assert_eq!(
+        send(&mut placer, span("agent", "run", None))[1],
+        "trace: a same_call ann-call"
     );
 }

@@ -102,6 +102,11 @@ impl Link {
 }
 
 impl Marks {
+    /// Returns the marks of a record, if it has any.
+    pub fn from_fields(fields: &Object) -> Option<Self> {
+        serde_json::from_str(&field::CANDOR_ACTION.read(fields)?.to_text()).ok()
+    }
+
     /// Returns every mark.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut String> {
         let requests = self.requests.iter_mut().map(|(_, arguments)| arguments);

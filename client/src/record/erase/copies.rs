@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::id_name;
-use candor_records::action::{ActionId, Link, Observer, record_id};
+use candor_records::action::{ActionId, Link, Marks, Observer, record_id};
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::Record;
 
@@ -17,6 +18,12 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::record::search::NextPage;
 use crate::request::record::Search;
+
+/// The entries on either side of a call among which a span without a link is looked for.
+const BLOCK_ENTRIES: u32 = 100;
+
+/// The most by which the starts of a call and of its span may differ.
+const SAME_START_MICROS: u64 = 5_000_000;
 
 /// The entries outside a case that belong to its calls.
 #[derive(Default)]
@@ -35,6 +42,34 @@ pub(super) struct RelatedCase {
     is_trace: bool,
     /// Whether that trace also led to a case of somebody else.
     is_shared: bool,
+}
+
+/// The values that a model call shares with a span that has no ID of it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Answer {
+    text_mark: Option<String>,
+    tool_ids: Vec<String>,
+    input_tokens: Option<i64>,
+}
+
+impl Answer {
+    fn from_record(record: Record<'_>) -> Option<Self> {
+        if !record.is_a(RecordKind::Inference)
+            || (is_report(record) && shared_ids(record).next().is_some())
+        {
+            return None;
+        }
+
+        let marks = Marks::from_fields(&record.body.record)?;
+        let tokens = record
+            .get(field::TOKENS.raw())
+            .or(record.get(field::TOKENS_SAVED.raw()));
+        Some(Self {
+            text_mark: marks.output,
+            tool_ids: marks.requests.into_iter().map(|(id, _)| id).collect(),
+            input_tokens: tokens.and_then(|tokens| tokens.as_object()?.get("input")?.as_int()),
+        })
+    }
 }
 
 impl Copies {
@@ -120,7 +155,62 @@ impl Copies {
         for (subject, case) in &mut copies.cases {
             case.is_shared = shared.contains(subject);
         }
+
+        copies.add_crossed(client, subject, records).await?;
         Ok(copies)
+    }
+
+    /// Adds the spans that reached the ledger together with their calls, and so may have no link.
+    async fn add_crossed(
+        &mut self,
+        client: &Client,
+        subject: &Subject,
+        records: &[Record<'_>],
+    ) -> Result<(), Error> {
+        let mut times = BTreeMap::<_, Vec<_>>::new();
+        let mut blocks = BTreeSet::new();
+        for call in records.iter().copied() {
+            if let Some(answer) = Answer::from_record(call)
+                && !is_report(call)
+            {
+                times.entry(answer).or_default().push(call.occurred().0);
+                blocks.insert(call.entry.seq.0 / u64::from(BLOCK_ENTRIES));
+            }
+        }
+
+        let search = Search {
+            kind: Some(RecordKind::Inference.to_string()),
+            ..Search::default()
+        };
+        for block in blocks {
+            // The call's block, and one on either side.
+            let end = Seq((block + 2) * u64::from(BLOCK_ENTRIES));
+            let page = client
+                .find_before(&search, Some(end), 3 * BLOCK_ENTRIES)
+                .await?;
+            for span in page
+                .entries
+                .iter()
+                .filter_map(|item| Record::of(&item.entry))
+            {
+                let is_stray =
+                    is_report(span) && span.entry.subject != *subject && persons(span).is_empty();
+                let is_near = |time: &u64| time.abs_diff(span.occurred().0) <= SAME_START_MICROS;
+                let calls = Answer::from_record(span).and_then(|answer| times.get(&answer));
+                if is_stray && calls.is_some_and(|times| times.iter().any(is_near)) {
+                    // Two persons can get equal answers, so this alone covers no other span.
+                    let uncertain = RelatedCase {
+                        is_shared: true,
+                        ..RelatedCase::default()
+                    };
+                    self.cases
+                        .entry(span.entry.subject.clone())
+                        .or_insert(uncertain);
+                    self.add(span, record_id(&span.body.record));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn add(&mut self, record: Record<'_>, id: Option<&str>) {
