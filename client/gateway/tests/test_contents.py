@@ -94,7 +94,7 @@ class Contents(unittest.TestCase):
         self.assertEqual(facts, [("m", "ok", True)] * 2)
         self.assertEqual(self.stored_requests(), bodies)
 
-    def test_an_unreadable_call_is_refused_or_else_recorded_as_unknown(self) -> None:
+    def test_an_unreadable_call_is_refused_or_else_recorded_as_incomplete(self) -> None:
         unreadable = [
             (BODY[:-1], "identity", 400),
             *((body[:-6], encoding, 400) for encoding, body in COMPRESSED.items()),
@@ -108,7 +108,7 @@ class Contents(unittest.TestCase):
         for body, encoding, _ in unreadable:
             self.send(body, encoding, "lax").raise_for_status()
         facts = {(call["model"], call["status"], call["error_type"]) for call in self.recorded()}
-        self.assertEqual(facts, {("unknown", "unknown", "unreadable_request")})
+        self.assertEqual(facts, {("unknown", "incomplete", "unreadable_request")})
         self.assertEqual(self.stored_requests(), [])
 
     def test_a_call_keeps_its_request_if_the_gateway_is_killed(self) -> None:

@@ -104,7 +104,7 @@ pub(super) enum Status {
     Ok,
     Error,
     Refused,
-    /// The response arrived, but the gateway does not know its format or that of the request.
+    /// The response arrived, but the gateway does not know its format.
     Unknown,
     #[default]
     Incomplete,

@@ -38,7 +38,7 @@ impl Call {
         }
 
         if self.parsed.is_unreadable && outcome.status == Status::Ok {
-            outcome.status = Status::Unknown;
+            outcome.status = Status::Incomplete;
             outcome.error_type = Some("unreadable_request".to_owned());
         }
 
