@@ -585,12 +585,19 @@ impl RecordEntry<'_> {
     }
 
     fn shows(&self, field: &str) -> bool {
-        if self.revision >= Revision::V3 && field == field::CANDOR_ACTION.name() {
+        if self.revision >= Revision::V3 && self.is_for_linking(field) {
             return false;
         }
 
         let is_internal = [tenant::KEY_FIELD, tenant::PERSONS_FIELD].contains(&field);
         !HIDDEN_FIELDS.contains(&field) && (self.revision == Revision::V1 || !is_internal)
+    }
+
+    /// Whether a field holds only the digests by which gateways match records.
+    fn is_for_linking(&self, name: &str) -> bool {
+        let is_turn = Record::of(self.entry).is_some_and(|record| record.has(field::CANDOR_TURN));
+        [field::CANDOR_ACTION.name(), field::CANDOR_TURN.name()].contains(&name)
+            || (is_turn && name == field::CALL_ID.name())
     }
 
     /// Returns a label and a value for each person concerned. Under revision 1 it returns nothing.
