@@ -73,7 +73,7 @@ impl ProvisionalCase {
         let is_session_turn =
             matches!(source, CaseSource::Session(_)) && request.api.is_inference();
         let mut fields = non_null_fields(record_fields! {
-            CALL_ID: session_key.as_ref().filter(|_| is_session_turn),
+            CALL_ID: if is_session_turn { session_key.as_ref() } else { None },
             // Programs also name sessions after their users.
             CONVERSATION: session.filter(|id| is_random(id)).and_then(record_name).or_else(|| session_key.clone()),
         });
@@ -82,10 +82,11 @@ impl ProvisionalCase {
             own_case,
             remembered,
             // A poll is part of the conversation only if it stores a copy of the answer.
-            fetches: request
-                .stored_response
-                .clone()
-                .filter(|_| route.store_content),
+            fetches: if route.store_content {
+                request.stored_response.clone()
+            } else {
+                None
+            },
             ..maker.clues(&request.history)
         };
         fields.insert(PENDING_FIELD.to_owned(), json!(clues));
