@@ -232,7 +232,7 @@ impl Chooser<'_> {
             && strong_step.is_some_and(|step| step.depth > OPENING_DEPTH)
             && strong.is_some_and(|call| call.persons == self.call.persons);
         if !is_settled && let Some((origin, step)) = origins.first().zip(self.clues.steps.first()) {
-            choice.is_missing = !origin.is_strong();
+            choice.is_missing = origin.call().is_none() && !origin.is_strong();
             choice.patience = origin.patience(step.depth);
         }
 
