@@ -70,6 +70,7 @@ impl Linker {
             .map(|batch| Turn::parse(batch, &self.client))
             .collect();
 
+        self.waiting.apply_arrivals();
         let mut names = Vec::new();
         let mut is_current = false;
         for (batch, turn) in batches.iter().zip(&turns) {
@@ -147,9 +148,13 @@ impl Linker {
             choice.patience = Duration::ZERO;
         }
 
-        batch.must_wait =
-            self.waiting
-                .must_wait(&id, &call.summary.case, batch.since, &choice, is_current);
+        batch.must_wait = self.waiting.must_wait(
+            &id,
+            (&call.summary, &call.clues),
+            batch.since,
+            &choice,
+            is_current,
+        );
         if batch.must_wait {
             return Ok(());
         }
