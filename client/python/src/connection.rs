@@ -13,7 +13,6 @@ use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
-use candor_ledger::time::Micros;
 use candor_records::schema::{RecordFields, RecordKind, field};
 use pyo3::IntoPyObjectExt as _;
 use pyo3::prelude::*;
@@ -343,11 +342,6 @@ impl Connection {
                     Some(
                         match records::parse_period(since.as_deref(), until.as_deref())? {
                             Some(period) => client.find_in_period(&search, period).await?,
-                            None if search == Search::default() => {
-                                client
-                                    .find_in_period(&search, Micros(0)..=Micros::MAX)
-                                    .await?
-                            }
                             None => client.find_records(&search).await?,
                         },
                     )

@@ -131,7 +131,7 @@ fn conversations() -> Vec<NewRecord> {
         let body = json!({"messages": messages})
             .to_string()
             .replace('ë', r"\u00eb");
-        records.push(call("long", json!({"person": "ann"})).with("request", JSON, body));
+        records.push(call("long", json!({"person": "ann"})).with("prompt", JSON, body));
     }
 
     let events = ["Zoë's ket", "tle was billed", " once."].map(|text| {
