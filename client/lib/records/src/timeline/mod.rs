@@ -677,6 +677,14 @@ impl RecordEntry<'_> {
             return step.to_string();
         }
 
+        // The details have that name already.
+        if self.revision >= Revision::V3
+            && let Some(observed) = field::OBSERVED_MODEL.read(fields)
+            && field::MODEL_VERSION.read(fields) == Some(observed)
+        {
+            fields.remove(field::MODEL_VERSION.name());
+        }
+
         match self.kind().and_then(|kind| Headline(fields).write(kind)) {
             Some(headline) => headline,
             None if self.is_retraction() => "retracted an import".to_owned(),
