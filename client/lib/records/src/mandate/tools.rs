@@ -15,7 +15,7 @@ use super::judgement::Question::WithinBounds;
 use super::judgement::{Answer, Finding};
 use super::phrases::join_list;
 use super::uses::ModelUse;
-use crate::action::names_tool;
+use crate::action::{Observer, names_tool};
 use crate::schema::{RecordKind, Status, field};
 use crate::view::{LATE_HOURS, Record, Revision};
 use crate::{copies, names};
@@ -197,8 +197,10 @@ pub(super) fn objections(
 
     let mut findings = Vec::new();
     for call in &calls {
-        // A call that was refused did not run.
-        if call.get(field::STATUS) == Some(Status::Refused) {
+        // A call that was refused did not run. But the proxy knows that only from the result's text.
+        let is_inferred = revision >= Revision::V3
+            && Observer::from_fields(&call.body.record) == Some(Observer::Proxy);
+        if call.get(field::STATUS) == Some(Status::Refused) && !is_inferred {
             continue;
         }
 
@@ -327,7 +329,7 @@ fn judge_call(
 ) -> Option<Finding> {
     let name = call.get(field::TOOL);
     let server = call.get(field::MCP_SERVER);
-    let answer = tools.allows(name, server);
+    let mut answer = tools.allows(name, server);
     let tool = name.map_or("an unnamed tool".to_owned(), |name| {
         format!("the tool `{}`", revision.display(name))
     });
@@ -337,6 +339,10 @@ fn judge_call(
 
     let reason = match answer {
         Yes => return None,
+        _ if call.get(field::STATUS) == Some(Status::Refused) => {
+            answer = NotEvidenced;
+            format!("the model requested {tool}, and only its result says that it did not run")
+        }
         No => format!("{tool}{server_clause} was called, which the mandate does not allow"),
         NotEvidenced if name.is_some() => format!("the call of {tool} names no MCP server"),
         NotEvidenced => "the tool's name is not recorded".to_owned(),

@@ -110,3 +110,13 @@ fn the_call_of_one_tool_does_not_account_for_another_with_a_similar_name() {
         assert_eq!(judgement.answer(WithinBounds), expected, "{requested}");
     }
 }
+
+#[test]
+fn a_result_that_only_reads_like_a_refusal_does_not_clear_a_forbidden_tool() {
+    let records = [
+        json!({"model": "llama", "model_version": "3", "requested_tools": ["pay"]}),
+        json!({"kind": "tool", "tool": "pay", "capture": "gateway", "status": "refused"}),
+    ];
+    let judgement = judge(&["deployment_approved llama 3"], &records);
+    assert_eq!(judgement.answer(WithinBounds), NotEvidenced);
+}
