@@ -209,7 +209,9 @@ class Stored(Case):
         self.restart()
         self.client.responses.retrieve(name)
         self.assert_records(
-            {"status": "incomplete", "cost": None}, {"status": "ok", "cost": "0.15"}
+            {"status": "incomplete", "cost": None},
+            {"status": "ok", "cost": "0.15"},
+            search=("--decision", self.decision, "--kind", "inference"),
         )
 
     def test_each_result_of_a_batch_is_recorded_once(self) -> None:
