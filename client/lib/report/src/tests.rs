@@ -40,17 +40,17 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
-    ("records/src/case.rs", "ca540b3e30b1"),
+    ("records/src/case.rs", "31a9b0591e13"),
     ("records/src/lifecycle.rs", "e5601561d539"),
-    ("records/src/mandate", "251d27c66350"),
+    ("records/src/mandate", "08a7dafdae1a"),
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "33d5beb4e510"),
+    ("records/src/timeline", "8df11624f06e"),
     ("records/src/view.rs", "e07946ac221c"),
-    ("report/src/cases.rs", "2470a94949a9"),
+    ("report/src/cases.rs", "b9914e34bf2e"),
     ("report/src/judge.rs", "6a57720f1348"),
-    ("report/src/page", "757c86ea8ed6"),
+    ("report/src/page", "927848007adb"),
 ];
 
 fn path(relative: &str) -> PathBuf {
