@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_records::action::Observer;
 use candor_records::packing::KEY_ROLE;
 use candor_records::phrase::{Excerpt, Location, Phrase};
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
@@ -68,6 +69,8 @@ pub(super) struct Candidate {
     occurred: Micros,
     roles: Vec<String>,
     is_partial: bool,
+    /// Whether it is a span, a log record or a callback.
+    pub(super) is_report: bool,
 }
 
 /// The result for one case.
@@ -130,11 +133,13 @@ impl Candidate {
             return (None, Some(NotSearched::Unreadable));
         }
 
+        let observer = Observer::from_fields(&record.body.record);
         let candidate = Self {
             seq: record.entry.seq,
             occurred: record.occurred(),
             roles,
             is_partial,
+            is_report: matches!(observer, Some(Observer::Callback | Observer::Telemetry)),
         };
         (Some(candidate), missing)
     }

@@ -48,7 +48,8 @@ pub struct PhraseReport {
     pub searched: usize,
     /// The number of finished cases.
     pub cases: usize,
-    /// One hit for each case that has the phrase, newest case first.
+    /// One hit for each case that has the phrase, newest case first. Hits in spans and logs come
+    /// last, because they often repeat a conversation that a proxy has recorded.
     pub hits: Vec<Hit>,
     /// The numbers of records that could not be searched completely.
     pub not_searched: BTreeMap<NotSearched, usize>,
@@ -101,6 +102,7 @@ impl PhraseSearch {
             report.entry = Some(Box::pin(recording).await?);
         }
 
+        let mut original_hits = 0;
         let mut waiting = cases.iter();
         let mut running = FuturesOrdered::new();
         for (_, records) in &cases {
@@ -120,7 +122,12 @@ impl PhraseSearch {
 
             report.cases += 1;
             report.searched += records.len();
-            report.hits.extend(result.hit);
+            if records.iter().all(|record| record.is_report) {
+                report.hits.extend(result.hit);
+            } else if let Some(hit) = result.hit {
+                report.hits.insert(original_hits, hit);
+                original_hits += 1;
+            }
             for (_, reason) in result.not_searched {
                 *report.not_searched.entry(reason).or_default() += 1;
             }
