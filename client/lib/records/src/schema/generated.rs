@@ -18,6 +18,7 @@ choice! {
     Inference = "inference",
     Model = "model",
     Outcome = "outcome",
+    PersonLink = "person_link",
     PromptTemplate = "prompt_template",
     Removal = "removal",
     Retrieval = "retrieval",
@@ -29,6 +30,7 @@ choice! {
     ToolPermission = "tool_permission",
     UserPrompt = "user_prompt",
     ConsoleTask = "console_task",
+    ContentSearch = "content_search",
     Erasure = "erasure",
     FindingStep = "finding_step",
     Unfit = "unfit",
@@ -169,8 +171,10 @@ fields! {
     BASIS: Text = "basis", "Identifier of the facts on which a finding was closed";
     BLOCK_VERDICT: BlockVerdict = "verdict", "Whether the bound is within the budget";
     CALL_ID: Text = "call_id", "The `call_id` of several kinds";
+    CANDOR_ACTION: Json = "candor_action", "Keyed digests by which a gateway recognises other reports of a call";
     CANDOR_KEY: Text = "candor_key", "Id of the tenant key that the record was written with. Only the SDK sets it";
     CANDOR_PERSONS: List = "candor_persons", "Pseudonyms of the persons after the first. Only the SDK sets it";
+    CANDOR_TURN: Json = "candor_turn", "Keyed digests by which a gateway recognises the next turn";
     CAPTURE: CaptureMethod = "capture", "How the record was captured";
     CATEGORY: Text = "category", "The `category` of several kinds";
     CHECKS: Count = "checks", "Number of checks";
