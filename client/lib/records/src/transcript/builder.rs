@@ -12,6 +12,7 @@ use super::history::History;
 use super::model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
 use super::source::Source;
 use super::tools::{Observer, ToolCalls};
+use crate::action::record_id;
 use crate::case::Case;
 use crate::names;
 use crate::schema::{CaptureMethod, RecordKind, field};
@@ -358,7 +359,24 @@ fn find_originals<'e>(records: &[Record<'e>]) -> BTreeMap<Seq, Record<'e>> {
         .iter()
         .map(|record| (record.entry.seq, *record))
         .collect();
-    let copies = Case::new(records.iter().map(|record| record.entry)).copies();
+    let mut copies = Case::new(records.iter().map(|record| record.entry)).copies();
+
+    // A gateway that knew the original has recorded the copy as a step that refers to it.
+    let by_id: BTreeMap<_, _> = records
+        .iter()
+        .filter(|record| !record.has(field::SAME_CALL_AS))
+        .filter_map(|record| Some((record_id(&record.body.record)?, record.entry.seq)))
+        .collect();
+    for step in records
+        .iter()
+        .filter(|record| record.is_a(RecordKind::AgentStep))
+    {
+        if let Some(original) = step.get(field::SAME_CALL_AS).and_then(|id| by_id.get(id)) {
+            let counted = copies.get(original).copied().flatten().unwrap_or(*original);
+            copies.insert(step.entry.seq, Some(counted));
+        }
+    }
+
     copies
         .into_iter()
         .filter_map(|(copy, original)| Some((copy, *by_seq.get(&original?)?)))

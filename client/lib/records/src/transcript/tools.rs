@@ -111,11 +111,12 @@ impl ToolCalls {
                     .as_ref()
                     .is_none_or(|arguments| *arguments == call.arguments)
         };
-        // The latest turn wins, and in it the first call, because results come in the calls' order.
+        // An equal ID wins, then the latest turn, and in it the first call, because results come in
+        // the calls' order.
         let recent = self.calls.iter().enumerate().rev().take(LOOKBACK_MAX);
         let (position, _) = recent
             .filter(|(_, call)| is_match(call))
-            .max_by_key(|(_, call)| call.turn)?;
+            .max_by_key(|(_, call)| (!call.id.is_empty() && call.id == report.id, call.turn))?;
         Some(position)
     }
 }

@@ -132,7 +132,7 @@ impl SystemPrompts {
         let is_call = MESSAGES
             .iter()
             .chain(&["model", "tools"])
-            .any(|name| value.has(name));
+            .any(|name| value.get(name).is_some());
         let is_prompt = |name: &str| {
             SYSTEM.contains(&name) && (is_call || (name.starts_with("system") && name != "system"))
         };
