@@ -268,7 +268,7 @@ fn each_name_of_a_person_is_linked_and_a_request_without_calls_leaves_nothing() 
 
 #[test]
 fn a_span_waits_on_while_delayed_calls_arrive() {
-    let start = Micros::parse("2026-01-01T00:00:00Z").unwrap();
+    let start = Micros::parse_typed("2026-01-01T00:00:00Z").unwrap();
     let mut placer = Placer::default();
     let mut batches = Vec::new();
     let records = [

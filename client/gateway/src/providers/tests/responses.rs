@@ -337,7 +337,8 @@ fn every_usage_shape_counts_each_token_once() {
             MESSAGES,
             &[
                 start.clone(),
-                json!({"type": "message_delta", "usage": last}),
+                json!({"type": "message_delta", "delta": {"stop_reason": "end_turn"}, "usage": last}),
+                json!({"type": "message_stop"}),
             ],
         );
         assert_eq!(tokens(&response), [111, 5, 100, 10, 0]);
