@@ -170,12 +170,7 @@ pub(super) fn objections(
         return Vec::new();
     }
 
-    let mut uses_by_span = UsesBySpan::new();
-    for model_use in uses {
-        if let Some(span) = model_use.record.get(field::SPAN_ID) {
-            uses_by_span.entry(span).or_default().push(model_use);
-        }
-    }
+    let uses_by_span = index_by_span(uses);
 
     // By model, as of its first use whose version is unknown.
     let mut possible_lists = BTreeMap::new();
@@ -286,6 +281,16 @@ fn fuller_records<'a>(calls: &[Record<'a>], revision: Revision) -> BTreeMap<Seq,
         states_all.then_some((seq, counted))
     };
     copies::find(calls).into_iter().filter_map(fuller).collect()
+}
+
+fn index_by_span<'u, 'a>(uses: &'u [ModelUse<'a>]) -> UsesBySpan<'u, 'a> {
+    let mut by_span = UsesBySpan::new();
+    for model_use in uses {
+        if let Some(span) = model_use.record.get(field::SPAN_ID) {
+            by_span.entry(span).or_default().push(model_use);
+        }
+    }
+    by_span
 }
 
 fn allowed_tools<'a>(model_use: &ModelUse<'a>) -> Option<(Seq, &'a Tools)> {

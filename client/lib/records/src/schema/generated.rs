@@ -18,7 +18,6 @@ choice! {
     Inference = "inference",
     Model = "model",
     Outcome = "outcome",
-    PersonLink = "person_link",
     PromptTemplate = "prompt_template",
     Removal = "removal",
     Retrieval = "retrieval",
@@ -33,6 +32,7 @@ choice! {
     ContentSearch = "content_search",
     Erasure = "erasure",
     FindingStep = "finding_step",
+    PersonLink = "person_link",
     Unfit = "unfit",
 }
 
