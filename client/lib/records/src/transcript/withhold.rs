@@ -11,7 +11,6 @@ use super::body::{MESSAGES, SYSTEM};
 use super::content::{Content, Decoded, role};
 use super::model::{Block, Part, Speaker, Transcript};
 use super::{json, message};
-use crate::wire::fields::Fields as _;
 
 const PLACEHOLDER: &str = "[left out: system prompt]";
 const UNSEPARATED: &str = "[left out: a system prompt cannot be separated from it]";
