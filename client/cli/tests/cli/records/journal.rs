@@ -106,7 +106,7 @@ async fn fill(root: &Path, journal: &Journal, read_seq: u64) {
         journal,
         "large",
         json!({}),
-        &[("request", &huge), ("answer", "a")],
+        &[("context", &huge), ("answer", "a")],
     )
     .await;
     call(journal, "invalid", json!({ "status": "fine" }), &prompt).await;
@@ -174,7 +174,7 @@ async fn dead_letters_are_retried_erased_and_dropped(root: &Path, journal: &Jour
     let large = listed[0]["id"].as_str().unwrap();
     let invalid = listed[1]["id"].as_str().unwrap();
     let shown = run(root, &format!("gateway dead-letters show {large}"));
-    assert_contains(&shown, &["`request` (9437184 bytes)"]);
+    assert_contains(&shown, &["`context` (9437184 bytes)"]);
 
     let letters = DeadLetters::of(&root.join("gateway"));
     let file = letters.file(invalid).unwrap();

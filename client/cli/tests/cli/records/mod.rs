@@ -188,7 +188,7 @@ async fn every_step_of_an_agent_run_is_shown_by_its_id_and_proved_to_outsiders()
         "ask-for-papers, by model small 7",
         "  claims-helper started",
         "    called model small 7",
-        "| What does claim 81 lack?",
+        "prompt: What does claim 81 lack?",
         "      called tool look-up",
         "context: The claim and its papers.",
         "letter-sent, in mail",
