@@ -11,16 +11,13 @@ use candor_records::phrase::{Excerpt, Location, Phrase};
 use candor_records::privacy::ERASABLE_FIELDS_ROLE;
 use candor_records::schema::{RecordKind, field};
 use candor_records::transcript::readable_text;
-use candor_records::transcript::role::{ANSWER, ANSWER_TEXT, INPUT, PROMPT, REQUEST};
+use candor_records::transcript::role::{ANSWER, ANSWER_TEXT, REQUESTS};
 use candor_records::view::Record;
 use futures::future::try_join_all;
 
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::packed::reader::{ContentReader, StoredContent};
-
-/// The roles of what a model was sent, which repeats the conversation so far.
-const REQUEST_ROLES: [&str; 3] = [INPUT, PROMPT, REQUEST];
 
 /// The cases that are read at once. Their reads share the cluster's commits.
 pub(super) const CONCURRENT_CASES: usize = 64;
@@ -51,7 +48,7 @@ pub struct Hit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum NotSearched {
-    /// A model call has no prompt and no answer.
+    /// A model call has no prompt and no response.
     NotStored,
     /// The gateway could not store all contents.
     Partial,
@@ -95,7 +92,7 @@ impl NotSearched {
     /// Returns the words that follow "3 records".
     pub fn description(self) -> &'static str {
         match self {
-            Self::NotStored => "whose prompt and answer were not stored",
+            Self::NotStored => "whose prompt and response were not stored",
             Self::Partial => "whose contents were stored only in part",
             Self::Erased => "with erased contents",
             Self::Unreadable => "that the configured tenant keys cannot decrypt",
@@ -112,8 +109,8 @@ impl Candidate {
     ) -> (Option<Self>, Option<NotSearched>) {
         let roles = record.body.content.keys().filter(|role| *role != KEY_ROLE);
         let mut roles: Vec<_> = roles.cloned().collect();
-        // An answer often repeats its question, which is the better excerpt.
-        roles.sort_by_key(|role| !REQUEST_ROLES.contains(&role.as_str()));
+        // A response often repeats its prompt, which is the better excerpt.
+        roles.sort_by_key(|role| !REQUESTS.contains(&role.as_str()));
 
         let has_messages = roles.iter().any(|role| role != ERASABLE_FIELDS_ROLE);
         let is_partial = record.has(field::CONTENTS);
@@ -165,7 +162,7 @@ pub(super) async fn search_case(
 
             let found = match read_with_retries(&mut reader, seq, role).await {
                 Ok(content) => {
-                    let repeats_searched = REQUEST_ROLES.contains(&role.as_str())
+                    let repeats_searched = REQUESTS.contains(&role.as_str())
                         && content
                             .base()
                             .is_some_and(|base| searched.contains(&(base, role.as_str())));

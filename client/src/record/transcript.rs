@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
-use candor_ledger::entry::Body;
+use candor_ledger::entry::{Body, RecordAdd};
 use candor_ledger::ids::Seq;
+use candor_records::packing::Form;
 use candor_records::schema::field;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
 use candor_records::view::Record;
@@ -113,34 +114,51 @@ impl Client {
 }
 
 /// Reads the contents that a case still has.
-struct CaseReader {
+struct CaseReader<'t> {
     reader: ContentReader,
+    records: BTreeMap<Seq, &'t RecordAdd>,
     erased: BTreeSet<[u8; 32]>,
     /// The contents that are still to be read, in order.
     queue: VecDeque<(Seq, String)>,
+    /// The contents and keys that were fetched ahead. Each read is permanent, so none is repeated.
+    prefetched: BTreeSet<(Seq, String)>,
     read_count: usize,
 }
 
-impl CaseReader {
-    fn new(client: &Client, trail: &AuditTrail) -> Self {
-        let erased = trail
-            .entries
-            .iter()
-            .filter_map(|event| match &event.entry.body {
-                Body::Erase(erase) => Some(erase.digest),
-                _ => None,
-            });
+impl<'t> CaseReader<'t> {
+    fn new(client: &Client, trail: &'t AuditTrail) -> Self {
+        let mut records = BTreeMap::new();
+        let mut erased = BTreeSet::new();
+        for event in &trail.entries {
+            match &event.entry.body {
+                Body::RecordAdd(record) => {
+                    records.insert(event.entry.seq, &**record);
+                }
+                Body::Erase(erase) => {
+                    erased.insert(erase.digest);
+                }
+                _ => {}
+            }
+        }
+
         Self {
             reader: client.content_reader(),
-            erased: erased.collect(),
+            records,
+            erased,
             queue: VecDeque::new(),
+            prefetched: BTreeSet::new(),
             read_count: 0,
         }
     }
 
+    /// Returns whether a record has a content, and neither that nor its key is erased.
     fn has(&self, record: Record<'_>, role: &str) -> bool {
-        let content = record.body.content.get(role);
-        content.is_some_and(|content| !self.erased.contains(&content.digest))
+        let contents = &record.body.content;
+        let is_erased = |role| {
+            let content = contents.get(role);
+            content.is_some_and(|content| self.erased.contains(&content.digest))
+        };
+        contents.contains_key(role) && !is_erased(role) && !is_erased(KEY_ROLE)
     }
 
     fn enqueue(&mut self, record: Record<'_>, skipped_role: Option<&str>) {
@@ -152,11 +170,24 @@ impl CaseReader {
     }
 
     async fn prefetch(&mut self) {
-        let mut wanted = BTreeSet::new();
+        let mut wanted = Vec::new();
         for (seq, role) in self.queue.iter().take(BATCH_CONTENTS) {
-            wanted.extend([(*seq, role.clone()), (*seq, KEY_ROLE.to_owned())]);
+            // The reader would fetch the bases one by one.
+            for seq in std::iter::successors(Some(*seq), |seq| self.base(*seq, role)) {
+                wanted.extend([(seq, role.clone()), (seq, KEY_ROLE.to_owned())]);
+            }
         }
-        self.reader.prefetch(wanted.into_iter().collect()).await;
+        wanted.retain(|item| self.prefetched.insert(item.clone()));
+        self.reader.prefetch(wanted).await;
+    }
+
+    /// Returns the earlier record from which a content copies, if the trail has that.
+    fn base(&self, seq: Seq, role: &str) -> Option<Seq> {
+        let content = self.records.get(&seq)?.content.get(role)?;
+        let (_, Form::Packed(base)) = Form::parse(&content.media_type) else {
+            return None;
+        };
+        base.filter(|base| *base < seq && self.records.contains_key(base))
     }
 
     /// Reads a record's contents from the front of the queue.
@@ -172,12 +203,12 @@ impl CaseReader {
 
             let stored = self.reader.read(seq, &role).await;
             let content = match stored.and_then(|stored| stored.whole()) {
-                // Its key or base was erased, which the timeline says.
+                // Its base was erased, which the timeline says.
                 Err(error) if error.is_erased() => continue,
                 // It belongs to another tenant key. The rest of the timeline is still useful.
-                Err(problem @ Error::NotOpened { .. }) => RecordContent {
+                Err(Error::NotOpened { seq, problem }) => RecordContent {
                     media_type: "text/plain; charset=utf-8".to_owned(),
-                    value: format!("{UNREADABLE_PREFIX}{problem}").into(),
+                    value: format!("{UNREADABLE_PREFIX}{seq}: {problem}").into(),
                 },
                 read => read?,
             };

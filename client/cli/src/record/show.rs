@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     /// Include the records' contents, with model calls as a conversation. The access is recorded in the ledger.
     #[arg(long)]
     contents: bool,
-    /// Also show each request and response as it was stored, with whole system prompts.
+    /// Also show each request and response as it was stored, with complete system prompts.
     #[arg(long, requires = "contents")]
     raw: bool,
     /// Maximum number of decisions to show for the ID of a call.
@@ -217,7 +217,7 @@ impl Arguments {
         subject: &Subject,
         output: Output,
     ) -> anyhow::Result<Option<Timeline>> {
-        // JSON has every content whole, but of a stream only the text.
+        // JSON has every content in full, but of a stream only the text.
         let reads_at_once = self.contents && output == Output::Json && !self.raw;
         let mut story = match client.story(subject, reads_at_once).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {

@@ -98,7 +98,7 @@ impl CaseDetails {
         id: &str,
         story: &mut Story,
     ) -> anyhow::Result<()> {
-        // A raw request has the system prompt, and some answers repeat it.
+        // A raw request has the system prompt, and some responses repeat it.
         let withholds =
             args.filter.person.is_some() && !args.disclose.contains(&Disclosure::SystemPrompts);
         let raw_len_max = if withholds { 0 } else { RAW_LEN_MAX };

@@ -135,7 +135,7 @@ pub(crate) enum Disclosure {
     /// A proof of completeness that needs the entries of cases outside the scope: those recorded
     /// before the ledger had rules 4, or the person's other cases.
     OtherCases,
-    /// In a report on a person, the system prompts, and the raw requests and answers that have them.
+    /// In a report on a person, the system prompts, and the raw requests and responses that have them.
     SystemPrompts,
 }
 

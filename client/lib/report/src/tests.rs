@@ -46,11 +46,11 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "8df11624f06e"),
+    ("records/src/timeline", "47e0258e6d9b"),
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "b9914e34bf2e"),
     ("report/src/judge.rs", "6a57720f1348"),
-    ("report/src/page", "927848007adb"),
+    ("report/src/page", "2f9e0f1a0e61"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -140,6 +140,9 @@ pub struct Step {
     pub details: Vec<(String, String)>,
 }
 
+/// The first erasure of each value, by the value's digest.
+type Erasures<'e> = BTreeMap<[u8; 32], &'e Erase>;
+
 /// A record with its entry.
 struct RecordEntry<'s> {
     entry: &'s Entry,
@@ -170,11 +173,12 @@ impl Timeline<'_> {
     pub fn chapters(&self) -> Vec<Chapter> {
         let records = self.records();
         let case = Case::new(self.entries.iter().copied());
+        let erasures = self.erasures();
         let chapter = |heading, is_in: &dyn Fn(&RecordEntry<'_>) -> bool| {
             let records: Vec<_> = records.iter().filter(|item| is_in(item)).collect();
             let steps = as_tree(&records)
                 .into_iter()
-                .map(|(item, depth)| self.step(item, depth));
+                .map(|(item, depth)| self.step(item, depth, &erasures));
             Chapter {
                 heading,
                 steps: steps.collect(),
@@ -200,7 +204,7 @@ impl Timeline<'_> {
         chapters.push(chapter(REGISTER, &|item| item.is_register()));
         chapters.push(Chapter {
             heading: "Model lifecycle",
-            steps: self.model_lifecycle(),
+            steps: self.model_lifecycle(&erasures),
         });
 
         let results = self.results.iter().map(|result| Step {
@@ -274,7 +278,7 @@ impl Timeline<'_> {
         chapters
     }
 
-    fn step(&self, item: &RecordEntry<'_>, depth: usize) -> Step {
+    fn step(&self, item: &RecordEntry<'_>, depth: usize, erasures: &Erasures<'_>) -> Step {
         let RecordEntry { entry, record, .. } = item;
         let mut fields = item.displayed_fields();
         let headline = item.headline(&mut fields);
@@ -312,7 +316,10 @@ impl Timeline<'_> {
         details.append(&mut persons);
         for (role, content) in record.content.iter().filter(|(role, _)| *role != KEY_ROLE) {
             let decrypted = self.contents.get(&(entry.seq, role.as_str()));
-            match (self.find_erasure(record, &content.digest), decrypted) {
+            match (
+                self.find_erasure(erasures, record, &content.digest),
+                decrypted,
+            ) {
                 (
                     Some(Erase {
                         approver, reason, ..
@@ -351,14 +358,24 @@ impl Timeline<'_> {
         }
     }
 
+    fn erasures(&self) -> Erasures<'_> {
+        let mut erasures = Erasures::new();
+        for entry in &self.entries {
+            if let Body::Erase(erase) = &entry.body {
+                erasures.entry(erase.digest).or_insert(erase);
+            }
+        }
+        erasures
+    }
+
     /// Returns the erasure of a content. Since revision 3, that of its record's key counts too.
-    fn find_erasure(&self, record: &RecordAdd, digest: &[u8; 32]) -> Option<&Erase> {
-        let find = |digest: &[u8; 32]| {
-            self.entries.iter().find_map(|entry| match &entry.body {
-                Body::Erase(erase) if erase.digest == *digest => Some(&**erase),
-                _ => None,
-            })
-        };
+    fn find_erasure<'e>(
+        &self,
+        erasures: &Erasures<'e>,
+        record: &RecordAdd,
+        digest: &[u8; 32],
+    ) -> Option<&'e Erase> {
+        let find = |digest: &[u8; 32]| erasures.get(digest).copied();
         if self.revision < Revision::V3 {
             return find(digest);
         }
@@ -377,12 +394,12 @@ impl Timeline<'_> {
         }
     }
 
-    fn model_lifecycle(&self) -> Vec<Step> {
+    fn model_lifecycle(&self, erasures: &Erasures<'_>) -> Vec<Step> {
         let events = self.models.iter().filter_map(|entry| {
             let Subject::Model(model) = &entry.subject else {
                 return None;
             };
-            let step = self.step(&self.record_entry(entry)?, 0);
+            let step = self.step(&self.record_entry(entry)?, 0, erasures);
             let name = self.revision.display(&model.name);
             let version = self.revision.display(&model.version);
             let headline = format!("{name} {version}: {}", step.headline);

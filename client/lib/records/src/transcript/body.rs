@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use super::history::Message;
 use super::json::{items, other_members};
 use super::message::{self, data, is_message};
 use super::model::{Block, Part, Speaker};
@@ -94,6 +95,8 @@ pub(super) struct Request {
     /// The system prompt before the first message.
     pub(super) system: Vec<Block>,
     pub(super) settings: Vec<Block>,
+    /// The messages before `messages` that an earlier request had too, and that were not parsed.
+    pub(super) repeated: Vec<Message>,
     pub(super) messages: Vec<Block>,
     /// True if the messages are a list that repeats the conversation so far.
     pub(super) has_history: bool,
@@ -110,7 +113,7 @@ impl Request {
 
     pub(super) fn from_json(body: &Value) -> Self {
         let mut request = Self::default();
-        if is_message(body) {
+        if is_message(body) && message::has_content(body) {
             request.messages = message::read(body, &Speaker::User);
             request.has_history = true;
         } else if MESSAGES.iter().any(|name| body.has(name)) {
@@ -219,7 +222,7 @@ pub(super) fn read_response(response: &Value) -> Vec<Block> {
     blocks
 }
 
-/// Whole messages are echoed one by one, so their texts must stay apart.
+/// Complete messages are echoed one by one, so their texts must stay apart.
 fn has_several_messages(bodies: &[Value]) -> bool {
     let outputs = bodies
         .iter()

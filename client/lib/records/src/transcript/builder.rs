@@ -10,6 +10,7 @@ use super::body::Request;
 use super::content::{Content, role};
 use super::history::History;
 use super::model::{Block, Part, Speaker, Tool, ToolResult, Transcript, Turn};
+use super::recent::RecentRequests;
 use super::source::Source;
 use super::tools::{Observer, ToolCalls};
 use crate::action::record_id;
@@ -35,6 +36,7 @@ pub struct Builder<'e> {
     erased: BTreeSet<[u8; 32]>,
     transcript: Transcript,
     history: History,
+    recent_requests: RecentRequests,
     tools: ToolCalls,
     /// The system prompt of the last request, and the entry that first had each.
     system: Option<Vec<Block>>,
@@ -42,8 +44,8 @@ pub struct Builder<'e> {
     settings: Vec<Block>,
     /// A prompt that an agent has logged, and that its next request will repeat.
     logged_prompt: Option<Block>,
-    /// An answer that an agent has logged apart from its request, and may log again as text.
-    logged_answer: Vec<Block>,
+    /// A response that an agent has logged apart from its request, and may log again as text.
+    logged_response: Vec<Block>,
 }
 
 impl<'e> Builder<'e> {
@@ -140,6 +142,9 @@ impl<'e> Builder<'e> {
             _ => {}
         }
 
+        if let Some(request) = source.used_request() {
+            self.recent_requests.add(request.bytes, &self.history);
+        }
         if !source.used.is_empty() {
             self.transcript
                 .sources
@@ -176,7 +181,7 @@ impl<'e> Builder<'e> {
         }
 
         let mut remarks = Vec::new();
-        let request = source.take_request(&mut remarks);
+        let request = source.take_request(&self.recent_requests, &mut remarks);
         // Without messages, an input and an output are those of any model, and left to the timeline.
         let has_messages = request.as_ref().is_some_and(|request| request.has_history);
         let has_plain_roles = [role::INPUT, role::OUTPUT]
@@ -185,7 +190,7 @@ impl<'e> Builder<'e> {
         if has_plain_roles && !has_messages && !source.is_erased {
             return source.used.clear();
         }
-        let mut answer = source.take_answer();
+        let mut response = source.take_response();
 
         let call = self.originals.get(&seq).copied().unwrap_or(seq);
         if let Some(original) = self.shown_reports.get(&call) {
@@ -193,28 +198,28 @@ impl<'e> Builder<'e> {
             return self.add_copy(
                 seq,
                 *original,
-                [request.system, request.messages, answer].concat(),
+                [request.system, request.messages, response].concat(),
             );
         }
 
         let mut blocks = Vec::new();
         if let Some(request) = request {
-            if !answer.is_empty() {
+            if !response.is_empty() {
                 self.shown_reports.insert(call, seq);
             }
-            self.logged_answer.clear();
+            self.logged_response.clear();
             blocks = self.changed_setup(seq, &request);
             blocks.append(&mut self.new_messages(record, request));
         } else if record.is_a(RecordKind::ApiCall) {
-            // Each poll of a finished job returns its answer again.
-            answer.retain(|block| !self.history.has(block));
+            // Each poll of a finished job returns its response again.
+            response.retain(|block| !self.history.has(block));
         } else if record.is_a(RecordKind::AgentStep) {
-            let logged: HashSet<_> = self.logged_answer.drain(..).collect();
-            answer.retain(|block| !logged.contains(block));
-            self.logged_answer.clone_from(&answer);
+            let logged: HashSet<_> = self.logged_response.drain(..).collect();
+            response.retain(|block| !logged.contains(block));
+            self.logged_response.clone_from(&response);
         }
-        self.history.add_answer(&answer);
-        self.add_turn(seq, [blocks, remarks, answer].concat(), Observer::Model);
+        self.history.add_response(&response);
+        self.add_turn(seq, [blocks, remarks, response].concat(), Observer::Model);
     }
 
     /// Adds a second report of a call, with whatever the first does not have.
@@ -231,13 +236,12 @@ impl<'e> Builder<'e> {
     }
 
     fn new_messages(&mut self, record: Record<'_>, mut request: Request) -> Vec<Block> {
-        let fragment = request.messages.pop_if(|_| request.is_cut);
-        let mut blocks =
-            self.history
-                .add_request(record.entry.seq.0, request.messages, request.has_history);
+        let is_cut = request.is_cut;
+        let fragment = request.messages.pop_if(|_| is_cut);
+        let mut blocks = self.history.add_request(record.entry.seq.0, request);
 
         // What a partly stored request lacks may well have been sent.
-        if request.is_cut || record.has(field::CONTENTS) {
+        if is_cut || record.has(field::CONTENTS) {
             blocks.retain(|block| block.speaker != Speaker::Transcript);
         }
         if let Some(prompt) = self.logged_prompt.take() {
@@ -248,7 +252,7 @@ impl<'e> Builder<'e> {
             self.history.intern(&fragment);
             blocks.push(fragment);
         }
-        if request.is_cut {
+        if is_cut {
             blocks.push(Block::remark("The stored request is cut off here."));
         }
         blocks
@@ -293,7 +297,7 @@ impl<'e> Builder<'e> {
         self.logged_prompt =
             prompt.map(|prompt| Block::new(Speaker::User, Part::Text(prompt.to_text())));
         blocks.extend(self.logged_prompt.clone());
-        self.logged_answer.clear();
+        self.logged_response.clear();
         self.add_turn(source.record.entry.seq, blocks, Observer::Application);
     }
 
@@ -346,11 +350,19 @@ impl<'e> Builder<'e> {
 
 /// Returns whether a record belongs to one place in a conversation, and not to the whole case.
 pub fn is_step(record: Record<'_>) -> bool {
-    use RecordKind::{Agent, AgentStep, ApiCall, Inference, Tool, UserPrompt};
-    matches!(
-        record.kind(),
-        Some(Agent | AgentStep | ApiCall | Inference | Tool | UserPrompt)
-    )
+    const KINDS: [RecordKind; 10] = [
+        RecordKind::Agent,
+        RecordKind::AgentStep,
+        RecordKind::ApiCall,
+        RecordKind::Guardrail,
+        RecordKind::Inference,
+        RecordKind::PromptTemplate,
+        RecordKind::Retrieval,
+        RecordKind::Tool,
+        RecordKind::ToolPermission,
+        RecordKind::UserPrompt,
+    ];
+    record.kind().is_some_and(|kind| KINDS.contains(&kind))
 }
 
 /// Returns the record that counts, for each second report of a call.

@@ -35,10 +35,22 @@ pub mod role {
         RESULT,
         SYSTEM_PROMPT,
     ];
+
+    /// The roles of what a model was sent, which repeats the conversation so far.
+    pub const REQUESTS: &[&str] = &[REQUEST, PROMPT, INPUT];
+
+    /// Returns the words by which a page names a role.
+    pub fn label(role: &str) -> String {
+        match role {
+            ANSWER => "response".to_owned(),
+            ANSWER_TEXT => "response text".to_owned(),
+            _ => role.replace('_', " "),
+        }
+    }
 }
 
 /// Starts the text that the SDK returns in place of a content under another tenant key.
-pub const UNREADABLE_PREFIX: &str = "cannot be read: ";
+pub const UNREADABLE_PREFIX: &str = "cannot be read: cannot decrypt the value of entry ";
 
 /// The most bytes that are unpacked from a request that was stored compressed.
 const UNPACKED_LEN_MAX: u64 = 32 << 20;
@@ -70,6 +82,10 @@ impl<'c> Content<'c> {
             media_type,
             bytes,
         }
+    }
+
+    pub(super) fn with_bytes(self, bytes: &'c [u8]) -> Self {
+        Self { bytes, ..self }
     }
 
     pub(super) fn decode(self) -> Decoded {
@@ -131,7 +147,7 @@ impl<'c> Content<'c> {
         (!fields.is_empty()).then(|| fields.into_iter().map(block).collect())
     }
 
-    pub(super) fn read_answer(self) -> Vec<Block> {
+    pub(super) fn read_response(self) -> Vec<Block> {
         if self.role == role::ANSWER_TEXT {
             return vec![Block::new(Speaker::Assistant, Part::Text(self.to_text()))];
         }
@@ -139,7 +155,7 @@ impl<'c> Content<'c> {
             Decoded::Json(body) => body::read_response(&body),
             Decoded::CutJson(body) => {
                 let mut blocks = body::read_response(&body);
-                blocks.push(Block::remark("The stored answer is cut off here."));
+                blocks.push(Block::remark("The stored response is cut off here."));
                 blocks
             }
             Decoded::Text(text) => vec![Block::new(Speaker::Assistant, Part::Text(text))],

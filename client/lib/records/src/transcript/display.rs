@@ -11,7 +11,7 @@ use crate::names;
 use crate::schema::{ServedFrom, Status, field};
 use crate::view::{Record, seconds};
 
-/// What the ledger says about a turn or a tool.
+/// The ledger's facts about a turn or a tool.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Caption {
@@ -83,10 +83,10 @@ impl Caption {
         let reasons = record.get(field::FINISH_REASONS).unwrap_or_default();
         let mut reasons = reasons.iter().filter_map(|reason| reason.as_str());
         if reasons.any(is_length_limit) {
-            warnings.push("the answer reached its length limit".to_owned());
+            warnings.push("the response reached its length limit".to_owned());
         }
         if record.has(field::CONTENTS) {
-            warnings.push("too large to be stored whole".to_owned());
+            warnings.push("too large to be stored completely".to_owned());
         }
 
         let tokens = record

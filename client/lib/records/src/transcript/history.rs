@@ -4,6 +4,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
+use super::body::Request;
 use super::display::excerpt;
 use super::model::{Block, Part, Speaker};
 use super::tools::normalize_arguments;
@@ -28,7 +29,7 @@ pub(super) struct History {
     threads: VecDeque<Thread>,
 }
 
-/// The messages of one call, and then its answer.
+/// The messages of one call, and then its response.
 struct Thread {
     entry: u64,
     blocks: Vec<BlockId>,
@@ -36,15 +37,35 @@ struct Thread {
     positions: HashMap<BlockId, Vec<usize>>,
 }
 
-/// A block of a request.
-struct Message {
+/// A block of a request, of a kind that clients send again.
+#[derive(Clone, Copy)]
+pub(super) struct Message {
     id: BlockId,
     is_from_user: bool,
+}
+
+impl Message {
+    fn new(id: BlockId, block: &Block) -> Self {
+        Self {
+            id,
+            is_from_user: block.speaker == Speaker::User,
+        }
+    }
 }
 
 impl History {
     pub(super) fn has(&self, block: &Block) -> bool {
         self.ids.contains_key(&normalize(block))
+    }
+
+    /// Returns the messages among the blocks, or `None` if one of them is new.
+    pub(super) fn find_all(&self, blocks: &[Block]) -> Option<Vec<Message>> {
+        let find = |block| Some(Message::new(*self.ids.get(&normalize(block))?, block));
+        blocks
+            .iter()
+            .filter(|block| is_echoed(block))
+            .map(find)
+            .collect()
     }
 
     pub(super) fn intern(&mut self, block: &Block) -> BlockId {
@@ -55,34 +76,28 @@ impl History {
     }
 
     /// Adds a request, and returns its new blocks, after any remark on its history.
-    pub(super) fn add_request(
-        &mut self,
-        entry: u64,
-        request: Vec<Block>,
-        has_history: bool,
-    ) -> Vec<Block> {
-        let mut messages = Vec::new();
-        for block in request.iter().filter(|block| is_echoed(block)) {
-            messages.push(Message {
-                id: self.intern(block),
-                is_from_user: block.speaker == Speaker::User,
-            });
+    pub(super) fn add_request(&mut self, entry: u64, request: Request) -> Vec<Block> {
+        let blocks = request.messages;
+        let mut messages = request.repeated;
+        let repeated_len = messages.len();
+        for block in blocks.iter().filter(|block| is_echoed(block)) {
+            messages.push(Message::new(self.intern(block), block));
         }
 
         let mut shown = Vec::new();
         let mut matches = Vec::new();
-        if has_history && !self.threads.is_empty() {
+        if request.has_history && !self.threads.is_empty() {
             let remark;
             (matches, remark) = self.continue_thread(&messages);
             shown.extend(remark.map(Block::remark));
         }
 
         // Whatever comes after the model's last words is this turn's own.
-        let last_answer = request
+        let last_response = blocks
             .iter()
             .rposition(|block| block.speaker == Speaker::Assistant);
-        let mut matches = matches.into_iter();
-        for (position, mut block) in request.into_iter().enumerate() {
+        let mut matches = matches.into_iter().skip(repeated_len);
+        for (position, mut block) in blocks.into_iter().enumerate() {
             let is_known = if is_echoed(&block) {
                 matches.next().flatten().is_some()
             } else {
@@ -90,7 +105,7 @@ impl History {
             };
             if !is_known {
                 self.intern(&block);
-                block.is_from_history = Some(position) <= last_answer;
+                block.is_from_history = Some(position) <= last_response;
                 shown.push(block);
             }
         }
@@ -102,9 +117,9 @@ impl History {
         shown
     }
 
-    /// Adds the answer to the latest request.
-    pub(super) fn add_answer(&mut self, answer: &[Block]) {
-        for block in answer {
+    /// Adds the response to the latest request.
+    pub(super) fn add_response(&mut self, response: &[Block]) {
+        for block in response {
             let id = self.intern(block);
             if is_echoed(block)
                 && let Some(thread) = self.threads.front_mut()

@@ -1,4 +1,4 @@
-//! Reads one message, in the format of any provider or convention. A model's answer and its echo
+//! Reads one message, in the format of any provider or convention. A model's response and its echo
 //! in the next request go through the same code, and so give equal blocks.
 
 use base64::Engine as _;
@@ -116,13 +116,29 @@ pub(super) fn is_message(value: &Value) -> bool {
     }
 }
 
+/// Returns whether a message, or one in a list, has a place for words. A customer's or an employee's
+/// data may have a `role` too.
+pub(super) fn has_content(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_content),
+        _ => [CONTENTS, CALLS, &["call_id"]]
+            .into_iter()
+            .flatten()
+            .any(|name| unwrap(value).get(name).is_some()),
+    }
+}
+
+/// Returns whether a message may be only a piece of one: Gemini's SDKs keep each chunk of a streamed
+/// response as a message.
+pub(super) fn is_chunk(message: &Value) -> bool {
+    message.text("role") == Some("model")
+}
+
 /// Reads a message, a bare part, or a list of these. `default` speaks where no role is named.
 pub(super) fn read(value: &Value, default: &Speaker) -> Vec<Block> {
     if let Value::Array(list) = value
         && !list.iter().any(Value::is_number)
     {
-        // Gemini's SDKs keep each chunk of a streamed answer as a message.
-        let is_chunk = |item: &Value| item.text("role") == Some("model");
         let read_group = |group: &[Value]| match group {
             [item] => read(item, default),
             chunks => {

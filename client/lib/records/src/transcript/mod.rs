@@ -15,6 +15,7 @@ mod history;
 mod json;
 mod message;
 mod model;
+mod recent;
 mod source;
 mod stream;
 mod terminal;

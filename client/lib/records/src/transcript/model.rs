@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 use serde::{Deserialize, Serialize};
 
-/// The bytes of a case's raw requests and answers that a file carries beside the transcript. Each
+/// The bytes of a case's raw requests and responses that a file carries beside the transcript. Each
 /// request repeats the history, so those of a long conversation would not fit.
 pub const RAW_LEN_MAX: usize = 8 << 20;
 
@@ -19,7 +19,7 @@ pub struct Transcript {
     pub sources: BTreeMap<u64, BTreeSet<String>>,
 }
 
-/// What one record adds to the conversation.
+/// The blocks that one record adds to the conversation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -97,7 +97,7 @@ pub struct Tool {
     pub entries: Vec<u64>,
 }
 
-/// What a tool returned.
+/// The output of a tool.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]

@@ -6,11 +6,11 @@ use super::body::{Request, read_response};
 use super::content::{Content, Decoded, UNREADABLE_PREFIX, role};
 use super::json;
 use super::model::{Block, Part, Speaker};
+use super::recent::RecentRequests;
 use crate::schema::{RecordKind, field};
 use crate::view::Record;
 
-const REQUEST_ROLES: &[&str] = &[role::REQUEST, role::PROMPT, role::INPUT];
-const ANSWER_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT];
+const RESPONSE_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT];
 
 /// A record with those of its contents that could be read.
 pub(super) struct Source<'s> {
@@ -29,7 +29,7 @@ impl<'s> Source<'s> {
             .any(|role| self.record.body.content.contains_key(*role));
         let state = match roles.iter().find_map(|role| self.find(role)) {
             Some(content) if content.bytes.starts_with(UNREADABLE_PREFIX.as_bytes()) => {
-                &content.to_text()
+                "cannot be decrypted with the configured tenant keys"
             }
             Some(content) => {
                 self.used.insert(content.role.to_owned());
@@ -39,13 +39,18 @@ impl<'s> Source<'s> {
             None if self.is_erased => "can no longer be read: erased",
             None => "can no longer be read: a part was erased with an earlier turn",
         };
-        let name = roles.first()?.replace('_', " ");
+        let name = role::label(roles.first()?);
         remarks.push(Block::remark(format!("The {name} {state}.")));
         None
     }
 
-    pub(super) fn take_request(&mut self, remarks: &mut Vec<Block>) -> Option<Request> {
-        let mut request = self.take(REQUEST_ROLES, remarks).map(Content::read_request);
+    pub(super) fn take_request(
+        &mut self,
+        recent: &RecentRequests,
+        remarks: &mut Vec<Block>,
+    ) -> Option<Request> {
+        let content = self.take(role::REQUESTS, remarks);
+        let mut request = content.map(|content| recent.read(content));
         if request.is_none() && remarks.is_empty() && self.record.is_a(RecordKind::Inference) {
             remarks.push(Block::remark("No request is stored."));
         }
@@ -59,33 +64,33 @@ impl<'s> Source<'s> {
         request
     }
 
-    pub(super) fn take_answer(&mut self) -> Vec<Block> {
+    pub(super) fn take_response(&mut self) -> Vec<Block> {
         let mut remarks = Vec::new();
-        let Some(answer) = self.take(ANSWER_ROLES, &mut remarks) else {
+        let Some(response) = self.take(RESPONSE_ROLES, &mut remarks) else {
             if remarks.is_empty() && self.record.is_a(RecordKind::Inference) {
-                remarks.push(Block::remark("No answer is stored."));
+                remarks.push(Block::remark("No response is stored."));
             }
             return remarks;
         };
         if self.record.get(field::HTTP_STATUS) >= Some(400) {
-            return vec![Block::new(Speaker::Error, Part::Text(answer.to_text()))];
+            return vec![Block::new(Speaker::Error, Part::Text(response.to_text()))];
         }
 
-        let mut blocks = answer.read_answer();
-        // The text of a long stream is whole even if its events were cut.
+        let mut blocks = response.read_response();
+        // The text of a long stream is complete even if its events were cut.
         if let Some(text) = self.take(&[role::ANSWER_TEXT], &mut remarks)
             && self.record.has(field::CONTENTS)
         {
             blocks.retain(|block| !matches!(block.part, Part::Text(_)));
-            blocks.splice(..0, text.read_answer());
+            blocks.splice(..0, text.read_response());
         }
         if blocks.is_empty() {
-            blocks.push(Block::remark("The answer is empty."));
+            blocks.push(Block::remark("The response is empty."));
         }
         blocks
     }
 
-    /// Returns whether the answer has a model's words, as that of a background job's poll has, or
+    /// Returns whether the response has a model's words, as that of a background job's poll has, or
     /// that of an endpoint which the gateway did not know.
     pub(super) fn has_model_output(&self) -> bool {
         let Some(Decoded::Json(body)) = self.find(role::ANSWER).map(Content::decode) else {
@@ -96,6 +101,14 @@ impl<'s> Source<'s> {
                 && matches!(block.part, Part::Text(_) | Part::Tool(_))
         };
         read_response(&body).iter().any(is_output)
+    }
+
+    /// Returns the request's content, if the transcript has taken it.
+    pub(super) fn used_request(&self) -> Option<Content<'s>> {
+        let role = role::REQUESTS
+            .iter()
+            .find(|role| self.used.contains(**role))?;
+        self.find(role)
     }
 
     fn find(&self, role: &str) -> Option<Content<'s>> {

@@ -122,7 +122,7 @@ impl SystemPrompts {
 
     /// Returns whether anything was removed.
     fn clean_value(&self, value: &mut Value) -> bool {
-        if message::speaker(value) == Some(Speaker::System) {
+        if message::speaker(value) == Some(Speaker::System) && message::has_content(value) {
             *value = PLACEHOLDER.into();
             return true;
         }

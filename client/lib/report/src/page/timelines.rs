@@ -166,7 +166,7 @@ fn write_transcript<'c>(
         roles.iter().all(|role| raw(Seq(*entry), role).is_some())
     };
     if !transcript.sources.iter().all(is_attached) {
-        let remark = "A raw request or answer that has no link here is not in this file.";
+        let remark = "A raw request or response that has no link here is not in this file.";
         page.text("p class=\"quiet\"", remark);
     }
 }

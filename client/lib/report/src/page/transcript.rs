@@ -5,7 +5,7 @@
 
 use candor_ledger::text::{base64, parse_base64};
 use candor_records::transcript::{
-    Block, Captions, Part, Speaker, Tool, Transcript, Turn, excerpt, image_type, visible,
+    Block, Captions, Part, Speaker, Tool, Transcript, Turn, excerpt, image_type, role, visible,
 };
 
 use super::html::Html;
@@ -100,12 +100,9 @@ impl<'v> TranscriptView<'v> {
         }
         items.push(format!("entry {entry}"));
 
-        for role in self.transcript.sources.get(&entry).into_iter().flatten() {
-            if let Some(link) = (self.raw_link)(entry, role) {
-                items.push(format!(
-                    "<a {link}>raw {}</a>",
-                    escape(&role.replace('_', " "))
-                ));
+        for name in self.transcript.sources.get(&entry).into_iter().flatten() {
+            if let Some(link) = (self.raw_link)(entry, name) {
+                items.push(format!("<a {link}>raw {}</a>", escape(&role::label(name))));
             }
         }
         page.line(format_args!(

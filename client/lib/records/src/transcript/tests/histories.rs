@@ -92,11 +92,78 @@ fn each_message_is_shown_once_across_pages_whatever_a_client_trims() {
 }
 
 #[test]
+fn skipping_the_repeated_start_of_a_request_changes_nothing() {
+    let kinds = |text: String| {
+        let call = json!({"id": text, "function": {"name": "pay", "arguments": "{}"}});
+        [
+            json!({"role": "user", "content": text}),
+            json!({"role": "user", "content": "yes"}),
+            json!({"role": "user", "content": ""}),
+            json!({"role": "system", "content": text}),
+            json!({"role": "assistant", "content": text, "reasoning": text}),
+            json!({"role": "assistant", "tool_calls": [call]}),
+            json!({"role": "tool", "content": text}),
+            json!({"role": "model", "parts": [{"text": text}]}),
+            json!({"type": "reasoning", "summary": text}),
+        ]
+    };
+
+    for seed in 0..40 {
+        let mut random = StdRng::seed_from_u64(seed);
+        let mut history = Vec::new();
+        let mut skipping = TestCase::default();
+        let mut parsing = TestCase::default();
+        for turn in 0..12 {
+            if random.random_range(0..4) == 0 {
+                history.truncate(history.len().saturating_sub(3));
+            }
+            for index in 0..3 {
+                history.push(kinds(format!("m{turn}.{index}"))[random.random_range(0..9)].clone());
+            }
+
+            let request = json!({"max_tokens": 9, "messages": history, "seed": turn / 5});
+            let response = json!({"role": "assistant", "content": format!("A{turn}")});
+            // With another indentation, no request starts like an earlier one.
+            let indented = format!("{:turn$}{request:#}", "");
+            skipping.call(
+                (JSON, format!("{request:#}").into()),
+                stored(response.clone()),
+            );
+            parsing.call((JSON, indented.into()), stored(response.clone()));
+            history.push(response);
+        }
+        assert_eq!(skipping.outline(), parsing.outline(), "seed {seed}");
+    }
+}
+
+#[test]
+fn only_messages_that_were_shown_are_skipped() {
+    let list = |words: &str| -> Value {
+        let message = |word| json!({"role": "user", "content": word});
+        words.split(' ').map(message).collect()
+    };
+    let request = |words| json!({"messages": list(words)}).to_string();
+    let mut history = history::History::default();
+    let mut recent = recent::RecentRequests::default();
+    let read = |recent: &recent::RecentRequests, words| {
+        recent.read(Content::new(role::REQUEST, JSON, request(words).as_bytes()))
+    };
+
+    recent.add(request("a b c").as_bytes(), &history);
+    let first = read(&recent, "a b c");
+    assert_eq!((first.repeated.len(), first.messages.len()), (0, 3));
+
+    history.add_request(0, first);
+    recent.add(request("a b c").as_bytes(), &history);
+    let second = read(&recent, "a b c d");
+    assert_eq!((second.repeated.len(), second.messages.len()), (2, 2));
+}
+
+#[test]
 fn an_erased_or_cut_turn_keeps_its_place() {
     let mut case = play(&["a A", "a A b B", "a A b B c C"]);
     case.erase(1);
-    let erased =
-        "N:The request can no longer be read: erased. N:The answer can no longer be read: erased.";
+    let erased = "N:The request can no longer be read: erased. N:The response can no longer be read: erased.";
     assert_eq!(
         case.outline(),
         format!("U:a A:A {erased} U~:b A~:B U:c A:C")
@@ -159,5 +226,5 @@ fn a_background_answer_is_shown_once_however_often_it_is_polled() {
             vec![(role::ANSWER, response(output))],
         );
     }
-    assert_eq!(case.outline(), "U:a N:The answer is empty. A:A");
+    assert_eq!(case.outline(), "U:a N:The response is empty. A:A");
 }

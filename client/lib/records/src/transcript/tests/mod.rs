@@ -209,10 +209,24 @@ fn no_place_of_a_system_prompt_reaches_a_person() {
     ] {
         assert!(!clean(copy).unwrap().contains("Zorkmids"));
     }
-    assert_eq!(
-        clean(json!({"instructions": "Ring twice", "system": "billing"})),
-        None
-    );
+    for own_data in [
+        json!({"instructions": "Ring twice", "system": "billing"}),
+        json!({"name": "Ann", "role": "developer"}),
+    ] {
+        assert_eq!(clean(own_data), None);
+    }
+}
+
+#[test]
+fn data_that_only_resembles_a_message_or_a_note_is_not_taken_for_one() {
+    let mut case = TestCase::default();
+    let employee = stored(json!({"id": 7, "role": "developer", "status": "on leave"}));
+    case.add("inference", json!({}), vec![(role::INPUT, employee)]);
+    let result = ("text/plain", b"cannot be read: locked".into());
+    case.add("tool", json!({"tool": "cat"}), vec![(role::RESULT, result)]);
+
+    assert_eq!(case.outline(), "T:cat>cannot be read: locked");
+    assert!(!case.transcript().covers(Seq(0), role::INPUT));
 }
 
 #[test]
