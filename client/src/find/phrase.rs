@@ -112,7 +112,12 @@ impl PhraseSearch {
                 return Ok(());
             }
 
-            for (subject, records) in waiting.by_ref().take(CONCURRENT_CASES - running.len()) {
+            // Reads are permanent, and those ahead of the last hit are wasted. So at first no more
+            // cases are read at once than may be hits, and more only as they turn out to be none.
+            let missing_hits = self.hits_max - report.hits.len();
+            let misses = report.cases - report.hits.len();
+            let window = missing_hits.max(misses).min(CONCURRENT_CASES);
+            for (subject, records) in waiting.by_ref().take(window.saturating_sub(running.len())) {
                 running.push_back(search_case(client, &self.phrase, subject, records));
             }
             let result = running

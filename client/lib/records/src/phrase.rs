@@ -76,7 +76,12 @@ impl Phrase {
             if !text.contains('\\') {
                 break;
             }
-            text = unescape(&text).into();
+
+            let unescaped = unescape(&text);
+            if unescaped == text {
+                break;
+            }
+            text = unescaped.into();
         }
         None
     }

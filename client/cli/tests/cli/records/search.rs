@@ -193,6 +193,15 @@ async fn a_phrase_search_needs_the_right_states_its_gaps_and_stores_no_phrase() 
         );
     }
 
+    // A search reads no case beyond its last hit, if hits are frequent.
+    let events = || {
+        let timeline = run(root, "record show long --output json");
+        timeline.matches("record.read").count()
+    };
+    let before = events();
+    assert_eq!(cases(&search("--limit 1")["hits"]), "streamed");
+    assert!(before > 0 && events() == before);
+
     assert_eq!(
         cases(&search("--person ann --config examiner.toml")["hits"]),
         "long"
