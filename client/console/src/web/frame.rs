@@ -169,7 +169,7 @@ impl Frame {
     }
 
     pub(crate) fn may_read_contents(&self) -> bool {
-        self.may(&["audit", "audit-all", "read"])
+        self.may(&["audit", "read"])
     }
 
     /// Decides only what a page offers: the nodes enforce the rights. Unknown ones hide nothing.

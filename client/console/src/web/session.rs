@@ -134,8 +134,10 @@ pub(super) async fn sign_in(
 }
 
 pub(super) async fn sign_out(State(console): Shared, headers: HeaderMap) -> Redirect {
-    if let Some(secret) = session_secret(&headers) {
-        console.sessions.open.lock().remove(&secret);
+    let session =
+        session_secret(&headers).and_then(|secret| console.sessions.open.lock().remove(&secret));
+    if let Some(session) = session {
+        console.searches.end(&session.form_token);
     }
     Redirect::to("/sign-in")
 }

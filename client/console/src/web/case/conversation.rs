@@ -1,12 +1,14 @@
 //! A case's transcript, one page of it at a time, and the raw contents behind it.
 
+use std::collections::BTreeSet;
+
 use askama::Template;
 use axum::extract::Query;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use candor_client::{Client, Story};
 use candor_ledger::ids::Seq;
-use candor_records::transcript::{Builder, Captions, role};
+use candor_records::transcript::{Builder, Captions, is_step, role};
 use candor_report::TranscriptView;
 use serde::Deserialize;
 
@@ -23,6 +25,8 @@ pub(super) struct Conversation {
     /// The URL of each page.
     pages: Vec<String>,
     current: usize,
+    /// The steps of the other pages.
+    other_steps: BTreeSet<Seq>,
 }
 
 impl Conversation {
@@ -35,18 +39,21 @@ impl Conversation {
         at: Option<Seq>,
     ) -> Result<Option<Self>, PageError> {
         let builder = Builder::new(&story.entries());
-        let order: Vec<_> = builder
-            .records()
-            .iter()
-            .map(|record| record.entry.seq)
-            .collect();
+        let records = builder.records();
+        let order: Vec<_> = records.iter().map(|record| record.entry.seq).collect();
         let pages = builder.pages();
         let position = order.iter().position(|seq| Some(*seq) == at).unwrap_or(0);
         let current = pages.partition_point(|page| page.end <= position);
 
-        let transcript = client
-            .read_transcript(story, pages.get(current).cloned(), 0)
-            .await?;
+        let page = pages.get(current).cloned().unwrap_or_default();
+        let other_steps = records
+            .iter()
+            .enumerate()
+            .filter(|(position, record)| !page.contains(position) && is_step(**record))
+            .map(|(_, record)| record.entry.seq)
+            .collect();
+
+        let transcript = client.read_transcript(story, Some(page), 0).await?;
         if transcript.turns.is_empty() && pages.len() == 1 {
             return Ok(None);
         }
@@ -65,7 +72,13 @@ impl Conversation {
             transcript: view.to_html(),
             pages: starts.map(|seq| page_url(id, *seq)).collect(),
             current,
+            other_steps,
         }))
+    }
+
+    /// Returns whether an entry belongs on this page, with this part of the conversation.
+    pub(super) fn includes(&self, seq: Seq) -> bool {
+        !self.other_steps.contains(&seq)
     }
 }
 

@@ -97,8 +97,10 @@ pub(super) async fn timeline(
 
     let trail = &story.trail;
     let entries = || trail.entries.iter().map(|event| &event.entry);
-    let tree = Tree::for_case(entries());
-    let timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
+    let is_on_page = |seq| conversation.as_ref().is_none_or(|part| part.includes(seq));
+    let tree = Tree::for_case(entries().filter(|entry| is_on_page(entry.seq)));
+    let mut timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
+    timeline.retain(is_on_page);
     let judgement = story.judge(&approvers(&console.folder)?);
     let mut records = entries().filter(|entry| Record::of(entry).is_some());
     let checkpoint = trail.checkpoint.as_ref();

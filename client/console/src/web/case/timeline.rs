@@ -83,6 +83,13 @@ impl Timeline {
         }
     }
 
+    /// Leaves out the steps of the entries that fail a test.
+    pub(super) fn retain(&mut self, is_shown: impl Fn(Seq) -> bool) {
+        for section in &mut self.sections {
+            section.steps.retain(|step| is_shown(step.seq));
+        }
+    }
+
     /// Returns the entry, the headline and the time of each step of a chapter.
     pub(super) fn headlines(&self, heading: &str) -> Vec<(Seq, &str, &str)> {
         self.sections

@@ -19,6 +19,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::names;
 use candor_records::phrase::{Excerpt, Phrase};
+use candor_records::transcript::role;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -226,6 +227,13 @@ impl PhraseRuns {
         self.0.lock().get(&user.form_token).cloned()
     }
 
+    /// Stops and forgets the search of a session that ends, so that nothing is read in its name.
+    pub(in crate::web) fn end(&self, form_token: &str) {
+        if let Some(run) = self.0.lock().remove(form_token) {
+            run.stop.notify_one();
+        }
+    }
+
     fn replace(&self, user: &User, run: Arc<Run>) {
         let mut runs = self.0.lock();
         runs.retain(|_, run| run.started.elapsed() < SESSION_LIFETIME);
@@ -335,7 +343,7 @@ impl ShownHit {
             name,
             url,
             time: format_time(hit.occurred),
-            role: display_name(&hit.role),
+            role: display_name(&role::label(&hit.role)),
             excerpt,
         }
     }
