@@ -70,7 +70,7 @@ impl Client {
         self.lifecycle(self.subject(subject).await?).await
     }
 
-    async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
+    pub(crate) async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
         let deadline = self.inner.deadline(None);
         // The ledger's own entries belong to no tenant.
         let tenant = match subject {
@@ -183,10 +183,19 @@ impl Client {
     }
 
     /// Resolves a decision id, a fingerprint, a fingerprint prefix or the text form of a subject.
+    /// The ID in a gateway's response stands for the conversation that its call has joined.
     ///
     /// # Errors
     /// [`Error::Ambiguous`], [`Error::Field`], [`Error::Rejected`] with `UNKNOWN_FINGERPRINT`.
     pub async fn subject(&self, text: &str) -> Result<Subject, Error> {
+        match self.case_of_turn(text.trim()).await? {
+            Some(case) => Ok(Subject::Decision(case)),
+            None => self.literal_subject(text).await,
+        }
+    }
+
+    /// Like [`Client::subject`], but takes a turn's ID as it is.
+    pub(crate) async fn literal_subject(&self, text: &str) -> Result<Subject, Error> {
         let text = text.trim();
         if let Some(digits) = hex_digits(text) {
             return match Fingerprint::parse(&digits) {

@@ -37,6 +37,7 @@ use crate::verify::{tagged, unexpected_operation};
 
 mod barrier;
 mod by_id;
+mod case_id;
 mod conceal;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
@@ -137,11 +138,18 @@ impl Client {
     /// Adds several records and returns their outcomes in the same order. A record that violates
     /// its schema is not sent, but the others are. An entry that is not sealed before the timeout
     /// is returned without its proof.
+    ///
+    /// A record with the decision ID from a gateway's response goes to the conversation that the
+    /// call has joined. It waits up to 2.5 seconds for a call that is not in the ledger yet.
     pub async fn add_records(
         &self,
-        records: Vec<NewRecord>,
+        mut records: Vec<NewRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
+        if let Err(error) = self.move_to_cases(&mut records).await {
+            return vec![Err(error); records.len()];
+        }
+
         let prepared = self.prepare_records(records);
         self.add_prepared(&prepared, options).await
     }

@@ -77,10 +77,8 @@ pub(crate) async fn add(
     }
 
     let mut duplicates = Deduplicator::new(client.clone());
-    for items in uncertain.chunks(LOOKUPS_MAX) {
-        let records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
-        // This also waits until searches see everything that was committed before.
-        let is_duplicate = duplicates.find_duplicates(&records).await;
+    for items in uncertain.chunks_mut(LOOKUPS_MAX) {
+        let is_duplicate = find_duplicates(client, &mut duplicates, items).await;
         for (position, item) in items.iter().enumerate() {
             let existing = match &is_duplicate {
                 Ok(is_duplicate) if is_duplicate.get(position) == Some(&false) => Ok(None),
@@ -109,6 +107,22 @@ pub(crate) async fn add(
         }
     }
     outcomes.into_values().collect()
+}
+
+/// Moves the items to their cases, and returns for each whether the ledger has an equal record.
+async fn find_duplicates(
+    client: &Client,
+    duplicates: &mut Deduplicator,
+    items: &mut [Item],
+) -> Result<Vec<bool>, Error> {
+    let mut records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
+    client.move_to_cases(&mut records).await?;
+    for (item, record) in items.iter_mut().zip(&records) {
+        item.record.subject.clone_from(&record.subject);
+    }
+
+    // This also waits until searches see everything that was committed before.
+    duplicates.find_duplicates(&records).await
 }
 
 /// Finds the entry of the item's earlier attempt, or with `deduplicate` that of any equal record.

@@ -51,10 +51,15 @@ pub(crate) async fn add(
     let mut replaced = Vec::new();
     let mut rows = rows.into_iter().enumerate().peekable();
     while rows.peek().is_some() {
-        let mut batch = Vec::new();
+        let mut positions = Vec::new();
+        let mut records = Vec::new();
         for (position, row) in rows.by_ref().take(LOOKUPS_MAX) {
-            batch.push((position, to_new_record(row)?));
+            positions.push(position);
+            records.push(to_new_record(row)?);
         }
+
+        client.move_to_cases(&mut records).await?;
+        let batch = positions.into_iter().zip(records).collect();
         replaced.extend(selection.accept_new(batch).await?);
     }
 

@@ -315,7 +315,8 @@ impl Client {
     /// Returns a subject's lifecycle. That of a decision is empty while all its records wait in a
     /// journal, although its answers may be cached already.
     pub(super) async fn trail_or_empty(&self, subject: &Subject) -> Result<AuditTrail, Error> {
-        match self.auditlog(&subject.to_string()).await {
+        let stored = self.literal_subject(&subject.to_string()).await?;
+        match self.lifecycle(stored).await {
             Err(error)
                 if error.error_code() == Some(ErrorCode::UnknownFingerprint)
                     && matches!(subject, Subject::Decision(_)) =>

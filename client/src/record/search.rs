@@ -324,8 +324,23 @@ impl Client {
         Ok(entries)
     }
 
-    /// Returns a search for each combination of the names that the ledger may have stored.
+    /// Like [`Client::spelled_searches`], and also for the case that a turn's ID stands for.
     pub(crate) async fn searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
+        let mut searches = self.spelled_searches(search).await?;
+        if let Some(id) = &search.decision
+            && let Some(case) = self.case_of_turn(id).await?
+        {
+            let of_case = Search {
+                decision: Some(case),
+                ..search.clone()
+            };
+            searches.extend(self.spelled_searches(&of_case).await?);
+        }
+        Ok(searches)
+    }
+
+    /// Returns a search for each combination of the names that the ledger may have stored.
+    async fn spelled_searches(&self, search: &Search) -> Result<Vec<Search>, Error> {
         let spellings_if_set =
             |name: &Option<String>| name.as_deref().map(spellings).unwrap_or_default();
 
@@ -394,7 +409,7 @@ impl Client {
     pub(super) async fn start_searches(&self, searches: &[Search]) -> Result<Vec<NextPage>, Error> {
         let mut pages = Vec::with_capacity(searches.len());
         for search in searches {
-            pages.push(NextPage::new(self.searches(search).await?));
+            pages.push(NextPage::new(self.spelled_searches(search).await?));
         }
 
         self.start_pages(pages, PAGE_SIZE).await

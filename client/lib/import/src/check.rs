@@ -66,6 +66,7 @@ pub(crate) enum Pass<'s> {
 }
 
 pub(crate) struct Checker {
+    client: Client,
     pub(crate) ledger: ImportCheck,
     inputs: Arc<[Input]>,
     choices: Choices,
@@ -76,6 +77,7 @@ pub(crate) struct Checker {
 impl Checker {
     pub(crate) fn new(client: &Client, inputs: &Arc<[Input]>, choices: Choices) -> Self {
         Self {
+            client: client.clone(),
             ledger: ImportCheck::new(client.clone()),
             inputs: Arc::clone(inputs),
             choices,
@@ -92,10 +94,12 @@ impl Checker {
     /// Returns the disposition of each record. `first_entries` has the first one added for each file.
     pub(crate) async fn check(
         &mut self,
-        batch: &Batch,
+        batch: &mut Batch,
         first_entries: &BTreeMap<usize, Seq>,
         mut pass: Pass<'_>,
     ) -> Result<Vec<Disposition>, Error> {
+        self.client.move_to_cases(&mut batch.records).await?;
+
         let rows = || batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
         let legacy_events: Vec<_> = rows()

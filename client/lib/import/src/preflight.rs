@@ -43,7 +43,7 @@ pub(crate) async fn run(
         summary.add_notes(std::mem::take(&mut batch.stats.notes));
         let dispositions = loop {
             match checker
-                .check(&batch, &none_added, Pass::Preflight(&mut survey))
+                .check(&mut batch, &none_added, Pass::Preflight(&mut survey))
                 .await
             {
                 Ok(dispositions) => break dispositions,

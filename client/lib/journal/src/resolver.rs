@@ -1,9 +1,12 @@
 //! The step between the journal and the ledger, in which a record gets its final case.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 
 use candor_client::Error;
+use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
+use candor_records::turn::TurnId;
 
 use crate::record::{PendingBatch, PendingRecord};
 
@@ -39,6 +42,22 @@ impl Unresolved {
             since,
             may_be_recorded: false,
             must_wait: false,
+        }
+    }
+
+    /// Returns the turns' IDs under which its records are.
+    pub fn turns(&self) -> impl Iterator<Item = TurnId> {
+        let subjects = self.records.iter().map(|record| record.subject.as_str());
+        subjects.filter_map(TurnId::from_subject)
+    }
+
+    /// Moves the records that are under these turns' IDs.
+    pub fn move_to_cases(&mut self, cases: &BTreeMap<TurnId, String>) {
+        for record in &mut self.records {
+            let turn = TurnId::from_subject(&record.subject);
+            if let Some(case) = turn.and_then(|turn| cases.get(&turn)) {
+                record.subject = Subject::Decision(case.clone()).to_string();
+            }
         }
     }
 }

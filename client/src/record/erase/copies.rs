@@ -16,6 +16,7 @@ use candor_records::view::Record;
 use super::aliases::persons;
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::case_id::{by_decision, by_trace};
 use crate::record::search::NextPage;
 use crate::request::record::Search;
 
@@ -46,13 +47,13 @@ pub(super) struct RelatedCase {
 
 /// The values that a model call shares with a span that has no ID of it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Answer {
+struct CallSignature {
     text_mark: Option<String>,
     tool_ids: Vec<String>,
     input_tokens: Option<i64>,
 }
 
-impl Answer {
+impl CallSignature {
     fn from_record(record: Record<'_>) -> Option<Self> {
         if !record.is_a(RecordKind::Inference)
             || (is_report(record) && shared_ids(record).next().is_some())
@@ -80,29 +81,83 @@ impl Copies {
         records: &[Record<'_>],
         names: &BTreeSet<&str>,
     ) -> Result<Self, Error> {
-        let observed = || {
-            records
-                .iter()
-                .copied()
-                .filter(|record| is_observed(*record))
-        };
-        let traces: BTreeSet<_> = observed()
-            .filter_map(|record| record.get(field::TRACE_ID))
-            .collect();
-        let spans: BTreeSet<_> = observed()
-            .filter_map(|record| record.get(field::SPAN_ID))
-            .collect();
-        let ids: BTreeSet<_> = observed().flat_map(shared_ids).map(id_name).collect();
-
-        let mut copies = Self::default();
-        let mut shared = BTreeSet::new();
-        let mut others = BTreeSet::new();
-        let traces = traces
-            .into_iter()
+        let mut calls = records.to_vec();
+        calls.retain(|record| is_observed(*record));
+        let traces: BTreeSet<_> = calls
+            .iter()
+            .filter_map(|call| call.get(field::TRACE_ID))
             .filter(|trace| name_problem(trace).is_none())
             .map(str::to_owned)
             .collect();
-        for entry in search(client, traces).await? {
+
+        let mut copies = Self::default();
+        copies.add_named_after(client, subject, &traces).await?;
+        copies.add_by_id(client, subject, &calls).await?;
+        let of_traces = search(client, traces).await?;
+        copies.add_from_traces(of_traces, subject, &calls, names);
+        copies.add_crossed(client, subject, records).await?;
+        Ok(copies)
+    }
+
+    /// Adds the cases that have the ID of a call's trace. A program may have taken that ID from the
+    /// response, and added records under it, while the call went on to join a conversation.
+    async fn add_named_after(
+        &mut self,
+        client: &Client,
+        subject: &Subject,
+        traces: &BTreeSet<String>,
+    ) -> Result<(), Error> {
+        let searches: Vec<_> = traces
+            .iter()
+            .filter(|trace| !matches!(subject, Subject::Decision(id) if id == *trace))
+            .cloned()
+            .map(by_decision)
+            .collect();
+
+        for item in client.find_each(&searches).await?.into_iter().flatten() {
+            if Record::of(&item.entry).is_some_and(is_stated) {
+                self.cases.entry(item.entry.subject).or_default().is_trace = true;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the reports that have a call's ID. Earlier releases wrote no links.
+    async fn add_by_id(
+        &mut self,
+        client: &Client,
+        subject: &Subject,
+        calls: &[Record<'_>],
+    ) -> Result<(), Error> {
+        let ids = calls.iter().copied().flat_map(shared_ids).map(id_name);
+        for entry in search(client, ids.collect()).await? {
+            if let Some(record) = Record::of(&entry)
+                && entry.subject != *subject
+                && is_report(record)
+                && persons(record).is_empty()
+            {
+                self.add(record, record_id(&record.body.record));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the links, the spans and the cached answers among the entries of the calls' traces.
+    fn add_from_traces(
+        &mut self,
+        entries: Vec<Entry>,
+        subject: &Subject,
+        calls: &[Record<'_>],
+        names: &BTreeSet<&str>,
+    ) {
+        let spans: BTreeSet<_> = calls
+            .iter()
+            .filter_map(|call| call.get(field::SPAN_ID))
+            .collect();
+
+        let mut shared = BTreeSet::new();
+        let mut others = BTreeSet::new();
+        for entry in entries {
             if Record::of(&entry).is_some_and(|record| !is_in_case_of_its_trace(record)) {
                 others.insert(entry.subject.clone());
             }
@@ -114,11 +169,11 @@ impl Copies {
                         .get(field::SAME_CALL_AS)
                         .is_some_and(|span| spans.contains(span))
                     {
-                        copies.add(link, link.get(field::PARENT_SPAN_ID));
+                        self.add(link, link.get(field::PARENT_SPAN_ID));
                     }
                 }
                 Some(record) if is_in_case_of_its_trace(record) => {
-                    copies.cases.entry(entry.subject).or_default().is_trace = true;
+                    self.cases.entry(entry.subject).or_default().is_trace = true;
                 }
                 Some(record) if persons(record).is_disjoint(names) => {
                     shared.extend(
@@ -128,23 +183,12 @@ impl Copies {
                     );
                 }
                 Some(_) => {}
-                None => copies.cache_writes.push(entry),
-            }
-        }
-
-        // Earlier releases wrote no links.
-        for entry in search(client, ids).await? {
-            if let Some(record) = Record::of(&entry)
-                && entry.subject != *subject
-                && is_report(record)
-                && persons(record).is_empty()
-            {
-                copies.add(record, record_id(&record.body.record));
+                None => self.cache_writes.push(entry),
             }
         }
 
         // The other cases of a trace keep their answers.
-        copies.cache_writes.retain(|entry| match &entry.body {
+        self.cache_writes.retain(|entry| match &entry.body {
             Body::Write(write) => write
                 .told
                 .decision
@@ -152,12 +196,9 @@ impl Copies {
                 .is_some_and(|id| !others.contains(&Subject::Decision(id.clone()))),
             _ => false,
         });
-        for (subject, case) in &mut copies.cases {
+        for (subject, case) in &mut self.cases {
             case.is_shared = shared.contains(subject);
         }
-
-        copies.add_crossed(client, subject, records).await?;
-        Ok(copies)
     }
 
     /// Adds the spans that reached the ledger together with their calls, and so may have no link.
@@ -170,10 +211,10 @@ impl Copies {
         let mut times = BTreeMap::<_, Vec<_>>::new();
         let mut blocks = BTreeSet::new();
         for call in records.iter().copied() {
-            if let Some(answer) = Answer::from_record(call)
+            if let Some(signature) = CallSignature::from_record(call)
                 && !is_report(call)
             {
-                times.entry(answer).or_default().push(call.occurred().0);
+                times.entry(signature).or_default().push(call.occurred().0);
                 blocks.insert(call.entry.seq.0 / u64::from(BLOCK_ENTRIES));
             }
         }
@@ -196,7 +237,8 @@ impl Copies {
                 let is_stray =
                     is_report(span) && span.entry.subject != *subject && persons(span).is_empty();
                 let is_near = |time: &u64| time.abs_diff(span.occurred().0) <= SAME_START_MICROS;
-                let calls = Answer::from_record(span).and_then(|answer| times.get(&answer));
+                let calls =
+                    CallSignature::from_record(span).and_then(|signature| times.get(&signature));
                 if is_stray && calls.is_some_and(|times| times.iter().any(is_near)) {
                     // Two persons can get equal answers, so this alone covers no other span.
                     let uncertain = RelatedCase {
@@ -244,7 +286,8 @@ impl RelatedCase {
                 None if self.has_copy(record) => {
                     is_trace |= is_in_case_of_its_trace(record) && !record.is_a(RecordKind::Tool);
                 }
-                None if !is_report(record) && persons(record).is_disjoint(names) => return false,
+                // A proxied call that names nobody may be another user's.
+                None if is_proxied(record) && persons(record).is_disjoint(names) => return false,
                 None if !persons(record).is_empty() && persons(record).is_disjoint(names) => {
                     return false;
                 }
@@ -265,6 +308,15 @@ fn is_report(record: Record<'_>) -> bool {
     Observer::from_fields(&record.body.record).is_some_and(|observer| observer != Observer::Proxy)
 }
 
+fn is_proxied(record: Record<'_>) -> bool {
+    Observer::from_fields(&record.body.record) == Some(Observer::Proxy)
+}
+
+/// Whether a program or an import made the record.
+fn is_stated(record: Record<'_>) -> bool {
+    Observer::from_fields(&record.body.record).is_none()
+}
+
 fn is_in_case_of_its_trace(record: Record<'_>) -> bool {
     let trace = record.get(field::TRACE_ID);
     matches!(&record.entry.subject, Subject::Decision(id) if Some(id.as_str()) == trace)
@@ -281,10 +333,7 @@ fn shared_ids(record: Record<'_>) -> impl Iterator<Item = &str> {
 
 /// Returns the entries that have any of these names in the index of traces.
 async fn search(client: &Client, names: BTreeSet<String>) -> Result<Vec<Entry>, Error> {
-    let searches = names.into_iter().map(|name| Search {
-        trace_id: Some(name),
-        ..Search::default()
-    });
+    let searches = names.into_iter().map(by_trace);
     let found = client.find_rest(NextPage::new(searches)).await?;
     Ok(found.into_iter().map(|item| item.entry).collect())
 }

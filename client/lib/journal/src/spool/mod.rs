@@ -8,6 +8,7 @@ mod directory;
 mod numbering;
 mod queue;
 mod survey;
+mod turns;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ use self::directory::Directory;
 use self::numbering::Source;
 use self::queue::{Queue, Segment};
 pub use self::survey::{SpoolBacklog, SpoolSurvey};
+use self::turns::TurnResolver;
 use crate::file::{Event, FIRST_INGEST_NUMBER};
 use crate::record::SpoolRecord;
 use crate::sender::Sender;
@@ -307,7 +309,9 @@ impl Spool {
         threads.push(builder("spool-disk").spawn(move || shared.run_maintenance())?);
 
         let shared = Arc::clone(&self.shared);
-        let sender = Sender::new(self.client.clone());
+        let mut sender = Sender::new(self.client.clone());
+        let resolver = TurnResolver(self.client.clone());
+        sender.resolvers.push(Box::new(resolver));
         threads.push(builder("spool-sender").spawn(move || shared.run_sender(sender, &runtime))?);
         Ok(())
     }
