@@ -15,7 +15,7 @@ use crate::api_error::{ApiError, ErrorCode};
 use crate::auth::{Authenticator, require_listed};
 use crate::cache::Cache;
 use crate::config::{AuthSettings, Settings, grace_s};
-use crate::conversation::Linker;
+use crate::conversation::{Linker, ReferenceResolver};
 use crate::copies::CopyResolver;
 use crate::followup::FollowUp;
 use crate::journal::{Journal, PendingRecord, Recorder};
@@ -108,6 +108,7 @@ impl Gateway {
         let stopping = CancellationToken::new();
         let linker = Linker::new(client.clone(), stopping.clone());
         let recorder = Recorder::new(client.clone(), Arc::clone(&journal))
+            .with_resolver(ReferenceResolver::new(client.clone()))
             .with_resolver(linker)
             .with_resolver(CopyResolver::new(client.clone(), stopping.clone()));
 

@@ -25,6 +25,7 @@ mod aliases;
 mod api_error;
 mod auth;
 mod cache;
+mod candidates;
 mod config;
 mod conversation;
 mod copies;

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
+import threading
 import unittest
 import uuid
+from pathlib import Path
 from typing import Any
 
 import httpx
 from gateway import Gateway, records, route, run
-from scripted import Scripted, completion
+from scripted import Scripted, completion, delta
 
 
 def new_id() -> str:
@@ -121,6 +124,67 @@ class Conversations(unittest.TestCase):
         self.chat("a5", messages)
         self.chat("a3", messages[:5])
         self.assertEqual(self.cases(), ["a1 a2 a3 a3 a4 a5 look_up refund", *others])
+
+    def test_the_id_in_a_later_turns_response_stands_for_the_conversation(self) -> None:
+        person, secret = new_id(), new_id()
+        messages = [user(new_id())]
+        first = self.chat("a1", messages, x_candor_person=person)
+        second = self.chat("a2", messages, x_candor_person=person)
+        self.chat("a3", messages, x_candor_decision=second)
+        self.assertEqual(self.cases(), ["a1 a2 a3"])
+
+        # Each way in twice, where it promises to skip a duplicate.
+        folder = self.gateways[0].folder
+        (folder / "outcomes.csv").write_text(f"decision_id,action\n{second},imported\n")
+        outcome = {"subject": second, "kind": "outcome", "fields": {"action": "posted"}}
+        token = Path(os.environ["CANDOR_CONFIG"]).with_name("service-a.token").read_text().strip()
+        for gateway in self.gateways:
+            run("record", "import", str(folder / "outcomes.csv"), "--kind", "outcome")
+            url = gateway.url.removesuffix("/v1") + "/candor/v1/records"
+            headers = {"authorization": f"Bearer {token}", "idempotency-key": first}
+            self.http.post(url, json={"records": [outcome]}, headers=headers).raise_for_status()
+            gateway.wait_until_recorded()
+        run("record", "add", second, "--kind", "outcome", "--field", "action=added")
+
+        outcomes = records("--decision", first, "--kind", "outcome")
+        actions = sorted(record["action"] for record in outcomes)
+        self.assertEqual(actions, ["added", "imported", "posted"])
+        self.assertEqual(records("--decision", second), records("--decision", first))
+        self.assertIn(first, run("auditlog", second))
+
+        # A trace's ID does not show that its call has moved, so only the erasure follows it.
+        trace = new_id()
+        self.chat("a4", messages, x_candor_person=person, traceparent=f"00-{trace}-{'1' * 16}-01")
+        self.assertEqual(self.cases(), ["a1 a2 a3 a4"])
+        fields = ["--field", "action=rated", "--field", f"notes={secret}"]
+        run("record", "add", trace, "--kind", "outcome", *fields)
+        self.assertIn(secret, run("record", "show", trace, "--contents"))
+        run("erase", "--person", person, "--reason", "request", "--approver", "dpo")
+        self.assertNotIn(secret, run("record", "show", trace, "--contents"))
+
+    def test_a_call_stays_with_the_record_that_overtook_it(self) -> None:
+        messages = [user(new_id())]
+        self.chat("a1", messages)
+        self.assertEqual(self.cases(), ["a1"])
+
+        may_finish = threading.Event()
+
+        def stream(exchange):
+            exchange.send_events(delta("Wait"))
+            may_finish.wait()
+            exchange.wfile.write(f"data: {json.dumps(delta('.', 'stop'))}\n\n".encode())
+
+        self.server.scripts.put(stream)
+        url = self.gateways[0].url + "/chat/completions"
+        body = {"model": "m", "messages": messages, "stream": True}
+        with self.http.stream("POST", url, json=body) as response:
+            turn = response.headers["x-candor-decision"]
+            run("record", "add", turn, "--kind", "outcome", "--field", "action=shown")
+            may_finish.set()
+            response.read()
+
+        self.gateways[0].wait_until_recorded()
+        self.assertEqual(len(records("--decision", turn, "--kind", "inference")), 1)
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ use candor_records::schema::RecordKind;
 
 use super::clues::{CaseSource, ClueMaker, Clues, StepClue};
 use super::index::{Index, Name, PAGE_LEN, Summary};
+use crate::candidates::prefer;
 
 /// The time within which a working gateway's record is in the ledger, unless it waits too. A turn
 /// waits this much longer than the one before it may have.
@@ -24,7 +25,7 @@ const OPENING_DEPTH: u32 = 3;
 /// The depth from which the wait for a missing call grows no further.
 const WAIT_DEPTH_MAX: u32 = 6;
 
-/// The age in microseconds at which a request for a tool counts as abandoned, if there are several.
+/// The age in microseconds at which a call counts as abandoned, if another may be meant.
 const ABANDONED_MICROS: u64 = 600_000_000;
 
 #[derive(Default)]
@@ -36,7 +37,7 @@ pub(super) struct Choice {
     /// The call that gave each answer in [`Clues::steps`].
     pub(super) origins: Vec<Origin>,
     /// The time for which the call waits before this choice is final.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// True if the call that it refers to may not have arrived yet.
     pub(super) is_missing: bool,
     /// True if the call that started a background response has its result already.
@@ -78,11 +79,11 @@ impl Origin {
     }
 
     /// Returns the time within which a better match, or an equal one, may still arrive.
-    fn patience(&self, depth: u32) -> Duration {
+    fn timeout(&self, depth: u32) -> Duration {
         match self {
-            Self::Missing => missing_patience(depth),
+            Self::Missing => wait_for_missing(depth),
             // A trimmed history never matches better, and the next turn misses this one meanwhile.
-            _ if !self.is_strong() => missing_patience(depth).saturating_sub(TRANSIT),
+            _ if !self.is_strong() => wait_for_missing(depth).saturating_sub(TRANSIT),
             Self::Found(_, Evidence::Certain) => Duration::ZERO,
             _ if depth <= OPENING_DEPTH => TRANSIT * depth,
             _ => Duration::ZERO,
@@ -187,7 +188,7 @@ impl Chooser<'_> {
             choice.has_result = start.has_tokens;
         } else {
             choice.is_missing = true;
-            choice.patience = missing_patience(OPENING_DEPTH);
+            choice.timeout = wait_for_missing(OPENING_DEPTH);
         }
         if self.clues.source == CaseSource::Explicit {
             choice.case = None;
@@ -226,14 +227,19 @@ impl Chooser<'_> {
             choice.join(previous);
         }
 
-        // Past the opening, only a tool's record needs the very last call.
+        // An equal history is of this conversation once it is past the opening, or if the same person
+        // has just had it. Only a tool's record then needs the very last call.
         let strong_step = strong_index.and_then(|index| self.clues.steps.get(index));
+        let is_past_opening = strong_step.is_some_and(|step| step.depth > OPENING_DEPTH);
+        let is_own_last_call = strong_index == Some(0)
+            && !self.call.persons.is_empty()
+            && strong.as_ref().is_some_and(|call| self.is_recent(call));
         let is_settled = !self.clues.has_results()
-            && strong_step.is_some_and(|step| step.depth > OPENING_DEPTH)
+            && (is_past_opening || is_own_last_call)
             && strong.is_some_and(|call| call.persons == self.call.persons);
         if !is_settled && let Some((origin, step)) = origins.first().zip(self.clues.steps.first()) {
             choice.is_missing = origin.call().is_none() && !origin.is_strong();
-            choice.patience = origin.patience(step.depth);
+            choice.timeout = origin.timeout(step.depth);
         }
 
         choice.origins = origins;
@@ -258,7 +264,7 @@ impl Chooser<'_> {
         if let Some(call) = alike {
             choice.join(call);
             if !self.clues.has_results() {
-                choice.patience = Duration::ZERO;
+                choice.timeout = Duration::ZERO;
             }
             return;
         }
@@ -281,7 +287,7 @@ impl Chooser<'_> {
 
         // Of two first calls on different gateways, only one may wait for the other.
         if persons.is_empty() {
-            choice.patience = choice.patience.max(TRANSIT);
+            choice.timeout = choice.timeout.max(TRANSIT);
         }
     }
 
@@ -369,10 +375,7 @@ impl Chooser<'_> {
         &mut self,
         mut calls: Vec<&'c Arc<Summary>>,
     ) -> Result<Vec<&'c Arc<Summary>>, Error> {
-        calls.retain(|call| {
-            let times = call.occurred.zip(self.call.occurred);
-            times.is_some_and(|(then, now)| now.0.saturating_sub(then.0) < ABANDONED_MICROS)
-        });
+        calls.retain(|call| self.is_recent(call));
         let cases: Vec<_> = calls
             .iter()
             .map(|call| Name::Case(call.case.clone()))
@@ -421,21 +424,19 @@ impl Chooser<'_> {
         Ok(is_greeting && (has_other_reply || is_common))
     }
 
+    fn is_recent(&self, call: &Summary) -> bool {
+        let times = call.occurred.zip(self.call.occurred);
+        times.is_some_and(|(then, now)| now.0.saturating_sub(then.0) < ABANDONED_MICROS)
+    }
+
     fn is_other_reply(&self, turn: &Summary, call: &Summary) -> bool {
         turn.span_id != self.call.span_id && turn.marks.follows.as_ref() == Some(&call.span_id)
     }
 }
 
 /// Returns the wait for a call that may never come, as for the examples in a prompt.
-fn missing_patience(depth: u32) -> Duration {
+fn wait_for_missing(depth: u32) -> Duration {
     TRANSIT * (2 + depth.min(WAIT_DEPTH_MAX))
-}
-
-/// Keeps the calls that pass the test, unless none does.
-fn prefer(calls: &mut Vec<&Arc<Summary>>, test: impl Fn(&Summary) -> bool) {
-    if calls.iter().any(|call| test(call)) {
-        calls.retain(|call| test(call));
-    }
 }
 
 /// Returns the first call if all are in its case.

@@ -1,12 +1,12 @@
 //! What a call says about its conversation, as keyed digests. The types are part of the journal's
-//! format, and [`Marks`] of the ledger's.
+//! format, and [`TurnMarks`] of the ledger's.
 
 use candor_client::Client;
 use candor_records::action::is_unique_id;
 use candor_records::turn::MARK_DIGITS;
 use serde::{Deserialize, Serialize};
 
-use crate::providers::{Answer, History, ParsedResponse, Position, Step, ToolUse};
+use crate::providers::{History, ModelOutput, ParsedResponse, Position, Step, ToolUse};
 use crate::trace::CallerKey;
 
 /// The field of a journaled record that holds its [`Clues`] or [`ToolClue`]. The linker removes it.
@@ -78,7 +78,7 @@ pub(crate) struct ToolClue {
 /// The value of a record's `candor_turn`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Marks {
+pub(crate) struct TurnMarks {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) answer: Option<String>,
     /// The IDs of the `requested_tools`, in their order.
@@ -128,7 +128,7 @@ impl<'a> ClueMaker<'a> {
         &self,
         position: &Position,
         response: &ParsedResponse,
-    ) -> Option<(String, Marks)> {
+    ) -> Option<(String, TurnMarks)> {
         let answer = response.answer();
         let digest = answer.digest()?;
 
@@ -140,14 +140,14 @@ impl<'a> ClueMaker<'a> {
             _ => self.answer_key(position, &answer)?,
         };
         let calls = response.tool_calls.iter().take(IDS_MAX);
-        let marks = Marks {
+        let marks = TurnMarks {
             answer: Some(self.mark(&digest)),
             calls: calls.map(|call| self.mark(call.id.as_bytes())).collect(),
             item: response
                 .message_id
                 .as_ref()
                 .map(|id| self.mark(id.as_bytes())),
-            ..Marks::default()
+            ..TurnMarks::default()
         };
         Some((key, marks))
     }
@@ -216,7 +216,7 @@ impl<'a> ClueMaker<'a> {
     }
 
     /// A long answer is found even if the client has rewritten the question, as retrieval does.
-    fn answer_key(&self, position: &Position, answer: &Answer) -> Option<String> {
+    fn answer_key(&self, position: &Position, answer: &ModelOutput) -> Option<String> {
         let digest = answer.digest()?;
         if answer.is_distinctive() {
             return Some(self.key(&digest));

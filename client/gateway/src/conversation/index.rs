@@ -1,6 +1,6 @@
 //! The records that gateways have made: those in the ledger, and those that this one has just sent.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +10,12 @@ use candor_ledger::rules::id_name;
 use candor_ledger::time::Micros;
 use candor_records::json;
 use candor_records::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
+use candor_records::view::Record;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
 
-use super::clues::Marks;
+use super::clues::TurnMarks;
 
 /// The most records that are read under one name, which bounds the cost of a turn.
 pub(super) const PAGE_LEN: u16 = 32;
@@ -32,6 +33,8 @@ pub(super) enum Name {
     Case(String),
     /// A lookup key, or the ID of a span, response or tool call.
     Id(String),
+    /// The records of a case, whoever has added them.
+    Subject(String),
     /// The model calls of a trace.
     Trace(String),
 }
@@ -49,7 +52,7 @@ pub(super) struct Summary {
     pub(super) call_id: Option<String>,
     pub(super) response_id: Option<String>,
     pub(super) occurred: Option<Micros>,
-    pub(super) marks: Marks,
+    pub(super) marks: TurnMarks,
     pub(super) requested_tools: Vec<String>,
     pub(super) has_tokens: bool,
     /// The gateway, and the number of the call there.
@@ -64,6 +67,8 @@ pub(super) struct Index {
     actor: Option<String>,
     /// What the ledger had when it was last asked.
     fetched: HashMap<Name, Vec<Arc<Summary>>>,
+    /// The cases that were fetched as a [`Name::Subject`], and have records.
+    used_cases: HashSet<String>,
     sent: HashMap<Name, VecDeque<Arc<Summary>>>,
     sent_order: VecDeque<Arc<Summary>>,
     /// Until then, the ledger is not asked.
@@ -128,6 +133,7 @@ impl Index {
             client,
             actor: None,
             fetched: HashMap::new(),
+            used_cases: HashSet::new(),
             sent: HashMap::new(),
             sent_order: VecDeque::new(),
             refused_until: Instant::now(),
@@ -137,6 +143,7 @@ impl Index {
     /// Forgets what was fetched. With `must_be_current`, later searches see every committed record.
     pub(super) async fn refresh(&mut self, must_be_current: bool) -> Result<(), Error> {
         self.fetched.clear();
+        self.used_cases.clear();
         if Instant::now() < self.refused_until {
             return Ok(());
         }
@@ -170,10 +177,20 @@ impl Index {
         let searches = names.iter().map(|name| self.search(name)).collect();
         let pages = self.client.find_newest(searches, PAGE_LEN.into()).await;
         for (name, page) in names.into_iter().zip(self.unless_refused(pages)?) {
+            if let Name::Subject(case) = &name
+                && page.iter().any(|item| Record::of(&item.entry).is_some())
+            {
+                self.used_cases.insert(case.clone());
+            }
             self.fetched
                 .insert(name, page.iter().filter_map(summarize).collect());
         }
         Ok(())
+    }
+
+    /// Whether a case that was fetched as a [`Name::Subject`] has records.
+    pub(super) fn is_used(&self, case: &str) -> bool {
+        self.used_cases.contains(case)
     }
 
     /// Returns the newest records under a name.
@@ -222,17 +239,18 @@ impl Index {
     }
 
     fn search(&self, name: &Name) -> Search {
-        let mut search = Search {
-            actor: self.actor.clone(),
-            ..Search::default()
-        };
+        let mut search = Search::default();
         match name {
-            Name::Case(case) => search.decision = Some(case.clone()),
+            Name::Case(case) | Name::Subject(case) => search.decision = Some(case.clone()),
             Name::Id(id) => search.trace_id = Some(id_name(id)),
             Name::Trace(id) => search.trace_id = Some(id.clone()),
         }
-        if !matches!(name, Name::Id(_)) {
+
+        if matches!(name, Name::Case(_) | Name::Trace(_)) {
             search.kind = Some(RecordKind::Inference.to_string());
+        }
+        if !matches!(name, Name::Subject(_)) {
+            search.actor.clone_from(&self.actor);
         }
         search
     }

@@ -11,6 +11,7 @@ use candor_ledger::time::Micros;
 use candor_records::action::is_unique_id;
 use candor_records::persons;
 use candor_records::schema::{RecordKind, field};
+use candor_records::turn::TurnId;
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -19,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use super::choice::{Choice, Chooser, Evidence, Origin};
 use super::clues::{CaseSource, ClueMaker, Clues, PENDING_FIELD, ToolClue};
 use super::index::{Index, Name, Summary, read};
-use super::waiting::WaitingCalls;
+use super::waiting::{Offer, WaitingCalls};
 use crate::json::{non_null_fields, record_fields};
 
 pub(crate) struct Linker {
@@ -124,18 +125,7 @@ impl Linker {
             client: &client,
             caller: call.clues.caller.clone(),
         };
-        let chooser = Chooser {
-            call: &call.summary,
-            clues: &call.clues,
-            maker: &maker,
-            index: &mut self.index,
-        };
-        let mut choice = chooser.choose().await?;
-        if call.fields.contains_key(field::SEMANTIC_ROLE.name()) {
-            choice.case = self
-                .find_call(call.summary.parent_span_id.as_deref())
-                .map(|parent| parent.case.clone());
-        }
+        let mut choice = self.choose(&call, &maker).await?;
 
         // A second attempt must not put the call into a second case.
         let attempts = self.index.get(&Name::Id(id.clone()));
@@ -145,16 +135,16 @@ impl Linker {
         if let Some(earlier) = earlier {
             choice.case = Some(earlier.case.clone());
             choice.persons.clone_from(&earlier.persons);
-            choice.patience = Duration::ZERO;
+            choice.timeout = Duration::ZERO;
         }
 
-        batch.must_wait = self.waiting.must_wait(
-            &id,
-            (&call.summary, &call.clues),
-            batch.since,
-            &choice,
-            is_current,
-        );
+        let offer = Offer {
+            id: &id,
+            call: &call.summary,
+            clues: &call.clues,
+            journaled: batch.since,
+        };
+        batch.must_wait = self.waiting.must_wait(offer, &choice, is_current);
         if batch.must_wait {
             return Ok(());
         }
@@ -184,6 +174,32 @@ impl Linker {
             }
         }
         Ok(())
+    }
+
+    async fn choose(
+        &mut self,
+        call: &Draft<Clues>,
+        maker: &ClueMaker<'_>,
+    ) -> Result<Choice, Error> {
+        let chooser = Chooser {
+            call: &call.summary,
+            clues: &call.clues,
+            maker,
+            index: &mut self.index,
+        };
+        let mut choice = chooser.choose().await?;
+
+        // A check of the semantic cache belongs to the call that caused it.
+        if call.fields.contains_key(field::SEMANTIC_ROLE.name()) {
+            let parent = self.find_call(call.summary.parent_span_id.as_deref());
+            choice.case = parent.map(|parent| parent.case.clone());
+        }
+
+        // The caller has made a case of the ID in the response, by adding a record under it.
+        if self.index.is_used(&call.clues.own_case) {
+            choice.case = None;
+        }
+        Ok(choice)
     }
 
     /// Checks that a tool call has no record yet. Retries and later turns repeat its result.
@@ -228,8 +244,11 @@ impl Linker {
 
     /// Moves the semantic cache's records, which are made under a call's provisional case.
     fn follow_parents(&self, batch: &mut Unresolved) {
-        let is_semantic = |record: &&mut PendingRecord| record.kind.starts_with("semantic_");
-        for record in batch.records.iter_mut().filter(is_semantic) {
+        for record in batch
+            .records
+            .iter_mut()
+            .filter(|record| is_semantic(record))
+        {
             let fields: Map<_, _> = serde_json::from_str(&record.record).unwrap_or_default();
             let parent_id: Option<String> = read(&fields, field::PARENT_SPAN_ID);
             let trace_id: Option<String> = read(&fields, field::TRACE_ID);
@@ -265,7 +284,12 @@ impl Turn {
             return None;
         };
 
-        let call: Draft<Clues> = Draft::parse(*position, call)?;
+        let mut call: Draft<Clues> = Draft::parse(*position, call)?;
+        if call.clues.source == CaseSource::Explicit {
+            // The caller may have named it by a turn's ID, which is resolved by now.
+            call.clues.own_case = decision_id(&call.summary.case);
+        }
+
         let tools = tools
             .into_iter()
             .map(|(position, tool)| Draft::parse(position, tool));
@@ -282,11 +306,12 @@ impl Turn {
 
     /// Returns what must be fetched. The last answer is usually enough.
     fn names(&self, has_waited: bool) -> Vec<Name> {
-        let mut names = self
-            .call
-            .clues
-            .names(if has_waited { usize::MAX } else { 1 });
+        let clues = &self.call.clues;
+        let mut names = clues.names(if has_waited { usize::MAX } else { 1 });
         names.extend(self.tools.iter().flat_map(Draft::names));
+        if clues.source == CaseSource::Random && TurnId::parse(&clues.own_case).is_some() {
+            names.push(Name::Subject(clues.own_case.clone()));
+        }
         names
     }
 
@@ -363,20 +388,10 @@ impl Draft<Clues> {
         {
             call.marks.follows = Some(previous.span_id.clone());
             // The first call of a run is the parent of all later calls.
-            if call.parent_span_id.is_none()
-                && self
-                    .clues
-                    .steps
-                    .first()
-                    .is_some_and(|step| step.has_results)
-            {
-                call.parent_span_id = Some(
-                    previous
-                        .parent_span_id
-                        .as_ref()
-                        .unwrap_or(&previous.span_id)
-                        .clone(),
-                );
+            let last_step = self.clues.steps.first();
+            if call.parent_span_id.is_none() && last_step.is_some_and(|step| step.has_results) {
+                let first = previous.parent_span_id.as_ref();
+                call.parent_span_id = Some(first.unwrap_or(&previous.span_id).clone());
             }
         }
         if self.clues.context.is_some() || call.call_id.is_some() {
@@ -423,7 +438,10 @@ impl Draft<ToolClue> {
         let mut name = None;
         if let Some(requester) = requester {
             // A caller may name a case for each call. A tool is in that of its request.
-            let is_proven = matches!(choice.origins.get(step), Some(Origin::Found(_, evidence)) if *evidence >= Evidence::Id);
+            let is_proven = matches!(
+                choice.origins.get(step),
+                Some(Origin::Found(_, Evidence::Id | Evidence::Certain))
+            );
             if requester.case == tool.case || is_proven {
                 tool.case.clone_from(&requester.case);
                 tool.parent_span_id = Some(requester.span_id.clone());
@@ -443,6 +461,19 @@ impl Draft<ToolClue> {
 
         let mut earlier = choice.origins.iter().skip(step);
         self.clues.is_last || earlier.any(|origin| !matches!(origin, Origin::Missing))
+    }
+}
+
+/// Whether the semantic cache has made a record.
+pub(super) fn is_semantic(record: &PendingRecord) -> bool {
+    record.kind.starts_with("semantic_")
+}
+
+/// Returns the ID of a case that may be written as `decision:<id>`.
+pub(crate) fn decision_id(text: &str) -> String {
+    match candor_records::parse_subject(text) {
+        Ok(Subject::Decision(id)) => id,
+        _ => text.to_owned(),
     }
 }
 

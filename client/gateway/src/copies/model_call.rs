@@ -7,7 +7,8 @@ use candor_records::action::{Link, Marks, is_unique_id};
 use super::index::{Index, Key};
 use super::placement::{LINKS_MAX, Placement, link};
 use super::sighting::{Activity, CLOCK_TOLERANCE, SECOND, Sighting};
-use super::span_tree::{prefer, prefer_own_trace};
+use super::span_tree::prefer_own_trace;
+use crate::candidates::prefer;
 use crate::journal::PendingRecord;
 
 /// The most by which the ends of two records in one case may differ, if no ID joins them.

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::index::{Index, Key};
 use super::sighting::{Activity, Sighting};
+use crate::candidates::prefer;
 
 /// The most ancestors of a span that are examined. Parents may form a cycle.
 const ANCESTORS_MAX: usize = 64;
@@ -92,13 +93,6 @@ pub(super) fn prefer_own_trace<T>(
     let anchors = index.find(Key::Anchors(report.trace.as_deref()));
     let cases: BTreeSet<_> = anchors.map(|anchor| anchor.case.as_str()).collect();
     prefer(candidates, |candidate| cases.contains(case_of(candidate)));
-}
-
-/// Keeps the candidates that pass a test, if any does.
-pub(super) fn prefer<T>(candidates: &mut Vec<T>, test: impl Fn(&T) -> bool) {
-    if candidates.iter().any(&test) {
-        candidates.retain(test);
-    }
 }
 
 fn lineage<'i>(index: &'i Index, span: &'i Sighting) -> impl Iterator<Item = &'i Sighting> {

@@ -11,7 +11,8 @@ use candor_records::mandate::is_alias_of;
 use super::index::{Index, Key};
 use super::placement::{LINKS_MAX, Placement, link};
 use super::sighting::{Activity, CLOCK_TOLERANCE, SECOND, Sighting};
-use super::span_tree::{prefer, prefer_own_trace};
+use super::span_tree::prefer_own_trace;
+use crate::candidates::prefer;
 
 /// The longest time between a model's request for a tool and its call.
 pub(super) const REQUEST_LIFETIME: u64 = 600 * SECOND;

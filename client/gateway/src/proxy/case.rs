@@ -1,12 +1,13 @@
 //! The provisional case of a new call, and the clues from which its record gets the final one.
 
 use axum::http::HeaderMap;
-use candor_ledger::entry::Subject;
 use candor_records::action::is_unique_id;
+use candor_records::turn::TurnId;
+use candor_runtime::now;
 use serde_json::{Map, Value, json};
 
 use crate::config::RouteSettings;
-use crate::conversation::{CaseSource, ClueMaker, Clues, PENDING_FIELD};
+use crate::conversation::{CaseSource, ClueMaker, Clues, PENDING_FIELD, decision_id};
 use crate::gateway::Gateway;
 use crate::headers::parse_decision;
 use crate::json::{non_null_fields, record_fields};
@@ -17,7 +18,7 @@ const UUID_LEN: usize = 36;
 
 /// What is known about a call's case without asking the ledger.
 pub(super) struct ProvisionalCase {
-    /// Its decision is the final case, or else its trace ID, by which the call is found.
+    /// Its decision is the likely case, or else its trace ID, by which the call is found.
     pub(super) trace: TraceContext,
     /// The fields to journal with the call.
     pub(super) fields: Map<String, Value>,
@@ -45,7 +46,7 @@ impl ProvisionalCase {
                 maker.session_case(key, persons),
             ),
             (None, None, Some(parent)) => (CaseSource::Trace, parent.trace_id.clone()),
-            (None, None, None) => (CaseSource::Random, new_trace_id()),
+            (None, None, None) => (CaseSource::Random, new_case_id(request)),
         };
 
         let requester = gateway
@@ -68,6 +69,8 @@ impl ProvisionalCase {
         };
         if let Some(decision) = explicit {
             trace.decision = decision;
+        } else if session_key.is_some() {
+            trace.decision.clone_from(&own_case);
         }
 
         let is_session_turn =
@@ -94,6 +97,14 @@ impl ProvisionalCase {
     }
 }
 
+/// Returns an ID that also says whether the call may join an earlier one.
+fn new_case_id(request: &ParsedRequest) -> String {
+    if request.history.steps.is_empty() && request.stored_response.is_none() {
+        return new_trace_id();
+    }
+    TurnId::new(now(), rand::random()).to_string()
+}
+
 /// Returns the session of Codex or Claude Code as a case. Their logs go to the case with that ID.
 fn coding_agent_run(headers: &HeaderMap, session: Option<&str>) -> Option<String> {
     let starts_with = |name: &str, prefix: &[u8]| {
@@ -105,14 +116,6 @@ fn coding_agent_run(headers: &HeaderMap, session: Option<&str>) -> Option<String
     session
         .filter(|id| is_agent && is_uuid(id))
         .map(str::to_owned)
-}
-
-/// A header may name a case as `decision:<id>`.
-fn decision_id(text: &str) -> String {
-    match candor_records::parse_subject(text) {
-        Ok(Subject::Decision(id)) => id,
-        _ => text.to_owned(),
-    }
 }
 
 /// Whether a session's ID is a UUID or one of `OpenAI`'s.
