@@ -170,6 +170,20 @@ class JsonApi(unittest.TestCase):
         record = {"subject": new_id(), "kind": "outcome", "fields": {"action": "ann@example.com"}}
         self.assertIn("looks like personal data", self.add(record, status=422)["detail"])
 
+    def test_an_outcome_without_a_decision_warns_a_caller_who_may_read(self):
+        known, unknown = new_id(), new_id()
+        outcomes = [
+            {"subject": case, "kind": "outcome", "fields": {"truth": 1}}
+            for case in (known, unknown)
+        ]
+        (warning,) = self.add(decision(known), *outcomes)["warnings"]
+        self.assertIn(f"`decision:{unknown}` (1 in all)", warning)
+
+        blind = self.call(
+            "records", {"records": outcomes, "wait": True}, status=201, actor="api-append"
+        )
+        self.assertEqual(blind["warnings"], [])
+
     def test_an_invalid_record_is_named_and_stops_its_whole_request(self):
         case = new_id()
         valid = decision(case)

@@ -28,6 +28,8 @@ use crate::records::{self, RawRecord, parse_subject};
 use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
 use crate::{cases, rows};
 
+const CONFIG_NAME: &str = "client.toml";
+
 /// Returns whether a connection without arguments has a configuration to read.
 #[pyfunction]
 pub(crate) fn has_default_config() -> bool {
@@ -62,26 +64,21 @@ impl Connection {
         create: bool,
     ) -> PyResult<Self> {
         let raise = |error: Error| to_exception(py, &error);
-        let mut path =
-            candor_client::find_config(config.as_deref()).map_err(|error| raise(error.into()))?;
-        let directory = if create {
-            config
-        } else {
-            path.parent()
-                .filter(|parent| LedgerDirectory::exists(parent))
-                .map(Path::to_owned)
+        let mut path = match config {
+            Some(directory) if create => directory.join(CONFIG_NAME),
+            config => candor_client::find_config(config.as_deref())
+                .map_err(|error| raise(error.into()))?,
         };
 
-        // Joining `.` gives the empty parent of a bare file name a meaning.
-        let directory = directory
-            .map(|directory| std::path::absolute(directory.join(".")))
-            .transpose()?;
         let ledger = LedgerShare::default();
+        let mut directory = None;
+        if create || LedgerDirectory::exists_beside(&path) {
+            // The certificate is read again after a fork or a `close`, perhaps in another directory.
+            path = std::path::absolute(path)?;
+            directory = path.parent().map(Path::to_owned);
+        }
         if let Some(directory) = &directory {
-            let opened = ledger.open(py, directory)?;
-            if create {
-                path = opened.config_file();
-            }
+            ledger.open(py, directory)?;
         }
 
         let mut settings = Config::read(&path).map_err(|error| raise(error.into()))?;
@@ -453,6 +450,21 @@ impl Connection {
         self.run(py, async move |client: Client| client.read_barrier().await)
     }
 
+    /// Returns the warning, if outcomes among these new records have no decision.
+    fn check_outcomes<'py>(
+        &self,
+        py: Python<'py>,
+        added: Vec<Bound<'py, Recorded>>,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        let added: Vec<_> = added
+            .iter()
+            .map(|recorded| recorded.get().to_sdk())
+            .collect();
+        self.run(py, async move |client: Client| {
+            Ok(client.check_outcomes(&added).await)
+        })
+    }
+
     fn describe_hold<'py>(
         &self,
         py: Python<'py>,
@@ -472,7 +484,7 @@ impl Connection {
             && self.ledger.get().is_none()
         {
             // A call after `close` must not put a new ledger in the place of one that was deleted.
-            Config::read(&directory.join("client.toml"))
+            Config::read(&directory.join(CONFIG_NAME))
                 .map_err(|error| to_exception(py, &error.into()))?;
             self.ledger.open(py, directory)?;
         }

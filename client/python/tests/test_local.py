@@ -80,6 +80,14 @@ class LocalTest(unittest.TestCase):
         self.assertRaises(candor.ConfigError, client.add, "late", FIELDS)
         self.assertEqual(os.listdir(), ["spool"])
 
+    def test_a_relative_path_survives_a_change_of_directory(self) -> None:
+        with candor.open("my ledger"), candor.Client(config="my ledger") as client:
+            client.close()
+            os.chdir("/")
+            add_and_close(client, "reopened")
+            add_and_close(pickle.loads(pickle.dumps(client)), "copied")
+            self.assertEqual(len(list(client.find(model="credit-risk"))), 2)
+
     def test_the_fixture_takes_over_a_logger_that_was_configured_at_its_import(self) -> None:
         Path("test_limits.py").write_text(PYTEST_MODULE)
         os.environ.update(CANDOR_CONFIG=self.cluster, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1")

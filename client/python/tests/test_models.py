@@ -131,6 +131,16 @@ class ModelTest(ClusterTest):
         reasons = ["--reason", "wrong model", "--approver", "kim"]
         self.run_candor("record", "retract", row["seq"], row["seq"], *reasons)
         self.assertTrue(self.client.find_decisions(model=self.name).empty)
+        with self.assertWarnsRegex(candor.CandorWarning, "no recorded decision"):
+            self.client.add(known, {"truth": 0}, kind="outcome")
+
+    def test_a_single_outcome_warns_only_if_its_id_has_no_decision(self) -> None:
+        known, unknown = self.ids[:2]
+        self.client.add(known, {"model": self.name})
+        self.client.add(known, {"truth": 1}, kind="outcome")
+
+        with self.assertWarnsRegex(candor.CandorWarning, f"`decision:{unknown}`"):
+            asyncio.run(candor.AsyncClient().add(unknown, {"truth": 1}, kind="outcome"))
 
 
 if __name__ == "__main__":

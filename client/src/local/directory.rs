@@ -40,6 +40,11 @@ impl LedgerDirectory {
         path.join(LOCKS).is_dir()
     }
 
+    /// Returns whether a configuration file is in a ledger's directory.
+    pub fn exists_beside(config: &Path) -> bool {
+        Self::exists(file::parent(config))
+    }
+
     /// Opens a ledger's directory, or claims one that is empty or missing.
     pub fn open(path: &Path) -> io::Result<Self> {
         if path.is_file() {

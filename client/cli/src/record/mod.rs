@@ -153,6 +153,9 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         if args.kind == RecordKind::Model {
             warn_if_irregular(&client, &recorded).await;
         }
+        if let Some(warning) = client.check_outcomes(std::slice::from_ref(&recorded)).await {
+            eprintln!("warning: {warning}");
+        }
         let hold = match args.kind.as_str() {
             "hold" => Some(client.describe_hold(recorded.clone()).await),
             _ => None,

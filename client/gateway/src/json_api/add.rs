@@ -185,10 +185,11 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
         return Err(Problem::field("records", problem));
     }
 
-    let (records, warnings) = build_all(&call.client, request.records)?;
+    let (records, mut warnings) = build_all(&call.client, request.records)?;
     let (status, records) =
         if request.wait || request.evidence || !write::may_journal(&call, &records) {
             let recorded = all_recorded(write::to_ledger(&call, records).await?)?;
+            warnings.extend(call.client.check_outcomes(&recorded).await);
             let added = describe_added(&call, &recorded, request.evidence).await?;
             (AddStatus::Recorded, added)
         } else {
@@ -202,6 +203,7 @@ async fn add(call: ApiCall, request: AddRequest) -> Result<AddResponse, Problem>
             (AddStatus::Journaled, added)
         };
 
+    warnings.truncate(MAX_WARNINGS);
     Ok(AddResponse {
         status,
         records,
@@ -244,7 +246,6 @@ fn build_all(
     if !violations.is_empty() {
         return Err(Problem::invalid(violations));
     }
-    all_warnings.truncate(MAX_WARNINGS);
     Ok((records, all_warnings))
 }
 

@@ -33,6 +33,7 @@ from candor._requests import (
 from candor._retries import Unconfirmed
 from candor._rows import all_recorded, to_records
 from candor._values import invalid, to_identifier
+from candor._warnings import warn
 from candor.errors import CandorError
 
 _Self = TypeVar("_Self", bound="_Base")
@@ -98,6 +99,8 @@ class _Base:
         self._connection = Connection(config, to_endpoint(address), timeout, self._is_async, create)
         if self._is_local:
             _local_clients.add(self)
+            # A copy may be unpickled in another working directory.
+            self._arguments = (address, config and config.absolute(), timeout)
 
     @property
     def _is_local(self) -> bool:
@@ -233,9 +236,12 @@ class Client(_Base):
         skipped, and its existing entry is returned.
         """
         outcomes = self._send(records, sealed, deduplicate)
-        for outcome in outcomes:
-            if isinstance(outcome, Recorded) and outcome.kind == "hold":
-                to_hold_change(outcome, self._connection.describe_hold(outcome))
+        for hold in _of_kind("hold", outcomes):
+            to_hold_change(hold, self._connection.describe_hold(hold))
+
+        added = _of_kind("outcome", outcomes)
+        if added and (warning := self._connection.check_outcomes(added)):
+            warn(warning)
         return outcomes
 
     def find(
@@ -485,9 +491,12 @@ class AsyncClient(_Base):
     ) -> list[Recorded | CandorError]:
         """See `Client.add_all`."""
         outcomes = await self._send(records, sealed, deduplicate)
-        for outcome in outcomes:
-            if isinstance(outcome, Recorded) and outcome.kind == "hold":
-                to_hold_change(outcome, await self._connection.describe_hold(outcome))
+        for hold in _of_kind("hold", outcomes):
+            to_hold_change(hold, await self._connection.describe_hold(hold))
+
+        added = _of_kind("outcome", outcomes)
+        if added and (warning := await self._connection.check_outcomes(added)):
+            warn(warning)
         return outcomes
 
     async def find(
@@ -641,6 +650,10 @@ def _to_identifiers(*values: Identifier | None) -> list[str | None]:
         if value is not None and converted[-1] is None:
             raise invalid(name, "is a missing value")
     return converted
+
+
+def _of_kind(kind: str, results: list[Recorded | CandorError]) -> list[Recorded]:
+    return [result for result in results if isinstance(result, Recorded) and result.kind == kind]
 
 
 def _single_result(outcomes: list[Recorded | CandorError]) -> Recorded:

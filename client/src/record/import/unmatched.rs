@@ -1,14 +1,18 @@
-//! Finds the outcomes of an import whose IDs have no decision, as after a forgotten prefix.
+//! Finds the outcomes whose IDs have no decision, as after a forgotten prefix.
 
 use std::collections::BTreeSet;
 
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
-use candor_records::names;
 use candor_records::schema::RecordKind;
+use candor_records::{names, retraction};
 
 use super::ImportCheck;
+use crate::client::Client;
+use crate::error::Error;
+use crate::record::deduplicate::{ANY_KIND, SEARCHES_MAX, search_for};
 use crate::request::record::NewRecord;
+use crate::response::recorded::Recorded;
 
 /// The IDs that are remembered, to bound memory.
 const TRACKED_MAX: usize = 100_000;
@@ -75,6 +79,73 @@ impl UnmatchedOutcomes {
             if self.has_more { "at least " } else { "" },
             self.subjects.len()
         ))
+    }
+}
+
+impl Client {
+    /// Returns a warning if outcomes among these new records have no decision.
+    ///
+    /// It checks only sealed ones, because a search may miss the decision of any other. The records
+    /// are in the ledger, so a search that is denied or fails is no error.
+    #[doc(hidden)]
+    pub async fn check_outcomes(&self, added: &[Recorded]) -> Option<String> {
+        let is_outcome = |entry: &Entry| kind_of(entry) == Some(RecordKind::Outcome.name());
+        let subjects: BTreeSet<_> = added
+            .iter()
+            .filter(|recorded| recorded.sealed.is_some() && is_outcome(&recorded.entry))
+            .map(|recorded| &recorded.entry.subject)
+            .filter(|subject| matches!(subject, Subject::Decision(_)))
+            .collect();
+        if subjects.is_empty() {
+            return None;
+        }
+
+        // Asking first keeps a denial out of the access trail.
+        let caller = self.caller().await.ok()?;
+        if caller.is_some_and(|caller| !caller.may("read")) {
+            return None;
+        }
+        self.find_unmatched(Vec::from_iter(subjects))
+            .await
+            .ok()?
+            .warning()
+    }
+
+    async fn find_unmatched(&self, subjects: Vec<&Subject>) -> Result<UnmatchedOutcomes, Error> {
+        let mut unmatched = UnmatchedOutcomes::default();
+        for subjects in subjects.chunks(SEARCHES_MAX) {
+            let searches: Vec<_> = subjects
+                .iter()
+                .map(|subject| search_for(&((*subject).clone(), ANY_KIND.to_owned())))
+                .collect();
+
+            for (subject, first) in subjects.iter().zip(self.start_searches(&searches).await?) {
+                // One page bounds the cost of each outcome. A longer case is hardly a misspelt ID.
+                let page = self.find_more(&first).await?;
+                if page.next.is_none() && !has_decision(&page.entries) {
+                    unmatched.subjects.insert((*subject).clone());
+                }
+            }
+        }
+        Ok(unmatched)
+    }
+}
+
+/// Takes the entries of a case, newest first.
+fn has_decision(case: &[Recorded]) -> bool {
+    let entries: Vec<_> = case.iter().rev().map(|recorded| &recorded.entry).collect();
+    let retracted = retraction::retracted(&entries);
+    entries
+        .into_iter()
+        .filter(|entry| !retracted.contains_key(&entry.seq))
+        .filter_map(kind_of)
+        .any(|kind| !is_follow_up(kind))
+}
+
+fn kind_of(entry: &Entry) -> Option<&str> {
+    match &entry.body {
+        Body::RecordAdd(add) => Some(&add.kind),
+        _ => None,
     }
 }
 
