@@ -96,6 +96,23 @@ impl Client {
         Self::from_local_ledger(&ledger)
     }
 
+    /// Like [`Self::from_config`]. If the file is in a ledger's directory, the client keeps that
+    /// served, by the `candor` beside this program or on the `PATH`.
+    #[doc(hidden)]
+    pub async fn from_config_served(path: &Path) -> Result<Self, Error> {
+        if !crate::LedgerDirectory::exists_beside(path) {
+            return Self::from_config(path);
+        }
+
+        let sibling = std::env::current_exe().map(|program| program.with_file_name("candor"));
+        let program = match &sibling {
+            Ok(sibling) if sibling.is_file() => sibling,
+            _ => Path::new("candor"),
+        };
+        let ledger = LocalLedger::open_with(candor_storage::file::parent(path), program).await?;
+        Self::from_config_in(path, Environment::real().with_local_ledger(ledger))
+    }
+
     /// Creates a client for a local ledger that is already open.
     ///
     /// # Errors

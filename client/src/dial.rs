@@ -37,16 +37,16 @@ pub(crate) fn dial_tls(
     let endpoint = endpoint.clone().connect_timeout(TLS_TIMEOUT);
     endpoint.connect_with_connector_lazy(tower::service_fn(move |uri: Uri| {
         let tls = Arc::clone(&tls);
-let local_ledger = local_ledger.clone();
+        let local_ledger = local_ledger.clone();
         async move {
             if let News::Refused(problem) = tls.refresh() {
                 tracing::warn!(%problem, "rejected the new certificates; still using the previous ones");
             }
 
             let address = match local_ledger {
-Some(ledger) => ledger.address().await?,
-None => host_and_port(&uri).to_owned(),
-};
+                Some(ledger) => ledger.address().await?,
+                None => host_and_port(&uri).to_owned(),
+            };
             let stream = tokio::time::timeout(CONNECT_TIMEOUT, connect(&address)).await??;
             let secured = tls.connect(host_of(&address), stream).await?;
             std::io::Result::Ok(TokioIo::new(CoalescingStream::client(secured)))

@@ -93,6 +93,11 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     }
 
     let config = read_settings(&args)?;
+    // The gateway reports a missing configuration itself.
+    if let Ok(file) = candor_client::find_config(config.client.as_deref()) {
+        crate::common::local_ledger::open_beside(&file)?;
+    }
+
     let scheme = if config.tls.is_some() {
         "https"
     } else {

@@ -144,7 +144,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
 
     let config = find_config(arguments.config.as_deref())?;
-    let client = Client::from_config(&config)?;
+    let client = Client::from_config_served(&config).await?;
     let folder = &arguments.folder;
     let key = Key::from_config(&config)?;
 

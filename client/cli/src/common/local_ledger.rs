@@ -11,8 +11,7 @@ static OPENED: OnceLock<LocalLedger> = OnceLock::new();
 
 /// Opens the ledger in the directory of a client configuration, if there is one.
 pub(crate) fn open_beside(config: &Path) -> anyhow::Result<()> {
-    let directory = parent(config);
-    if OPENED.get().is_some() || !LedgerDirectory::exists(directory) {
+    if OPENED.get().is_some() || !LedgerDirectory::exists_beside(config) {
         return Ok(());
     }
 
@@ -21,7 +20,7 @@ pub(crate) fn open_beside(config: &Path) -> anyhow::Result<()> {
     } else {
         PathBuf::from("candor")
     };
-    let ledger = wait_for(LocalLedger::open_with(directory, &program))??;
+    let ledger = wait_for(LocalLedger::open_with(parent(config), &program))??;
     OPENED.get_or_init(|| ledger);
     Ok(())
 }
