@@ -108,6 +108,12 @@ fn describe(options: &Options, started: &Started) -> String {
             "",
             &format!("prompts are {prompts}, and the cache is {cache}"),
         );
+        if started.gateway.auth.is_some() {
+            row(
+                "",
+                "each call needs a token, as its API key or in `x-candor-token`",
+            );
+        }
     } else {
         row("models", "to record model calls, add `--upstream URL`");
     }
@@ -137,7 +143,7 @@ fn describe(options: &Options, started: &Started) -> String {
     if !started.has_console {
         row(
             "console",
-            "to read records in a browser, install `candor-console`",
+            "to read records in a browser, install `candor-console` (docs/start/install.md)",
         );
     }
     text.into_text()

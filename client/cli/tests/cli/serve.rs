@@ -193,7 +193,15 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     let seq = record(&client, "loan-17").await.unwrap();
     ledger.close().await;
 
+    let with_key = "serve ledger --listen 127.0.0.1:0 --upstream http://ann:secret@127.0.0.1:1";
+    assert!(fail(folder, with_key).contains("has a stored key"));
+
     let (mut server, url) = serve(folder, &["--backup", "backup"]).await;
+    for (id, is_unknown) in [("loan-17", false), ("loan-71", true)] {
+        let add = format!("record add {id} --kind outcome --field action=repaid --config ledger");
+        let warns = succeed(folder, &add).contains("no recorded decision");
+        assert_eq!(warns, is_unknown);
+    }
     assert!(fail(folder, "serve ledger").contains("another `candor serve`"));
     let http = candor_runtime::client::builder().build().unwrap();
     for (host, status) in [("localhost:1", 200), ("localhost.example.com", 403)] {

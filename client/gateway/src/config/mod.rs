@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use crate::price::PriceRule;
 
+mod exposure;
 pub(crate) mod mcp;
 mod released;
 mod route;

@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::future::pending;
+use std::io::{self, IsTerminal as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,9 +14,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use candor_client::{DirectoryLock, LedgerDirectory};
-use candor_gateway::{CacheMode, Settings};
+use candor_gateway::Settings;
 use candor_runtime::stop_signal;
 use candor_services::backup::Location;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 pub use self::handover::Handover;
@@ -25,6 +27,7 @@ mod backups;
 mod configs;
 mod console;
 mod credentials;
+mod gateway;
 mod handover;
 mod layout;
 mod locks;
@@ -52,17 +55,9 @@ pub struct Started {
     pub has_console: bool,
 }
 
-/// Serves until SIGTERM or Ctrl-C.
+/// Serves until SIGTERM or Ctrl-C, or until its terminal closes.
 pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::Result<()> {
-    let mut routes = Vec::new();
-    if let Some(upstream) = &options.upstream {
-        let settings = Settings::for_upstream(upstream.clone(), CacheMode::Off);
-        settings.validate().map_err(anyhow::Error::msg)?;
-        routes = settings.routes;
-    }
-    for route in &mut routes {
-        route.store_content = true;
-    }
+    let routes = gateway::routes_for(options.upstream.as_deref())?;
 
     // These may be relative to the working directory, which is about to change.
     let directory = Arc::new(LedgerDirectory::open(&options.directory)?);
@@ -72,14 +67,9 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     locks::take_over(&directory).await?;
     prepare(&directory)?;
 
-    let read_settings = || {
-        let mut gateway = Settings::read(Path::new(layout::GATEWAY_CONFIG))?;
-        gateway.routes.splice(..0, routes.clone());
-        gateway.listen = options.listen.unwrap_or(gateway.listen);
-        anyhow::Ok(gateway)
-    };
+    let read_settings = || gateway::read_settings(&routes, options.listen);
     let gateway = read_settings()?;
-    check_gateway(&gateway)?;
+    gateway::check_address(gateway.listen)?;
 
     let services = async {
         let _ready = locks::announce_ready(&directory).await?;
@@ -92,7 +82,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
         let console = console.map(|program| console::command(program, &gateway));
         let reload = || read_settings().map_err(|error| format!("{error:#}"));
         let serving =
-            candor_gateway::serve_reloading(gateway.clone(), reload, stop_signal()?, |address| {
+            candor_gateway::serve_reloading(gateway.clone(), reload, stop_request()?, |address| {
                 on_start(Started {
                     address,
                     gateway,
@@ -157,17 +147,27 @@ fn prepare(directory: &Arc<LedgerDirectory>) -> anyhow::Result<()> {
     configs::write()
 }
 
-/// Applications are configured with the gateway's address, so it never falls back to another.
-fn check_gateway(gateway: &Settings) -> anyhow::Result<()> {
-    gateway
-        .validate()
-        .map_err(anyhow::Error::msg)
-        .with_context(|| format!("`{}`", layout::GATEWAY_CONFIG))?;
+/// Resolves on SIGTERM or Ctrl-C, or when the terminal closes. Any other SIGHUP is for the gateway.
+fn stop_request() -> io::Result<impl Future<Output = ()>> {
+    let has_terminal = || io::stdin().is_terminal() || io::stderr().is_terminal();
+    let is_interactive = has_terminal();
+    let mut hangup = signal(SignalKind::hangup())?;
+    let terminal_closed = async move {
+        loop {
+            hangup.recv().await;
+            if is_interactive && !has_terminal() {
+                return;
+            }
+        }
+    };
 
-    let address = gateway.listen;
-    std::net::TcpListener::bind(address)
-        .with_context(|| format!("cannot listen on {address} (`--listen` sets another address)"))?;
-    Ok(())
+    let stop = stop_signal()?;
+    Ok(async move {
+        tokio::select! {
+            () = stop => {}
+            () = terminal_closed => {}
+        }
+    })
 }
 
 fn open_backup(location: &str) -> anyhow::Result<Location> {

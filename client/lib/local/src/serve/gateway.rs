@@ -1,0 +1,54 @@
+//! The gateway's settings: those of `gateway.toml`, and the flags of `candor serve`.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use candor_gateway::{CacheMode, RouteSettings, Settings};
+
+use super::layout::{CLIENT_TOKEN, GATEWAY_CONFIG};
+
+/// Returns the route of `--upstream`, if that is given.
+pub(super) fn routes_for(upstream: Option<&str>) -> anyhow::Result<Vec<RouteSettings>> {
+    let Some(upstream) = upstream else {
+        return Ok(Vec::new());
+    };
+
+    let mut settings = Settings::for_upstream(upstream.to_owned(), CacheMode::Off);
+    settings.validate().map_err(anyhow::Error::msg)?;
+    for route in &mut settings.routes {
+        route.store_content = true;
+    }
+    Ok(settings.routes)
+}
+
+/// Reads the settings for a start or a reload. `routes` come before those of the file.
+pub(super) fn read_settings(
+    routes: &[RouteSettings],
+    listen: Option<SocketAddr>,
+) -> anyhow::Result<Settings> {
+    let mut settings = Settings::read(Path::new(GATEWAY_CONFIG))?;
+    settings.routes.splice(..0, routes.iter().cloned());
+    settings.listen = listen.unwrap_or(settings.listen);
+    settings
+        .validate()
+        .map_err(anyhow::Error::msg)
+        .with_context(|| format!("`{GATEWAY_CONFIG}`"))?;
+
+    // The directory keeps other users out, but loopback does not.
+    if let Some(exposure) = settings.find_exposure() {
+        bail!(
+            "{exposure}, and every user of this machine could call it: add `[auth]` with \
+             `callers = [\"owner\"]` to `{GATEWAY_CONFIG}`, and send the token in the file \
+             `{CLIENT_TOKEN}` as the API key"
+        );
+    }
+    Ok(settings)
+}
+
+/// Applications are configured with the gateway's address, so it never falls back to another.
+pub(super) fn check_address(address: SocketAddr) -> anyhow::Result<()> {
+    TcpListener::bind(address)
+        .with_context(|| format!("cannot listen on {address} (`--listen` sets another address)"))?;
+    Ok(())
+}
