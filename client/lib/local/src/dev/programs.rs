@@ -1,11 +1,11 @@
 //! Locates Candor's executables and formats the commands that run them.
 
 use std::ffi::OsString;
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
+use candor_admin::init::quoted;
 
 use super::Reporter;
 
@@ -147,22 +147,9 @@ fn display_path(path: &Path) -> String {
 
 /// Formats a command line, with shell quoting where needed.
 pub(super) fn command_line(program: &[String], arguments: &[impl AsRef<str>]) -> String {
-    let mut line = String::new();
-    for word in program
-        .iter()
-        .map(String::as_str)
-        .chain(arguments.iter().map(AsRef::as_ref))
-    {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@".contains(c);
-        let separator = if line.is_empty() { "" } else { " " };
-        let written = if !word.is_empty() && word.chars().all(is_plain) {
-            write!(line, "{separator}{word}")
-        } else {
-            write!(line, "{separator}'{}'", word.replace('\'', r"'\''"))
-        };
-        written.expect("invariant: writing to a string cannot fail");
-    }
-    line
+    let program = program.iter().map(String::as_str);
+    let words = program.chain(arguments.iter().map(AsRef::as_ref));
+    words.map(quoted).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
