@@ -270,7 +270,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let noun = if entries == 1 { "entry" } else { "entries" };
         let wrote = format!("wrote {path}: {entries} {noun} as of size {size}");
         match disclosed {
-            None => format!("{wrote}; the value is not included"),
+            None => format!("{wrote}; prompts and outputs are not included"),
             Some(disclosed) => format!("{wrote}\n{disclosed}"),
         }
     })
