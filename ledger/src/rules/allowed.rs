@@ -35,8 +35,15 @@ pub const RULES_V5: u32 = 5;
 /// The newest version that this program can apply.
 pub const RULES_NEWEST: u32 = RULES_V5;
 
-/// Every version of the rules that this program can apply.
-pub const RULES_KNOWN: [u32; 5] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4, RULES_V5];
+/// The first four versions. Programs name this array's type, so it cannot grow: use
+/// `RULES_V1..=RULES_NEWEST`.
+#[doc(hidden)]
+pub const RULES_KNOWN: [u32; 4] = [RULES_V1, RULES_V2, RULES_V3, RULES_V4];
+
+/// Whether this program can apply a version of the rules.
+pub(super) fn is_known_version(rules: u32) -> bool {
+    (RULES_V1..=RULES_NEWEST).contains(&rules)
+}
 
 /// Maximum number of successors that are followed to detect a cycle.
 pub const SUCCESSORS_MAX: usize = 64;
@@ -361,7 +368,7 @@ pub(super) fn judge_change(log: &LogState, change: &Change) -> Result<bool, Chan
             Ok(*params != log.params)
         }
         Change::Rules(change) => {
-            if change.rules < log.rules || !RULES_KNOWN.contains(&change.rules) {
+            if change.rules < log.rules || !is_known_version(change.rules) {
                 return Err(ChangeError::Rules(change.rules));
             }
             Ok(change.rules != log.rules)

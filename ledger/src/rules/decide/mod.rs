@@ -1,9 +1,9 @@
 //! Deciding a command's entries and responses. Nodes need this; verifying a ledger does not.
 
 use super::allowed::{
-    Effective, RULES_KNOWN, SetVerdict, check_genesis, effective, forbids_erasure, judge_change,
-    judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased, refuse_fields,
-    refuse_model_supersede, subject_state,
+    Effective, SetVerdict, check_genesis, effective, forbids_erasure, is_known_version,
+    judge_change, judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased,
+    refuse_fields, refuse_model_supersede, subject_state,
 };
 use super::dedup::RequestKey;
 use super::operation::{
@@ -49,7 +49,7 @@ pub fn decide<V: StateView>(
     items: &[Item],
     closes: bool,
 ) -> Result<Ruling, DecideError> {
-    if !RULES_KNOWN.contains(&stamp.rules) {
+    if !is_known_version(stamp.rules) {
         return Err(DecideError::UnknownRules(stamp.rules));
     }
 

@@ -1,7 +1,7 @@
 //! Entries about the log itself.
 
 use super::{EntryCheck, broken};
-use crate::rules::allowed::{RULES_KNOWN, check_genesis, judge_change};
+use crate::rules::allowed::{check_genesis, is_known_version, judge_change};
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::operation::Change;
 use crate::rules::state::{KeysetName, Lifecycle, LogState, StateView};
@@ -81,7 +81,7 @@ fn initial_state(entry: &Entry, genesis: &Genesis, keys: &KeySet, head: ChainHas
 
 /// Fails for an unknown rules version, because the following entries could not be checked.
 fn check_rules(entry: &Entry, rules: u32) -> Result<(), EvolveError> {
-    if RULES_KNOWN.contains(&rules) {
+    if is_known_version(rules) {
         return Ok(());
     }
 
