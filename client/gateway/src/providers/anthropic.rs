@@ -135,6 +135,11 @@ fn history(body: &Value) -> History {
     let mut history = History::default();
     history.continues(body.at("thread").text("previous_message_id"));
     for message in body.list("messages") {
+        // Claude Code puts these between the turns, also after a tool's result.
+        if message.text("role") == Some("system") {
+            continue;
+        }
+
         let blocks = message.list("content");
         if message.text("role") == Some("assistant") {
             history.add_answer(message.at("content"));

@@ -50,7 +50,7 @@ pub(crate) struct Position {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Step {
     pub(crate) position: Position,
-    pub(crate) answer: Answer,
+    pub(crate) answer: ModelOutput,
     /// The response that the provider has stored, if the request names it instead of repeating it.
     pub(crate) response_id: Option<String>,
     /// The same for the items of that response.
@@ -60,7 +60,7 @@ pub(crate) struct Step {
 
 /// The output of one model call.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct ModelOutput {
     /// The text without whitespace, because clients trim it and join its parts differently.
     text: String,
     /// The digest of the tool calls, without the IDs, which clients drop and invent.
@@ -103,7 +103,7 @@ impl ToolUse {
     }
 }
 
-impl Answer {
+impl ModelOutput {
     pub(super) fn add_text(&mut self, text: &str) {
         // Clients remove the reasoning that open models write before their answer.
         let text = text.rsplit_once("</think>").map_or(text, |(_, rest)| rest);
@@ -144,8 +144,9 @@ impl History {
             && let Some(step) = self.steps.back()
         {
             let answer = step.answer.digest().unwrap_or_default();
-            let ids = format!("{:?} {:?}", step.response_id, step.item_ids);
-            self.end.context = sha3_256_parts(&[&self.end.context, &answer, ids.as_bytes()]);
+            let ids = step.response_id.iter().chain(&step.item_ids);
+            let ids: Vec<_> = ids.flat_map(|id| sha3_256(id.as_bytes())).collect();
+            self.end.context = sha3_256_parts(&[&self.end.context, &answer, &ids]);
         }
 
         let digests: Vec<_> = parts(content).iter().flat_map(part_digest).collect();

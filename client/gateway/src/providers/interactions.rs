@@ -136,7 +136,7 @@ fn read_delta(index: u64, delta: &Value, response: &mut ParsedResponse) {
     } else if delta.kind().ends_with("_result")
         && let Some(call) = response.tool_call_at((0, index))
     {
-        call.result = Some(tool_result(delta));
+        call.result = Some(tool_result(delta).or_ok());
     }
 }
 

@@ -33,7 +33,7 @@ mod verbatim;
 pub(crate) use api::{Api, CREDENTIAL_HEADERS, CREDENTIAL_PARAMETERS};
 pub(crate) use billing::Billing;
 pub(crate) use fields::record_name;
-pub(crate) use history::{Answer, History, Position, Step, ToolUse};
+pub(crate) use history::{History, ModelOutput, Position, Step, ToolUse};
 pub(crate) use jobs::{JobResult, JobResults};
 pub(crate) use repeatable::CACHE_OFF;
 pub(crate) use request::ParsedRequest;

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::billing::Billing;
 use super::fields::{Fields as _, record_name};
-use super::history::Answer;
+use super::history::ModelOutput;
 use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult};
 use crate::price::TokenUsage;
 
@@ -175,8 +175,8 @@ impl ParsedResponse {
     }
 
     /// Returns the output as the history of the next request will have it.
-    pub(crate) fn answer(&self) -> Answer {
-        let mut answer = Answer::default();
+    pub(crate) fn answer(&self) -> ModelOutput {
+        let mut answer = ModelOutput::default();
         answer.add_text(&self.text);
         for call in self.tool_calls.iter().filter(|call| call.result.is_none()) {
             answer.add_call(call);

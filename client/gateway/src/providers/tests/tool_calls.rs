@@ -112,6 +112,21 @@ fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
 }
 
 #[test]
+fn a_system_message_after_a_result_is_no_reply_of_the_user() {
+    let mut messages = vec![
+        json!({"role": "user", "content": "Read it."}),
+        json!({"role": "assistant", "content": [{"type": "tool_use", "id": "t", "name": "Read"}]}),
+        json!({"role": "user", "content": [{"type": "tool_result", "tool_use_id": "t"}]}),
+    ];
+    let without = request(MESSAGES, &json!({"messages": messages})).history;
+    messages.push(json!({"role": "system", "content": "The date has changed."}));
+    let history = request(MESSAGES, &json!({"messages": messages})).history;
+
+    assert!(history.ends_in_result);
+    assert_eq!(history.end, without.end);
+}
+
+#[test]
 fn tools_that_the_provider_runs_come_with_their_result() {
     let mcp =
         json!({"type": "mcp_call", "id": "m", "name": "f", "arguments": "{}", "output": "42"});
