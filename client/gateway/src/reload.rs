@@ -51,6 +51,11 @@ impl Reloader {
         Ok(reloader)
     }
 
+    /// Returns the gateway with the latest settings.
+    pub(crate) fn gateway(&self) -> Arc<Gateway> {
+        Arc::clone(&self.gateway.borrow())
+    }
+
     pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Gateway>> {
         self.gateway.subscribe()
     }
@@ -64,7 +69,7 @@ impl Reloader {
 
     /// Applies the settings if they could be read, and logs the result.
     pub(crate) fn reload(&mut self, settings: Result<Settings, String>) {
-        let running = Arc::clone(&self.gateway.borrow());
+        let running = self.gateway();
         let result = settings.and_then(|settings| self.apply(&running, settings));
 
         running.metrics.reload_failed.set(result.is_err().into());

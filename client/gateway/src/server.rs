@@ -80,11 +80,12 @@ async fn run(
 
     // Dropping the set ends its tasks.
     let mut background = JoinSet::new();
-    background.spawn({
-        let gateway = Arc::clone(&gateway);
-        async move { gateway.recorder.run().await }
-    });
+    let recorder = Arc::clone(&gateway.recorder);
+    background.spawn(async move { recorder.run().await });
     background.spawn(run_follow_ups(reloader.subscribe(), queue));
+
+    // Otherwise the first keys and semantic indexes would stay in memory after a reload.
+    drop(gateway);
 
     ready(address);
     let stop = async {
@@ -101,6 +102,7 @@ async fn run(
         }
     }
 
+    let gateway = reloader.gateway();
     gateway.stopping.cancel();
     let drained = async {
         // A call can outlive its connection.

@@ -271,7 +271,7 @@ impl Call {
             decision: &self.trace.decision,
             kind: self.kind(),
             // Whatever the caller has received of the answer by then is lost.
-            contents: self.route.settings.store_content.then_some("partial"),
+            contents: self.stores_contents().then_some("partial"),
             fields: &self.initial_fields,
         };
         serde_json::to_string(&start).expect("invariant: JSON values can be serialized")
