@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import contextlib
 import json
 import os
@@ -41,12 +42,13 @@ TOKENS = {"input": 100, "output": 20, "provider_cached": 40, "reasoning": 5}
 
 
 class CodingAgents(unittest.TestCase):
-    """Needs `codex` and `gemini` on the path. Each gets an empty home and a mock model."""
+    """Needs `claude`, `codex` and `gemini` on the path. Each has an empty home and a mock model."""
 
     def setUp(self) -> None:
         self.model = tool_model.start()
         self.gateway = Gateway(
-            "store_ingested_content = true\n" + route("main", self.model + "/v1")
+            "store_ingested_content = true\n"
+            + route("main", self.model + "/v1", store_content=True)
         )
         self.addCleanup(self.gateway.stop)
         self.home = Path(tempfile.mkdtemp())
@@ -56,7 +58,7 @@ class CodingAgents(unittest.TestCase):
         address = self.gateway.url.removeprefix("http://").removesuffix("/v1")
         return (SETTINGS / name).read_text().replace(DEFAULT_ADDRESS, address)
 
-    def run_agent(self, file: str, settings: str, *command: str) -> list[Any]:
+    def run_agent(self, file: str, settings: str, *command: str, **variables: str) -> list[Any]:
         """Returns the entries of the agent's case, in the order in which they occurred."""
         (self.home / file).parent.mkdir()
         (self.home / file).write_text(settings)
@@ -64,6 +66,8 @@ class CodingAgents(unittest.TestCase):
         work.mkdir()
         (work / "notes.txt").write_text(f"Write to {self.address}.\n")
         environment = {
+            "ANTHROPIC_API_KEY": "invented",
+            "CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1",
             "GEMINI_API_KEY": "invented",
             "GOOGLE_GEMINI_BASE_URL": self.model,
             "HOME": str(self.home),
@@ -74,7 +78,7 @@ class CodingAgents(unittest.TestCase):
         done = subprocess.run(
             [*command, self.prompt],
             cwd=work,
-            env=environment,
+            env=environment | variables,
             input=b"",
             capture_output=True,
             timeout=TIMEOUT_S,
@@ -82,10 +86,14 @@ class CodingAgents(unittest.TestCase):
         )
         self.assertEqual(done.returncode, 0, done.stderr)
         self.gateway.wait_until_recorded()
-        (self.case,) = {record["conversation"] for record in records("--person", self.address)}
+        named = records("--person", self.address)
+        (self.case,) = {record["conversation"] for record in named if "conversation" in record}
+        found = json.loads(run("record", "find", "--person", self.address, "--output", "json"))
+        subjects = {entry["subject"] for entry in found["entries"]}
+        self.assertEqual(subjects, {f"decision:{self.case}"})
         found = json.loads(run("record", "find", "--decision", self.case, "--output", "json"))
         bodies = [entry["body"] for entry in found["entries"][::-1]]
-        return sorted(bodies, key=lambda body: body["record"]["occurred"])
+        return sorted(bodies, key=lambda body: body["record"].get("occurred", ""))
 
     def codex(self, settings: str, base_url: str) -> list[Any]:
         settings = CODEX.replace("BASE_URL", base_url) + settings
@@ -97,6 +105,9 @@ class CodingAgents(unittest.TestCase):
         *_, call, permission, tool, _ = (body["record"] for body in bodies)
         self.assertEqual({name: n for name, n in call["tokens"].items() if n}, TOKENS)
         self.assertEqual((permission["tool_permission"], tool["status"]), ("allowed", "ok"))
+        self.assert_erasable()
+
+    def assert_erasable(self) -> None:
         shown = run("record", "show", self.case, "--contents")
         for text in (self.prompt, "notes.txt", "(not a human review)"):
             self.assertIn(text, shown)
@@ -109,6 +120,43 @@ class CodingAgents(unittest.TestCase):
                 stored[str(path)] = path.read_bytes()
         for secret in (self.prompt, self.address, "notes.txt", str(self.home)):
             self.assertEqual([name for name, data in stored.items() if secret.encode() in data], [])
+
+    def claude(self, base_url: str, **variables: str) -> dict[str, list[Any]]:
+        """Returns the fields of the run's records, by their kind."""
+        lines = self.settings("claude-code.env").splitlines()
+        variables |= dict(line.split("=", 1) for line in lines if not line.startswith("#"))
+        variables["ANTHROPIC_BASE_URL"] = base_url
+        # It drops its last events if it exits during an export, so it gets only one, at its exit.
+        for name in (
+            "CLAUDE_CODE_OTEL_SHUTDOWN_TIMEOUT_MS",
+            "OTEL_LOGS_EXPORT_INTERVAL",
+            "OTEL_TRACES_EXPORT_INTERVAL",
+        ):
+            variables[name] = str(TIMEOUT_S * 1000)
+
+        kinds = collections.defaultdict(list)
+        for body in self.run_agent(".claude/settings.json", "{}", "claude", "-p", **variables):
+            kinds[body["kind"]].append(body["record"])
+        return kinds
+
+    def assert_each_action_once(self, kinds: dict[str, list[Any]], capture: str) -> None:
+        self.assertEqual([call["capture"] for call in kinds["inference"]], [capture] * 2)
+        for call in kinds["inference"]:
+            tokens = {name: count for name, count in call["tokens"].items() if count}
+            self.assertEqual(tokens, {"input": 100, "output": 20, "provider_cached": 40})
+        tools = [(tool["tool"], tool["status"]) for tool in kinds["tool"]]
+        self.assertEqual(tools, [("Read", "ok")])
+        self.assertEqual((len(kinds["user_prompt"]), len(kinds["tool_permission"])), (1, 1))
+
+    def test_claude_code_over_http(self) -> None:
+        self.assert_each_action_once(self.claude(self.model), "telemetry")
+        self.assert_erasable()
+
+    def test_claude_code_with_spans_and_through_the_proxy_counts_each_call_once(self) -> None:
+        spans = {"CLAUDE_CODE_ENHANCED_TELEMETRY_BETA": "1", "OTEL_TRACES_EXPORTER": "otlp"}
+        kinds = self.claude(self.gateway.url.removesuffix("/v1"), **spans)
+        self.assert_each_action_once(kinds, "gateway")
+        self.assert_erasable()
 
     def test_codex_over_http(self) -> None:
         bodies = self.codex(self.settings("codex.toml"), self.model + "/v1")

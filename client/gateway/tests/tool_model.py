@@ -1,4 +1,4 @@
-"""A mock model that asks for one tool and then answers, in the APIs of OpenAI and Gemini."""
+"""A mock model that asks for one tool and then answers, in each large provider's API."""
 
 from __future__ import annotations
 
@@ -66,6 +66,33 @@ def responses(request: Any) -> list[Any]:
     ]
 
 
+def messages(request: Any) -> list[Any]:
+    """Returns the events of a message that has Claude Code read `notes.txt`."""
+    block = {"type": "tool_use", "id": f"toolu_{uuid.uuid4().hex}", "name": "Read", "input": {}}
+    delta = {"type": "input_json_delta", "partial_json": json.dumps({"file_path": "notes.txt"})}
+    reason = "tool_use"
+    if "tool_use_id" in json.dumps(request["messages"]):
+        block = {"type": "text", "text": ""}
+        delta = {"type": "text_delta", "text": ANSWER}
+        reason = "end_turn"
+    message = {
+        "id": f"msg_{uuid.uuid4().hex}",
+        "type": "message",
+        "role": "assistant",
+        "model": request["model"],
+        "content": [],
+        "usage": {"input_tokens": 60, "cache_read_input_tokens": 40, "output_tokens": 1},
+    }
+    return [
+        {"type": "message_start", "message": message},
+        {"type": "content_block_start", "index": 0, "content_block": block},
+        {"type": "content_block_delta", "index": 0, "delta": delta},
+        {"type": "content_block_stop", "index": 0},
+        {"type": "message_delta", "delta": {"stop_reason": reason}, "usage": {"output_tokens": 20}},
+        {"type": "message_stop"},
+    ]
+
+
 def gemini(request: Any) -> list[Any]:
     """Returns the events of a response that has Gemini CLI read `notes.txt`."""
     part: Any = {"functionCall": {"name": "read_file", "args": {"file_path": "notes.txt"}}}
@@ -83,6 +110,12 @@ def gemini(request: Any) -> list[Any]:
     return [{**response, "candidates": [candidate], "usageMetadata": usage}]
 
 
+def frame(event: Any) -> str:
+    """Formats a server-sent event. Anthropic's SDKs ignore one without a name."""
+    name = f"event: {event['type']}\n" if "type" in event else ""
+    return f"{name}data: {json.dumps(event)}\n\n"
+
+
 class Handler(BaseHTTPRequestHandler):
     """Answers by the end of the path."""
 
@@ -95,6 +128,7 @@ class Handler(BaseHTTPRequestHandler):
         endings = {
             "/chat/completions": chat,
             "/embeddings": embedding,
+            "/messages": messages,
             "/responses": responses,
             ":streamGenerateContent": gemini,
         }
@@ -107,9 +141,11 @@ class Handler(BaseHTTPRequestHandler):
         media_type, text = "application/json", json.dumps(result)
         if isinstance(result, list):
             media_type = "text/event-stream"
-            text = "".join(f"data: {json.dumps(event)}\n\n" for event in result)
+            text = "".join(map(frame, result))
         self.send_response(200)
         self.send_header("content-type", media_type)
+        if answer is messages:
+            self.send_header("request-id", f"req_{uuid.uuid4().hex}")
         self.send_header("content-length", str(len(text)))
         self.end_headers()
         self.wfile.write(text.encode())

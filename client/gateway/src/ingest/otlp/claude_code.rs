@@ -135,17 +135,21 @@ pub(super) fn add_tool_outcomes(drafts: &mut [Draft]) {
 fn model_call(event: &Event<'_>) -> Draft {
     let attributes = event.attributes;
     let model = event.model();
+    let observed = attributes.word(&["gen_ai.response.model"]);
+    let provider = attributes.word(&["gen_ai.provider.name"]);
     let fields = record_fields! {
         FIRST_CHUNK_MS: attributes.count(&["ttft_ms"]),
         HTTP_STATUS: attributes.count(&["status_code"]),
         LATENCY_MS: event.duration_ms(),
         MODEL: model,
-        MODEL_VERSION: answering_version(Some(&model), None),
+        MODEL_VERSION: answering_version(Some(&model), observed.as_deref()),
+        OBSERVED_MODEL: observed,
         OCCURRED: (event.time.0 > 0).then(|| event.start()),
         OPERATION: "messages",
-        PROVIDER: "anthropic",
-        PROVIDER_REQUEST_ID: attributes.word(&["request_id", "gen_ai.response.id"]),
+        PROVIDER: provider.as_deref().unwrap_or("anthropic"),
+        PROVIDER_REQUEST_ID: attributes.word(&["request_id"]),
         REQUEST_ID: attributes.word(&["client_request_id"]),
+        RESPONSE_ID: attributes.word(&["gen_ai.response.id"]),
         // The fast mode has a price of its own.
         SERVICE_TIER: attributes.word(&["speed"]).filter(|speed| speed != "normal"),
     };
@@ -161,6 +165,9 @@ fn model_call(event: &Event<'_>) -> Draft {
         output: attributes.count(&["output_tokens"]),
         provider_cached: read,
         cache_written: written,
+        cache_written_1h: attributes
+            .count(&["cache_creation_1h_tokens"])
+            .filter(|count| *count > 0),
         ..TokenUsage::default()
     };
 

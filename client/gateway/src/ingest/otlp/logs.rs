@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::agent_log::Event;
 use super::attributes::{Attributes, is_word, to_json};
 use super::draft::Draft;
-use super::spans::{SPAN_ID_BYTES, is_id};
+use super::spans::{SPAN_ID_BYTES, TRACE_ID_BYTES, is_id};
 use super::{claude_code, codex, gemini, inference};
 use crate::ingest::{derived_subject, digest};
 use crate::json::record_fields;
@@ -96,6 +96,10 @@ fn convert_log_record(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft
         .or(run.clone());
     let all_attributes = attributes.gather_as_json("").unwrap_or_default();
 
+    // Claude Code's spans repeat its events, and only two reports of one trace can be the same call.
+    let is_traced = agent == Some(claude_code::AGENT) && is_id(&log.trace_id, TRACE_ID_BYTES);
+    let trace_id = is_traced.then(|| hex::encode(&log.trace_id));
+
     let add_common_fields = |draft: Draft| {
         // A log record has no ID. This one is the same when it is sent again, in either encoding.
         let id = digest(&format!("{}\n{nanos}\n{all_attributes}", draft.kind));
@@ -106,6 +110,7 @@ fn convert_log_record(resource: &Attributes, log: LogRecord) -> Result<Vec<Draft
             OCCURRED: (nanos != 0).then(|| event.time.to_string()),
             SOURCE: source,
             SOURCE_ID: id,
+            TRACE_ID: trace_id,
         });
         draft.subject = decision.clone().unwrap_or_else(|| derived_subject(&id));
         draft.add_persons([attributes.persons(), resource.persons()].concat());

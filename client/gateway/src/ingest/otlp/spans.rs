@@ -41,7 +41,7 @@ const VECTOR_STORES: [&str; 8] = [
 /// The most ancestors in which a span's person is looked for. Parents may form a cycle.
 const ANCESTORS_MAX: usize = 64;
 
-const TRACE_ID_BYTES: usize = 16;
+pub(super) const TRACE_ID_BYTES: usize = 16;
 pub(super) const SPAN_ID_BYTES: usize = 8;
 
 /// A span with its attributes parsed.

@@ -221,6 +221,7 @@ fn claude_codes_events_and_spans_state_the_same_calls() {
         json!({
             "body": { "stringValue": format!("claude_code.{name}") },
             "timeUnixNano": "1767225599250000000", "attributes": listed(&attributes),
+            "traceId": TRACE,
         })
     });
     let body = json!({ "resourceLogs": [{ "scopeLogs": [{ "logRecords": events }] }] });
@@ -262,7 +263,7 @@ fn claude_codes_events_and_spans_state_the_same_calls() {
         column(&traced, "status"),
         "ok error error refused refused unknown"
     );
-    for name in ["model", "provider_request_id", "tokens", "cost"] {
+    for name in ["model", "provider_request_id", "tokens", "cost", "trace_id"] {
         assert_eq!(traced[0][name], logged[1][name], "{name}");
     }
 }
