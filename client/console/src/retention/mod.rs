@@ -137,6 +137,25 @@ pub(crate) struct EraseOutcome {
     pub(crate) error: Option<String>,
 }
 
+impl EraseOutcome {
+    fn count(&mut self, done: anyhow::Result<Plan>) {
+        match done {
+            Ok(Plan::Erase(_)) => self.records += 1,
+            Ok(Plan::ErasePartly(_)) => self.needed += 1,
+            Ok(Plan::SkipHeld) => self.held += 1,
+            Err(error) => {
+                self.failed += 1;
+                tracing::error!("erasure failed: {error:#}");
+                self.error.get_or_insert_with(|| format!("{error:#}"));
+            }
+        }
+    }
+
+    fn total(&self) -> usize {
+        self.records + self.held + self.needed + self.failed
+    }
+}
+
 impl Preset {
     const fn new(name: &'static str, days: u32, source: &'static str) -> Self {
         Self { name, days, source }
@@ -280,34 +299,23 @@ impl Rules {
                 .push(record);
         }
 
-        let mut plans = Vec::with_capacity(total);
-        for (subject, due) in cases {
-            plans.extend(plan_case(client, &subject, due).await);
-        }
-
-        let erasures = futures::stream::iter(plans).map(|(due, plan)| async move {
-            let done = async { due.erase(plan?, client, approver).await };
-            done.await
-                .with_context(|| format!("contents of entry {}", due.seq))
-        });
-
+        // A few cases at a time, so that a plan is still current when it is carried out.
         let mut outcome = EraseOutcome::default();
-        let mut erasures = erasures.buffer_unordered(CONCURRENT_ERASURES);
-        while let Some(done) = erasures.next().await {
-            match done {
-                Ok(Plan::Erase(_)) => outcome.records += 1,
-                Ok(Plan::ErasePartly(_)) => outcome.needed += 1,
-                Ok(Plan::SkipHeld) => outcome.held += 1,
-                Err(error) => {
-                    outcome.failed += 1;
-                    tracing::error!("erasure failed: {error:#}");
-                    outcome.error.get_or_insert_with(|| format!("{error:#}"));
-                }
+        let mut cases = cases.into_iter();
+        while cases.len() > 0 {
+            let next_cases = cases.by_ref().take(CONCURRENT_ERASURES).collect();
+            let plans = plan_cases(client, next_cases).await;
+            let erasures = futures::stream::iter(plans).map(|(due, plan)| async move {
+                let done = async { due.erase(plan?, client, approver).await };
+                done.await
+                    .with_context(|| format!("contents of entry {}", due.seq))
+            });
+
+            let mut erasures = erasures.buffer_unordered(CONCURRENT_ERASURES);
+            while let Some(done) = erasures.next().await {
+                outcome.count(done);
+                progress(outcome.total(), total);
             }
-            progress(
-                outcome.records + outcome.held + outcome.needed + outcome.failed,
-                total,
-            );
         }
         Ok(outcome)
     }
@@ -436,10 +444,22 @@ impl Rule {
     }
 }
 
+async fn plan_cases(
+    client: &Client,
+    cases: Vec<(Subject, Vec<DueRecord>)>,
+) -> Vec<(DueRecord, anyhow::Result<Plan>)> {
+    let mut plans = Vec::new();
+    for (subject, due) in cases {
+        plans.push(plan_case(client, subject, due));
+    }
+    let plans = futures::future::join_all(plans).await;
+    plans.into_iter().flatten().collect()
+}
+
 /// Plans the erasure of a case's due records by the ledger, which may be ahead of the replica.
 async fn plan_case(
     client: &Client,
-    subject: &Subject,
+    subject: Subject,
     due: Vec<DueRecord>,
 ) -> Vec<(DueRecord, anyhow::Result<Plan>)> {
     let trail = match client.auditlog(&subject.to_string()).await {

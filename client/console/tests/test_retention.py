@@ -1,0 +1,86 @@
+"""Tests retention on a conversation whose turns share bytes. It needs no browser."""
+
+import json
+import subprocess
+import tempfile
+import time
+import unittest
+import urllib.request
+import uuid
+from pathlib import Path
+
+from support import CANDOR, CONSOLE, free_port, run, stdout_of, wait_for, wait_until
+
+DAY_S = 86_400
+FIRST = " ".join(f"word{number}" for number in range(200))
+SECOND = FIRST + " and the second turn"
+
+
+class Retention(unittest.TestCase):
+    def setUp(self):
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.case = uuid.uuid4().hex
+        self.port = free_port()
+
+        config = self.folder / "gateway.toml"
+        config.write_text(
+            f'listen = "127.0.0.1:{self.port}"\nstore_ingested_content = true\n'
+            f'[[routes]]\nname = "unused"\nupstream = "http://127.0.0.1:{self.port}"\n'
+        )
+        command = [CANDOR, "gateway", "--config", str(config)]
+        gateway = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
+        self.addCleanup(gateway.terminate)
+        wait_for(self.port)
+
+    def span(self, prompt, age_days):
+        attributes = {
+            "gen_ai.request.model": "m",
+            "input.value": prompt,
+            "output.value": f"Answered {age_days} days ago.",
+            "user.id": self.case,
+        }
+        start = time.time_ns() - age_days * DAY_S * 10**9
+        return {
+            "traceId": self.case,
+            "spanId": f"{age_days:016x}",
+            "startTimeUnixNano": str(start),
+            "endTimeUnixNano": str(start + 1),
+            "attributes": [
+                {"key": key, "value": {"stringValue": text}} for key, text in attributes.items()
+            ],
+        }
+
+    def calls(self):
+        """Returns the entries of the case's model calls, oldest first."""
+        search = ["--decision", self.case, "--kind", "inference", "--output", "json"]
+        return json.loads(stdout_of(CANDOR, "record", "find", *search))["entries"][::-1]
+
+    def erase_older_than(self, days):
+        replica = self.folder / "replica"
+        replica.mkdir(exist_ok=True)
+        (replica / "retention.toml").write_text(
+            f"[[rule]]\nname = 'old'\ndays = {days}\nat_most = true\n"
+            f"where = \"decision = '{self.case}'\"\n"
+        )
+        return run(CONSOLE, "--folder", str(replica), "retention", "erase", "--approver", "dpo")
+
+    def test_a_due_turn_keeps_what_a_later_one_needs_until_that_is_due_too(self):
+        spans = [self.span(FIRST, age_days=30), self.span(SECOND, age_days=10)]
+        body = json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}).encode()
+        url = f"http://127.0.0.1:{self.port}/v1/traces"
+        request = urllib.request.Request(url, body, {"content-type": "application/json"})
+        urllib.request.urlopen(request).close()
+        wait_until(lambda: len(self.calls()) == 2)
+        first, second = self.calls()
+        self.assertIn(f"base={first['seq']}", second["body"]["content"]["request"]["media_type"])
+
+        self.assertIn("are due: 1", self.erase_older_than(20))
+        self.assertEqual(stdout_of(CANDOR, "record", "read", str(second["seq"]), "request"), SECOND)
+        self.assertNotIn("30 days ago", run(CANDOR, "record", "show", self.case, "--contents"))
+
+        self.assertIn("records erased: 2;", self.erase_older_than(5))
+        self.assertNotIn("word1", run(CANDOR, "record", "show", self.case, "--contents"))
+
+
+if __name__ == "__main__":
+    unittest.main()
