@@ -10,15 +10,13 @@ use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
 use candor_records::json::Exact;
+use candor_records::packing::KEY_ROLE;
 use candor_records::{Verdict, intake, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
 /// The maximum size of a spooled record's contents in base64. Nodes accept messages of up to 10 MiB.
 const MAX_CONTENT_BYTES: usize = 8 << 20;
-
-/// The role under which the SDK stores a record's own key.
-const KEY_ROLE: &str = "key";
 
 /// The kind of the record that stands in the ledger for a rejected one.
 pub(crate) const DEAD_LETTER_KIND: &str = "unfit";

@@ -21,7 +21,7 @@ use super::bases::{Branches, NewPiece, Sharing};
 use crate::client::Client;
 use crate::error::{Error, Fault};
 use crate::record::conceal::normalize_subject;
-use crate::record::{PackedContents, PreparedRecords};
+use crate::record::{BYTES_MAX, PackedContents, PreparedRecords};
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
@@ -68,15 +68,15 @@ struct CaseMemory {
 /// The contents of one case that may share bytes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Scope {
-    /// The fields that name persons and callers, as JSON.
+    /// The fields that tell persons and callers apart, as JSON.
     parties: String,
     kind: String,
     role: String,
-    sharing: Sharing,
 }
 
 struct PackedContent {
     scope: Scope,
+    sharing: Sharing,
     whole: Bytes,
     piece: NewPiece,
 }
@@ -160,10 +160,10 @@ impl Packer {
             let mut contents = self.pack(&subject, &record);
 
             // A base must be in the ledger first, which may yet reject it.
-            if contents
+            let has_better_base = contents
                 .iter()
-                .any(|content| batch.has_better_base(&subject, content))
-            {
+                .any(|content| batch.has_better_base(&subject, content));
+            if has_better_base || (needs_base(&record) && batch.has_case(&subject)) {
                 self.send(std::mem::take(&mut batch), options, outcomes)
                     .await?;
                 contents = self.pack(&subject, &record);
@@ -235,7 +235,6 @@ impl Packer {
                 parties: parties.clone(),
                 kind: record.kind.clone(),
                 role: content.role,
-                sharing,
             };
             let branches = case.and_then(|case| case.scopes.get(&scope));
             let whole = content.value;
@@ -244,6 +243,7 @@ impl Packer {
             {
                 packed.push(PackedContent {
                     scope,
+                    sharing,
                     whole,
                     piece,
                 });
@@ -314,12 +314,16 @@ impl CaseMemory {
 }
 
 impl Batch {
+    fn has_case(&self, subject: &Subject) -> bool {
+        self.newest.keys().any(|(other, _)| other == subject)
+    }
+
     fn has_better_base(&self, subject: &Subject, content: &PackedContent) -> bool {
         let newest = self.newest.get(&(subject.clone(), content.scope.clone()));
         newest.is_some_and(|newest| {
             content
                 .piece
-                .would_gain_from(&content.whole, newest, content.scope.sharing)
+                .would_gain_from(&content.whole, newest, content.sharing)
         })
     }
 }
@@ -329,12 +333,26 @@ fn has_long_content(record: &NewRecord) -> bool {
     contents.any(|content| content.value.len() >= CONTENT_LEN_MIN)
 }
 
+/// Whether a content is too large to be stored without a base.
+fn needs_base(record: &NewRecord) -> bool {
+    let mut contents = record.contents.iter();
+    contents.any(|content| content.value.len() > BYTES_MAX)
+}
+
 fn parties(fields: &Object) -> String {
-    let names = [
+    let mut names = vec![
         field::PERSON.name(),
         field::USER_PSEUDONYM.name(),
         field::GATEWAY_CALLER.name(),
     ];
+    if !names_person(fields) {
+        names.extend([
+            field::CAPTURE.name(),
+            field::CONVERSATION.name(),
+            field::CREDENTIAL_PSEUDONYM.name(),
+        ]);
+    }
+
     let parties: Object = names
         .into_iter()
         .filter_map(|name| Some((name.to_owned(), fields.get(name)?.clone())))
@@ -342,15 +360,29 @@ fn parties(fields: &Object) -> String {
     parties.to_text()
 }
 
-/// The spans of one trace can name nobody, and later turn out to be copies of different persons' calls.
+/// The calls and spans of one case can name nobody, and later turn out to be about different persons.
+/// Only those of one conversation are known to be about the same.
 fn sharing(fields: &Object) -> Sharing {
-    let capture = fields.get(field::CAPTURE.name()).and_then(Value::as_str);
-    let is_proxied = capture == Some(CaptureMethod::Gateway.name());
-    if is_proxied || fields.get(field::PERSON.name()).is_some() {
+    if names_person(fields) || is_proxied_conversation(fields) {
         Sharing::Any
     } else {
         Sharing::Extension
     }
+}
+
+fn names_person(fields: &Object) -> bool {
+    fields.get(field::PERSON.name()).is_some()
+}
+
+/// Whether the proxy saw the call in a session, or found the turn that it continues.
+fn is_proxied_conversation(fields: &Object) -> bool {
+    let capture = fields.get(field::CAPTURE.name()).and_then(Value::as_str);
+    let has_session = fields.get(field::CONVERSATION.name()).is_some();
+    let previous_turn = fields
+        .get(field::CANDOR_TURN.name())
+        .and_then(Value::as_object)
+        .and_then(|marks| marks.get("follows"));
+    capture == Some(CaptureMethod::Gateway.name()) && (has_session || previous_turn.is_some())
 }
 
 fn by_role(contents: &[PackedContent]) -> PackedContents {

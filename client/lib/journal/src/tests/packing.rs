@@ -6,11 +6,12 @@ use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V4;
 use candor_records::packing::{Dependencies, Form};
 use candor_runtime::now;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::content;
 use super::ledger::Ledger;
 use crate::PendingRecord;
+use crate::oversized::CONTENTS_BYTES_MAX;
 use crate::record::{Origin, PendingBatch};
 use crate::sender::Sender;
 
@@ -23,23 +24,30 @@ fn request(turn: u64) -> String {
 
 /// Sends one round with these turns of these persons.
 async fn send(sender: &mut Sender, turns: &[(&str, u64)]) {
-    let batch = |&(person, turn): &(&str, u64)| PendingBatch {
-        number: turn,
-        origin: Origin::Call,
-        since: now(),
-        schema: None,
-        records: vec![PendingRecord {
-            subject: CASE.to_owned(),
-            kind: "inference".to_owned(),
-            record: json!({ "model": "m", "person": person }).to_string(),
-            contents: vec![
-                content("request", &request(turn)),
-                content("answer", "Yes."),
-            ],
-        }],
-    };
+    let call = |&(person, turn): &(&str, u64)| (json!({ "person": person }), request(turn));
+    send_calls(sender, turns.iter().map(call).collect()).await;
+}
 
-    let batches: Vec<_> = turns.iter().map(batch).collect();
+/// Sends one round of proxied calls, each with its further fields and its request.
+async fn send_calls(sender: &mut Sender, calls: Vec<(Value, String)>) {
+    let mut batches = Vec::new();
+    for (number, (mut fields, request)) in (1..).zip(calls) {
+        fields["capture"] = "gateway".into();
+        fields["model"] = "m".into();
+        batches.push(PendingBatch {
+            number,
+            origin: Origin::Call,
+            since: now(),
+            schema: None,
+            records: vec![PendingRecord {
+                subject: CASE.to_owned(),
+                kind: "inference".to_owned(),
+                record: fields.to_string(),
+                contents: vec![content("request", &request), content("answer", "Yes.")],
+            }],
+        });
+    }
+
     let round = sender.send(&batches, true).await;
     assert_eq!((round.error, round.dead_letters.len()), (None, 0));
 }
@@ -130,6 +138,51 @@ async fn a_turn_builds_on_those_of_its_own_person_and_never_on_an_erased_one() {
             .count(),
         2
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_name_nobody_share_bytes_only_within_a_conversation() {
+    let ledger = Ledger::new().await;
+    let client = ledger.client();
+    let later_turn = json!({ "candor_turn": { "follows": "0123456789abcdef" } });
+    let mut with_other_key = later_turn.clone();
+    with_other_key["credential_pseudonym"] = client.credential_pseudonym(&[vec![1]]).into();
+
+    let prompt = |rest: &str| format!("{} {rest}", request(2));
+    let calls = vec![
+        (json!({}), prompt("I am Ann.")),
+        (json!({}), prompt("I am Bob.")),
+        (later_turn, prompt("I am Bob! It is urgent.")),
+        (with_other_key, prompt("I am Bob! It is urgent. Really.")),
+    ];
+    avoid_midnight().await;
+    send_calls(&mut Sender::packing(client.clone()), calls).await;
+
+    let (seqs, contents) = stored(&client).await;
+    let bases = [None, None, Some(seqs[1]), None];
+    assert_eq!(forms(&contents), bases.map(Form::Packed));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_larger_than_a_record_is_shortened_unless_earlier_turns_have_most_of_it() {
+    let ledger = Ledger::new().await;
+    let client = ledger.client();
+    let turn = |person: &str, files: usize| {
+        let file = format!("{} ", "A".repeat(CONTENTS_BYTES_MAX - 100));
+        let request = format!("{}the newest turn", file.repeat(files));
+        (json!({ "person": person }), request)
+    };
+    let calls = vec![turn("ann", 1), turn("ann", 2), turn("bob", 2)];
+    avoid_midnight().await;
+    send_calls(&mut Sender::packing(client.clone()), calls).await;
+
+    let (seqs, _) = stored(&client).await;
+    let complete = client.read_content(seqs[1], "request").await.unwrap();
+    assert!(complete.value == turn("ann", 2).1);
+
+    let shortened = client.read_content(seqs[2], "request").await.unwrap();
+    assert!(shortened.value.starts_with(b"[omitted: "));
+    assert!(shortened.value.ends_with(b"] the newest turn"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
