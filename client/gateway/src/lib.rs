@@ -30,6 +30,7 @@ mod config;
 mod conversation;
 mod copies;
 mod credentials;
+mod exposure;
 mod followup;
 #[doc(hidden)]
 pub mod fuzzing;

@@ -8,7 +8,6 @@ use serde::Deserialize;
 
 use crate::price::PriceRule;
 
-mod exposure;
 pub(crate) mod mcp;
 mod released;
 mod route;

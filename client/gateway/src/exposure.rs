@@ -1,6 +1,8 @@
 //! Finds the settings that give a caller more than it brings, which matters without `[auth]`.
 
-use super::{CacheMode, CacheScope, RouteSettings, Settings, parse_http_url};
+use reqwest::Url;
+
+use crate::config::{CacheMode, CacheScope, RouteSettings, Settings};
 use crate::credentials::parameter_credential;
 
 impl Settings {
@@ -39,7 +41,7 @@ fn exposure_of(route: &RouteSettings) -> Option<&'static str> {
 }
 
 fn has_key(upstream: &str) -> bool {
-    let Some(url) = parse_http_url(upstream) else {
+    let Ok(url) = Url::parse(upstream) else {
         return false;
     };
 
