@@ -1,117 +1,123 @@
-"""Times a phrase search over conversations that a gateway has recorded, on one node.
+"""Times a phrase search over many conversations, on one node. It needs the Python SDK.
 
     python client/console/benches/phrase.py target/release [CONVERSATIONS [TURNS]]
 
-The defaults are 10,000 conversations of two turns. Only the last question of the oldest one has the
+The defaults are 10,000 conversations of one turn. Only the last prompt of the oldest one has the
 phrase, so the search reads everything. The console runs the same search as the command.
 """
 
 from __future__ import annotations
 
 import json
+import os
 import random
+import resource
 import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
-import urllib.request
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from candor import CandorError, Client, Record
+
 PHRASE = "my kettle was billed twice"
 WORDS = ["my", "order", "was", "late", "kettle", "refund", "please", "billed", "the", "parcel"]
-CALLERS = 32
+BATCH = 250
+TIMEOUT_S = 300
 
 
 def prose(seed: str, words: int) -> str:
     return " ".join(random.Random(seed).choices(WORDS, k=words))
 
 
-class Model(BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        request = self.rfile.read(int(self.headers["content-length"]))
-        message = {"role": "assistant", "content": prose(request.decode(), 100)}
-        choice = {"index": 0, "finish_reason": "stop", "message": message}
-        body = json.dumps({"model": "helper", "choices": [choice]}).encode()
-
-        self.send_response_only(200)
-        self.send_header("content-type", "application/json")
-        self.send_header("content-length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-
-class ModelServer(ThreadingHTTPServer):
-    request_queue_size = CALLERS
-
-
-def converse(port: int, turns: int, number: int) -> None:
+def calls(number: int, turns: int) -> Iterator[Record]:
+    """Yields the records of one conversation, with the contents that a gateway would store."""
+    fields = {"model": "helper", "person": f"customer-{number}"}
     messages = [{"role": "system", "content": prose("system", 200)}]
     for turn in range(turns):
         has_phrase = number == 0 and turn == turns - 1
-        question = PHRASE if has_phrase else prose(f"{number} {turn}", 30)
-        messages.append({"role": "user", "content": question})
-        request = urllib.request.Request(
-            f"http://127.0.0.1:{port}/v1/chat/completions",
-            json.dumps({"model": "helper", "messages": messages}).encode(),
-            {
-                "content-type": "application/json",
-                "x-candor-decision": f"chat-{number}",
-                "x-candor-person": f"customer-{number}",
-            },
-        )
-        with urllib.request.urlopen(request) as response:
-            messages.append(json.load(response)["choices"][0]["message"])
+        prompt = PHRASE if has_phrase else prose(f"{number} {turn}", 30)
+        messages.append({"role": "user", "content": prompt})
+        reply = {"role": "assistant", "content": prose(prompt, 100)}
+        contents = {
+            "request": json.dumps({"model": "helper", "messages": messages}),
+            "answer": json.dumps({"model": "helper", "choices": [{"index": 0, "message": reply}]}),
+        }
+        yield Record(f"chat-{number}", fields, "inference", contents=contents)
+        messages.append(reply)
 
 
-def measure(candor: Path, ledger: str, port: int, conversations: int, turns: int) -> None:
+def record(ledger: str, conversations: int, turns: int) -> None:
+    client = Client(config=ledger, timeout=TIMEOUT_S)
+    for start in range(0, conversations, BATCH):
+        end = min(start + BATCH, conversations)
+        records = [call for number in range(start, end) for call in calls(number, turns)]
+        outcomes = client.add_all(records, sealed=end == conversations)
+        errors = [outcome for outcome in outcomes if isinstance(outcome, CandorError)]
+        assert not errors, errors[0]
+
+
+def clocks(server: int) -> tuple[float, float, float]:
+    """Returns the wall time, and the processor time of the commands and of the server."""
+    commands = resource.getrusage(resource.RUSAGE_CHILDREN)
+    server_time = subprocess.check_output(["ps", "-o", "time=", "-p", str(server)], text=True)
+    parts = reversed(server_time.split(":"))
+    server_seconds = sum(float(part) * 60**place for place, part in enumerate(parts))
+    return time.monotonic(), commands.ru_utime + commands.ru_stime, server_seconds
+
+
+def measure(candor: Path, ledger: str, server: int, conversations: int, turns: int) -> None:
     def find(*options: str) -> Any:
-        command = [str(candor), "record", "find", "--config", ledger, "--output", "json"]
+        command = [
+            str(candor),
+            "record",
+            "find",
+            "--config",
+            ledger,
+            "--output",
+            "json",
+        ]
         return json.loads(subprocess.check_output([*command, *options]))
 
-    with ThreadPoolExecutor(CALLERS) as pool:
-        list(pool.map(partial(converse, port, turns), range(conversations - 1)))
-    # The journal is recorded in order, so the others are there once the last one is.
-    converse(port, turns, conversations - 1)
-    while len(find("--decision", f"chat-{conversations - 1}")["entries"]) < turns:
-        time.sleep(1)
-
-    calls = conversations * turns
-    for scope, records in [("--person=customer-0", turns), ("--model=helper", calls)]:
+    total = conversations * turns
+    for scope, records in [("--person=customer-0", turns), ("--model=helper", total)]:
         size = find("--decision=chat-0")["size"]
-        started = time.monotonic()
-        result = find("--phrase", PHRASE, f"--max-records={calls}", scope)
-        seconds = time.monotonic() - started
+        started = clocks(server)
+        result = find("--phrase", PHRASE, f"--max-records={total}", scope)
+        ended = clocks(server)
+        wall, command, node = (end - start for start, end in zip(started, ended, strict=True))
 
         assert [hit["subject"] for hit in result["hits"]] == ["decision:chat-0"], result
         assert result["searched"]["records"] == records and not result["not_searched"], result
         # The last reads are not sealed yet.
         time.sleep(2)
         entries = find("--decision=chat-0")["size"] - size
-        print(f"{scope}: {records} calls in {seconds:.1f} s, {entries} new entries", flush=True)
+        print(
+            f"{scope}: {records} calls in {wall:.1f} s, {entries} new entries; "
+            f"processor time {command:.1f} s in the command, {node:.0f} s in the node",
+            flush=True,
+        )
 
 
-def main(programs: str, conversations: str = "10000", turns: str = "2") -> None:
-    model = ModelServer(("127.0.0.1", 0), Model)
-    threading.Thread(target=model.serve_forever, daemon=True).start()
+def main(programs: str, conversations: str = "10000", turns: str = "1") -> None:
     with socket.create_server(("127.0.0.1", 0)) as unused:
-        port = unused.getsockname()[1]
+        listen = f"--listen=127.0.0.1:{unused.getsockname()[1]}"
 
     candor = Path(programs, "candor").resolve()
-    options = [f"--upstream=http://127.0.0.1:{model.server_port}/v1", f"--listen=127.0.0.1:{port}"]
+    # The SDK looks for the program when it opens a directory.
+    os.environ["PATH"] = f"{candor.parent}{os.pathsep}{os.environ['PATH']}"
     with (
         tempfile.TemporaryDirectory() as ledger,
-        subprocess.Popen([candor, "serve", ledger, *options], stdout=subprocess.PIPE) as server,
+        subprocess.Popen([candor, "serve", ledger, listen], stdout=subprocess.PIPE) as server,
     ):
         try:
             # The server prints its addresses when it is ready.
             assert server.stdout and server.stdout.readline(), "the server did not start"
-            measure(candor, ledger, port, int(conversations), int(turns))
+            record(ledger, int(conversations), int(turns))
+            measure(candor, ledger, server.pid, int(conversations), int(turns))
         finally:
             server.terminate()
             server.communicate()
