@@ -238,7 +238,12 @@ impl<'e> Builder<'e> {
     fn new_messages(&mut self, record: Record<'_>, mut request: Request) -> Vec<Block> {
         let is_cut = request.is_cut;
         let fragment = request.messages.pop_if(|_| is_cut);
-        let mut blocks = self.history.add_request(record.entry.seq.0, request);
+        let mut blocks = self.history.add_request(
+            record.entry.seq.0,
+            request.repeated,
+            request.messages,
+            request.has_history,
+        );
 
         // What a partly stored request lacks may well have been sent.
         if is_cut || record.has(field::CONTENTS) {

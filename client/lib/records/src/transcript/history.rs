@@ -4,7 +4,6 @@
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
-use super::body::Request;
 use super::display::excerpt;
 use super::model::{Block, Part, Speaker};
 use super::tools::normalize_arguments;
@@ -75,10 +74,16 @@ impl History {
         })
     }
 
-    /// Adds a request, and returns its new blocks, after any remark on its history.
-    pub(super) fn add_request(&mut self, entry: u64, request: Request) -> Vec<Block> {
-        let blocks = request.messages;
-        let mut messages = request.repeated;
+    /// Adds a request, whose `blocks` follow the `repeated` messages. Returns the new blocks, after
+    /// any remark on its history.
+    pub(super) fn add_request(
+        &mut self,
+        entry: u64,
+        repeated: Vec<Message>,
+        blocks: Vec<Block>,
+        has_history: bool,
+    ) -> Vec<Block> {
+        let mut messages = repeated;
         let repeated_len = messages.len();
         for block in blocks.iter().filter(|block| is_echoed(block)) {
             messages.push(Message::new(self.intern(block), block));
@@ -86,7 +91,7 @@ impl History {
 
         let mut shown = Vec::new();
         let mut matches = Vec::new();
-        if request.has_history && !self.threads.is_empty() {
+        if has_history && !self.threads.is_empty() {
             let remark;
             (matches, remark) = self.continue_thread(&messages);
             shown.extend(remark.map(Block::remark));

@@ -153,7 +153,7 @@ fn only_messages_that_were_shown_are_skipped() {
     let first = read(&recent, "a b c");
     assert_eq!((first.repeated.len(), first.messages.len()), (0, 3));
 
-    history.add_request(0, first);
+    history.add_request(0, first.repeated, first.messages, first.has_history);
     recent.add(request("a b c").as_bytes(), &history);
     let second = read(&recent, "a b c d");
     assert_eq!((second.repeated.len(), second.messages.len()), (2, 2));
