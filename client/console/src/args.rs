@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use candor_records::findings::Remedy;
 use clap::{Args, Parser, Subcommand};
 
 use crate::listener::ListenArgs;
@@ -169,6 +170,21 @@ pub(crate) enum AlertsCommand {
         #[arg(long, value_enum, default_value_t = Format::Table)]
         format: Format,
     },
+    /// Close findings. This is recorded permanently under your name, and changes no verdict.
+    Resolve {
+        /// The findings' IDs, from `alerts list`.
+        #[arg(value_name = "FINDING", required = true)]
+        findings: Vec<String>,
+        /// What was done: `corrected`, `cause_fixed` or `no_change`.
+        #[arg(long, value_parser = parse_remedy, required_unless_present = "accept_risk")]
+        remedy: Option<Remedy>,
+        /// Accept the risk, instead of naming a remedy.
+        #[arg(long, conflicts_with = "remedy")]
+        accept_risk: bool,
+        /// What was done, and why. It is stored as erasable content.
+        #[arg(long)]
+        note: String,
+    },
     /// Print a new secret for signing a webhook's messages.
     Secret,
     /// Send a test message to each webhook.
@@ -217,6 +233,11 @@ pub(crate) struct QueryArgs {
     /// The query's timeout, such as `90s` or `5m`. A bare number is in seconds.
     #[arg(long, default_value = "60", value_parser = candor_runtime::duration::parse_or_seconds)]
     pub(crate) timeout: std::time::Duration,
+}
+
+fn parse_remedy(text: &str) -> Result<Remedy, String> {
+    let names = Remedy::ALL.map(Remedy::name).join(", ");
+    Remedy::named(text).ok_or_else(|| format!("expected one of {names}"))
 }
 
 fn parse_param(text: &str) -> Result<(String, String), String> {

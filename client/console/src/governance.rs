@@ -36,6 +36,9 @@ const BATCH_ENTRIES: usize = 100_000;
 /// Stands for the overall question "Governed?" where one of the single questions could be named.
 pub(crate) const GOVERNED: Option<Question> = None;
 
+/// The name of an answer that chance could change.
+pub(crate) const INCONCLUSIVE: &str = "inconclusive";
+
 /// Everything that judging needs besides a case.
 pub(crate) struct Judge {
     pub(crate) models: Models,
@@ -179,12 +182,12 @@ pub(crate) fn findings_table(rows: &[(String, Finding)]) -> anyhow::Result<Recor
     ])?)
 }
 
-/// Replaces "as stated afterwards" in a column by "not evidenced", for readers of JSON, who know
-/// three answers. The row's reason tells them apart.
+/// Replaces "as stated afterwards" and "inconclusive" in a column by "not evidenced", for readers of
+/// JSON, who know three answers. The row's reason tells them apart.
 pub(crate) fn with_three_answers(rows: &RecordBatch, column: &str) -> anyhow::Result<RecordBatch> {
     let stated = Rating::AsStated;
     let plain = |name| {
-        if name == stated.name() {
+        if name == stated.name() || name == INCONCLUSIVE {
             stated.answer().name()
         } else {
             name

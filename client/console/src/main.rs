@@ -25,6 +25,7 @@ use datafusion::arrow::array::RecordBatch;
 
 mod args;
 mod bucket;
+mod counts;
 mod findings;
 mod governance;
 mod listener;
@@ -294,6 +295,16 @@ async fn run_alerts(
             output::write(&[with_typed_names(&rows)?], format)?;
             eprintln!("{}", replica.snapshot()?.as_of());
             Ok(())
+        }
+        AlertsCommand::Resolve {
+            findings,
+            remedy,
+            note,
+            ..
+        } => {
+            replica.refresh().await?;
+            let engine = Engine::new(REPORT_LIMITS)?;
+            findings::command::resolve(replica, &engine, folder, &findings, remedy, &note).await
         }
         AlertsCommand::Test => findings::command::test(&replica.client, folder).await,
         // `static_output` has handled it.

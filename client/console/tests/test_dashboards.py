@@ -175,7 +175,7 @@ class Dashboards(BrowserTest):
         page.get_by_label("Last day").fill("2019-03-04")
         page.get_by_role("button", name="Apply range").click()
         page.get_by_text("All time, whatever range is selected").wait_for()
-        self.assertIn("No.", page.locator(".verdicts .card").last.inner_text())
+        self.assertEqual(page.locator(".verdicts a[href='/findings?answer=no']").count(), 1)
         for name in ("Explore", "Findings"):
             page.get_by_role("navigation").get_by_role("link", name=name).click()
             page.locator("nav [aria-current=page]", has_text=name).wait_for()

@@ -28,12 +28,30 @@ from support import (
     TIMEOUT_S,
     BrowserTest,
     free_port,
+    press,
     run,
     serve,
     stdout_of,
+    text,
+    wait_until,
 )
 
 MANDATE = {"bounds": [{"field": "prediction", "one_of": ["approved", "declined"]}]}
+
+PLAIN_PAGES = [
+    *(
+        "/",
+        "/cases",
+        "/findings",
+        "/fairness",
+        "/drift",
+        "/models",
+        "/reports",
+        "/integrity",
+    ),
+    *("/readiness", "/access-request", "/erase", "/retention", "/retention/rules"),
+]
+"""An officer's pages. Only their folded details may use the operator's terms."""
 
 
 class Receiver(ThreadingHTTPServer):
@@ -70,7 +88,7 @@ class Receiver(ThreadingHTTPServer):
         self.server_close()
 
 
-class Findings(BrowserTest):
+class Tenant(BrowserTest):
     """Tests with a tenant of their own, whose console may only read."""
 
     @classmethod
@@ -85,15 +103,6 @@ class Findings(BrowserTest):
         cls.issue("olga@example.com", "audit,write")
         cls.own = cls.issue("console", "audit")
         cls.await_token(Path(cls.own[1]).read_text())
-        (cls.folder / "mandate.json").write_text(json.dumps(MANDATE))
-        run(
-            CANDOR,
-            "mandate",
-            "approve",
-            "credit/1",
-            str(cls.folder / "mandate.json"),
-            *cls.risk,
-        )
 
     @classmethod
     def issue(cls, actor: str, rights: str) -> list[str]:
@@ -103,9 +112,15 @@ class Findings(BrowserTest):
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
         run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
-        config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
+        config = (
+            (cls.cluster / "client.toml")
+            .read_text()
+            .replace('"acme"', f'"{cls.tenant}"')
+        )
         config = re.sub("token_file.*", f'token_file = "{token}"', config)
-        config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
+        config = re.sub(
+            "(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config
+        )
         path = cls.folder / f"{actor}.toml"
         path.write_text(config.replace('"policy"', f'"{cls.cluster}/policy"'))
         return ["--config", str(path)]
@@ -114,8 +129,12 @@ class Findings(BrowserTest):
     def await_token(cls, config: str) -> None:
         """Waits until every node has loaded a configuration's token."""
         until, single = time.monotonic() + TIMEOUT_S, cls.folder / "one.toml"
-        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
-            single.write_text(re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config))
+        for endpoint in re.findall(
+            r'"http://[^"]*"', re.search("endpoints = .*", config)[0]
+        ):
+            single.write_text(
+                re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config)
+            )
             find = [
                 CANDOR,
                 "record",
@@ -125,7 +144,9 @@ class Findings(BrowserTest):
                 "--config",
                 str(single),
             ]
-            while (done := subprocess.run(find, capture_output=True, check=False)).returncode:
+            while (
+                done := subprocess.run(find, capture_output=True, check=False)
+            ).returncode:
                 assert time.monotonic() < until, done.stderr
                 time.sleep(0.2)
 
@@ -138,7 +159,9 @@ class Findings(BrowserTest):
             "person=Ada Byron",
         ]
         options = [part for field in fields for part in ("--field", field)]
-        run(CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service)
+        run(
+            CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service
+        )
 
     def start(self, replica: Path) -> tuple[subprocess.Popen[bytes], str]:
         """Starts a console, and returns it with its URL."""
@@ -168,9 +191,16 @@ class Findings(BrowserTest):
             self.assertLess(time.monotonic(), until, metrics)
             time.sleep(0.1)
 
+
+class Findings(Tenant):
+    """A tenant with an approved model."""
+
     def test_a_violation_is_sent_under_one_id_and_its_resolution_reaches_the_report(
         self,
     ) -> None:
+        mandate = self.folder / "mandate.json"
+        mandate.write_text(json.dumps(MANDATE))
+        run(CANDOR, "mandate", "approve", "credit/1", str(mandate), *self.risk)
         replica, port = self.folder / "replica", free_port()
         replica.mkdir()
         secret = stdout_of(CONSOLE, "alerts", "secret").strip()
@@ -221,7 +251,9 @@ class Findings(BrowserTest):
         self.addCleanup(page.close)
         expect.set_options(timeout=60_000)
         page.goto(link)
-        page.locator("[name=token]").fill((self.folder / "olga@example.com.token").read_text())
+        page.locator("[name=token]").fill(
+            (self.folder / "olga@example.com.token").read_text()
+        )
         page.get_by_role("button", name="Sign in").click()
         expect(page.locator("h1")).to_have_text("Violation Open")
         page.get_by_role("link", name="Open the case").click()
@@ -237,20 +269,117 @@ class Findings(BrowserTest):
         expect(page.locator("h1")).to_have_text("Violation Resolved")
         done = "olga@example.com resolved the finding: the decision was corrected"
         page.get_by_role("link", name="Show the notes").click()
-        for text in (done, "to Olga Novák", "Ada was told, <b>and</b> got her loan."):
-            expect(page.locator("main")).to_contain_text(text)
+        for part in (done, "to Olga Novák", "Ada was told, <b>and</b> got her loan."):
+            expect(page.locator("main")).to_contain_text(part)
         self.assert_accessible(page, "finding")
 
         page.goto(url)
         expect(page.locator(".attention")).to_contain_text("Violation: 1")
-        expect(page.locator(".verdicts .card").last).to_contain_text("No: 2.")
+        expect(page.locator(".verdicts .card").last).to_contain_text(
+            "2 broke the rules"
+        )
         for scope in ("case=loan-2", "model=credit"):
             report = page.request.get(f"{url}/report?{scope}").text()
             paper = page.context.new_page()
             paper.set_content(report)
-            for text in ("blacklisted", done):
-                self.assertIn(text, paper.locator("body").inner_text(), scope)
+            for part in ("blacklisted", done):
+                self.assertIn(part, paper.locator("body").inner_text(), scope)
             self.assertNotIn("got her loan", report)
+
+
+class SharedFindings(Tenant):
+    """A tenant that starts to record before it has approved anything."""
+
+    def use(self, version: str, first: int, count: int) -> None:
+        """Records decisions of a model version, or of a model without one."""
+        rows = "".join(f"loan-{n},approved\n" for n in range(first, first + count))
+        file = self.folder / f"loans-{first}.csv"
+        file.write_text(f"decision,prediction\n{rows}")
+        model = [
+            "--set",
+            "model=scorer",
+            *(["--set", f"model_version={version}"] * bool(version)),
+        ]
+        run(CANDOR, "record", "import", str(file), *model, *self.service)
+
+    def test_an_unapproved_version_is_one_finding_that_is_resolved_once(self) -> None:
+        self.use("2", 0, 120)
+        self.use("", 200, 3)
+        _, url = self.start(self.folder / "replica")
+        page = self.context().new_page()
+        self.addCleanup(page.close)
+        page.goto(url)
+        page.locator("[name=token]").fill(
+            (self.folder / "olga@example.com.token").read_text()
+        )
+        press(page, "Sign in")
+        self.assertIn("Write your first approval", text(page))
+        self.assertEqual(page.locator("main .bad").count(), 0)
+        self.assert_accessible(page, "first-approval")
+        page.get_by_role("link", name="Draft an approval").click()
+        expect(page.locator("h1")).to_contain_text("scorer")
+
+        page.goto(f"{url}/case?id=loan-7")
+        page.get_by_role(
+            "link", name="120 cases used a model that was not approved"
+        ).click()
+        self.assertIn("Page 1 of 3", text(page))
+        self.assert_accessible(page, "shared-finding")
+        page.get_by_label("What was done").select_option("cause_fixed")
+        page.locator("textarea").fill("We switched it off.")
+        # The step covers what the page showed, and not the case that arrives meanwhile.
+        self.use("2", 120, 1)
+        wait_until(lambda: "121 cases" in page.request.get(page.url).text())
+        press(page, "Record")
+        self.assertIn("further cases have followed", text(page))
+
+        for path in PLAIN_PAGES:
+            page.goto(url + path)
+            self.assertNotRegex(
+                text(page), r"\b([Aa]ctors?|[Rr]eplica|[A-Z]+_[A-Z]+)\b", path
+            )
+
+        officer = ["--config", str(self.folder / "olga@example.com.toml")]
+        console = [CONSOLE, "--folder", str(self.folder / "officer"), *officer]
+        report = self.folder / "report.html"
+
+        def headline() -> str:
+            run(
+                *console,
+                "report",
+                "--model",
+                "scorer",
+                "--no-proof",
+                "--out",
+                str(report),
+            )
+            return re.search(r'class="headline[^>]*>([^<]*)', report.read_text())[1]
+
+        def listed() -> list[dict[str, Any]]:
+            rows = stdout_of(*console, "alerts", "list", "--format", "json")
+            return sorted(
+                map(json.loads, rows.splitlines()), key=lambda row: row["cases"]
+            )
+
+        self.assertRegex(headline(), "^124 of 124 cases .* Still open: 4[.]")
+        self.assertEqual([row["cases"] for row in listed()], [3, 121])
+        page.goto(f"{url}/findings?kind=violation")
+        page.get_by_role("link", name="Select all 2").click()
+        expect(page.locator("[type=checkbox]:checked")).to_have_count(2)
+        self.assert_accessible(page, "shared-findings")
+
+        resolve = [
+            *console,
+            "alerts",
+            "resolve",
+            "--remedy=cause_fixed",
+            "--note=It is off.",
+        ]
+        ids = [row["finding"] for row in listed()]
+        self.assertIn("nothing was recorded", run(*resolve, *ids, "f00", code=1))
+        self.assertEqual(run(*resolve, *ids).count("closed in entry"), 2)
+        wait_until(lambda: not listed())
+        self.assertIn("Still open: 0.", headline())
 
 
 if __name__ == "__main__":

@@ -260,7 +260,7 @@ class Tasks(BrowserTest):
         form.get_by_label("Approver").fill("legal")
         self.assert_guarded(form)
         self.press_twice(form, "Submit")
-        self.assertIn("under the actor dpo", text(page))
+        self.assertIn(", by dpo", text(page))
 
     def test_each_task_of_the_guide_is_tested_and_its_command_issues_one_of_the_tokens(
         self,
@@ -287,7 +287,7 @@ class Tasks(BrowserTest):
             page.get_by_label("What was done").select_option(step)
             page.get_by_label("Note" if step else "New owner").last.fill("Olga")
             press(page, "Record")
-            self.assertRegex(text(page), r"Recorded in entry \d+, under the actor dpo")
+            self.assertRegex(text(page), r"Recorded in entry \d+, by dpo")
         self.assertEqual(len(self.records("--kind", "finding_step")), 3)
 
     @task("Save an analysis of fairness")
@@ -371,7 +371,7 @@ class Tasks(BrowserTest):
         self.assertEqual(len(self.records("--kind", "hold", "--decision", "bo-2")), 2)
         page, form = preview()
         press(form, "Erase permanently")
-        self.assertIn("Erased 2 values on all nodes. Recorded under the actor dpo", text(page))
+        self.assertIn("Erased 2 values on all nodes. Recorded by dpo", text(page))
         self.assertNotIn("Too little income.", self.contents("bo-2"))
 
     @task("Edit, run and schedule retention")
@@ -418,7 +418,7 @@ class Tasks(BrowserTest):
         form.get_by_label("I understand").check()
         self.assert_guarded(form, action="on")
         self.press_twice(form, "Switch on", action="on")
-        self.assertIn("own token, of the actor console Switched on by dpo", text(page))
+        self.assertIn("own token, under the name console Switched on by dpo", text(page))
         self.assert_accessible(page, "retention")
         self.hold("old-2", "lift")
 
@@ -572,7 +572,7 @@ class Tasks(BrowserTest):
     def test_readiness_passes_nothing_without_evidence(self) -> None:
         page = self.open("/readiness", "Last check")
         for title, expected in {
-            "The replica matches the ledger": "Passed",
+            "The console's copy matches the ledger": "Passed",
             "The trust policy pins this ledger": "Passed",
             "Witnesses": "Needs attention .*lists no witness",
             "Daily anchors": "Unknown",
@@ -591,7 +591,7 @@ class Tasks(BrowserTest):
         review = ["--kind", "review", "--field", "action=confirm", "--field", "reviewer=anna"]
         self.candor("record", "add", "unreviewed", *review)
         page = self.open("/readiness", "Waiting for review: 0")
-        self.assertRegex(item(page, "No review is overdue"), "^Unknown .*actor that decided: 1")
+        self.assertRegex(item(page, "No review is overdue"), "^Unknown .*For 1 decision, only the decider")
 
     @task("Check witnesses, time stamps and anchors")
     def test_witnesses_time_stamps_and_anchors_are_verified(self) -> None:

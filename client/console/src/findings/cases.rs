@@ -4,24 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
-use candor_records::findings::{Kind, basis_of, violations};
+use candor_records::findings::{Cause, Kind, basis_of, violations};
 use candor_records::mandate::{Finding, Judgement, Question};
 use candor_records::view::Record;
 
 use super::Monitor;
-use super::store::{Facts, FindingStore};
+use super::causes::CauseScan;
+use super::store::{DETAILS_MAX, Facts, FindingStore};
 use crate::governance::{ChangedCases, Judge};
 use crate::replica::{Snapshot, format_time};
 
-/// The number of cases that have an open finding of one kind. One unapproved model can turn
-/// millions of calls into violations, so further cases share a finding for each hour.
+/// The number of open findings of one kind on cases. One faulty program can turn millions of calls
+/// into violations, so further cases share a finding for each hour.
 pub(super) const OPEN_MAX: usize = if cfg!(test) { 40 } else { 10_000 };
 
 /// The number of cases that are looked up at once.
 const BATCH: usize = 10_000;
-
-/// The number of reasons that a finding keeps.
-const DETAILS_MAX: usize = 5;
 
 const DETAIL_CHARS_MAX: usize = 400;
 const MODEL_NAME_CHARS_MAX: usize = 200;
@@ -34,6 +32,7 @@ struct CaseScan {
     horizon: Micros,
     /// The number of open findings on cases, by kind.
     open: BTreeMap<Kind, usize>,
+    causes: CauseScan,
 }
 
 impl Monitor {
@@ -48,21 +47,22 @@ impl Monitor {
         let mut pass = CaseScan {
             horizon: Micros(snapshot.checkpoint.sealed().0.saturating_add(notice)),
             open: BTreeMap::new(),
+            causes: CauseScan::new(&self.store()),
         };
 
-        let mut rejudged_cases = Vec::new();
+        let mut rejudged_cases = self.store().members_in(&changed_cases.rejudged_segments);
         for status in self.store().all() {
             let finding = status.finding;
-            let Some(case) = &finding.facts.case else {
-                continue;
-            };
-            if finding.cleared.is_some() {
+            if finding.cleared.is_some() || finding.facts.first_case().is_none() {
                 continue;
             }
 
             if status.is_open() {
                 *pass.open.entry(finding.facts.kind).or_default() += 1;
             }
+            let Some(case) = &finding.facts.case else {
+                continue;
+            };
             let position = finding.position.unwrap_or(0);
             if changed_cases
                 .rejudged_segments
@@ -79,9 +79,13 @@ impl Monitor {
             .map(|seqs| ChangedCases::cases_at(snapshot, seqs));
         for ids in std::iter::once(Ok(rejudged_cases)).chain(batches) {
             judge.judge_each(snapshot, ids?, |id, case, judgement| {
-                pass.raise_or_clear(&mut self.store(), id, case, judgement);
+                let model_event = |seq| Some(&judge.models.event(seq)?.entry);
+                let shared = Cause::of(case, judgement, model_event);
+                pass.raise_or_clear(&mut self.store(), (id, case), judgement, shared);
             })?;
         }
+
+        pass.causes.finish(&mut self.store(), snapshot.first);
         Ok(())
     }
 }
@@ -91,12 +95,20 @@ impl CaseScan {
     fn raise_or_clear(
         &mut self,
         store: &mut FindingStore,
-        id: &str,
-        case: &Case<'_>,
+        (id, case): (&str, &Case<'_>),
         judgement: &Judgement,
+        shared: Option<Cause>,
     ) {
+        self.causes.remove(store, id);
+        let mut violation = violation_facts(case, judgement);
+        if let Some(shared) = shared.filter(|shared| self.has_room_for(shared))
+            && let Some(facts) = violation.take()
+        {
+            self.share(store, (id, case), shared, facts, describe_breach(judgement));
+        }
+
         let candidates = [
-            (Kind::Violation, violation_facts(case, judgement)),
+            (Kind::Violation, violation),
             (
                 Kind::ReviewDue,
                 review_due_facts(case, judgement, self.horizon),
@@ -134,21 +146,59 @@ impl CaseScan {
             store.raise(facts, Some(last.seq.0));
         }
     }
+
+    /// A program that names a new version in each call would otherwise raise findings without end.
+    fn has_room_for(&self, shared: &Cause) -> bool {
+        self.causes.has(shared)
+            || self
+                .open
+                .get(&Kind::Violation)
+                .is_none_or(|open| *open < OPEN_MAX)
+    }
+
+    /// Adds a case to the finding of its cause, which replaces any of its own.
+    fn share(
+        &mut self,
+        store: &mut FindingStore,
+        (id, case): (&str, &Case<'_>),
+        shared: Cause,
+        facts: Facts,
+        breach: String,
+    ) {
+        let open = self.open.entry(Kind::Violation).or_default();
+        let own = store.find_by_case(Kind::Violation, id);
+        if own.is_some_and(|status| status.is_open()) {
+            *open = open.saturating_sub(1);
+        }
+        if !self.causes.has(&shared) {
+            *open += 1;
+        }
+
+        store.remove_own(id);
+        self.causes.add(store, (id, case), shared, facts, breach);
+    }
 }
 
 /// Describes a case's violations, if it has any.
 fn violation_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
-    let questions: BTreeSet<_> = reasons.iter().map(|finding| finding.question).collect();
+    let summary = format!("A case {}.", describe_breach(judgement));
+    case_facts(Kind::Violation, case, &reasons, summary, basis)
+}
+
+/// Says what is wrong with a case, without a subject.
+fn describe_breach(judgement: &Judgement) -> String {
+    let questions: BTreeSet<_> = violations(judgement)
+        .map(|finding| finding.question)
+        .collect();
     let words = questions.into_iter().map(|question| match question {
         Question::Approved => "used a model that was not approved",
         Question::Authorised => "involved an actor without authority",
         Question::Reconstructable => "lacks required data",
         _ => "is outside the approved bounds",
     });
-    let summary = format!("A case {}.", words.collect::<Vec<_>>().join(", and "));
-    case_facts(Kind::Violation, case, &reasons, summary, basis)
+    words.collect::<Vec<_>>().join(", and ")
 }
 
 /// Describes a case's deadlines up to `horizon`, if it has any.

@@ -1,17 +1,21 @@
 //! The commands `candor-console alerts`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use candor_client::Client;
-use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray};
+use candor_ledger::escape::escaped;
+use candor_records::findings::{Action, Remedy};
+use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 use super::Monitor;
 use super::delivery::{http_client, post};
 use super::message::MessageBuilder;
 use super::settings::{self, AlertSettings};
-use super::store::{FindingStatus, FindingStore};
+use super::steps::{self, NOTE_MAX, StepDraft};
+use super::store::{Facts, FindingStatus, FindingStore};
 use crate::replica::Replica;
 use crate::sql::Engine;
 
@@ -61,6 +65,95 @@ pub(crate) async fn list(
     folder: &Path,
     all: bool,
 ) -> anyhow::Result<RecordBatch> {
+    let monitor = current_findings(replica, engine, folder).await?;
+    to_table(&monitor.store(), all)
+}
+
+/// Closes findings under the client's actor: with a remedy, or else as accepted risks. Records
+/// nothing unless all of them exist.
+pub(crate) async fn resolve(
+    replica: &Replica,
+    engine: &Engine,
+    folder: &Path,
+    ids: &[String],
+    remedy: Option<Remedy>,
+    note: &str,
+) -> anyhow::Result<()> {
+    ensure!(
+        (1..=NOTE_MAX).contains(&note.trim().chars().count()),
+        "`--note` must say what was done, and why, in at most {NOTE_MAX} characters"
+    );
+    let draft = StepDraft {
+        action: if remedy.is_some() {
+            Action::Resolve
+        } else {
+            Action::Accept
+        },
+        owner: None,
+        remedy,
+        note: Some(note.trim().to_owned()),
+    };
+
+    let monitor = current_findings(replica, engine, folder).await?;
+    let caller = replica.client.caller().await?;
+    let actor = caller.map(|caller| caller.actor).unwrap_or_default();
+    let drafts = closing_steps(&monitor.store(), ids, &actor, &draft)?;
+
+    let results = steps::record(&replica.client, &drafts).await?;
+    let mut first_error = None;
+    for ((facts, _), result) in drafts.iter().zip(results) {
+        match result {
+            Ok(recorded) => {
+                let summary = escaped(&facts.summary);
+                println!(
+                    "{}: closed in entry {}. {summary}",
+                    facts.id, recorded.entry.seq
+                );
+            }
+            Err(error) => {
+                println!("{}: not confirmed.", facts.id);
+                first_error.get_or_insert(error);
+            }
+        }
+    }
+    first_error.map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Returns a step for each of the findings that is not closed yet.
+fn closing_steps(
+    store: &FindingStore,
+    ids: &[String],
+    actor: &str,
+    draft: &StepDraft,
+) -> anyhow::Result<Vec<(Facts, StepDraft)>> {
+    ensure!(
+        store.may_close(actor),
+        "`{}` is not one of those who may resolve findings, so nothing was recorded",
+        escaped(actor)
+    );
+
+    let mut drafts = Vec::new();
+    for id in ids.iter().collect::<BTreeSet<_>>() {
+        let status = store.find(id).with_context(|| {
+            format!(
+                "there is no finding `{}`, so nothing was recorded: see `alerts list`",
+                escaped(id)
+            )
+        })?;
+        if status.lifecycle.closed_by.is_some() {
+            println!("{id}: already closed.");
+        } else {
+            drafts.push((status.finding.facts.clone(), draft.clone()));
+        }
+    }
+    Ok(drafts)
+}
+
+async fn current_findings(
+    replica: &Replica,
+    engine: &Engine,
+    folder: &Path,
+) -> anyhow::Result<Monitor> {
     let monitor = Monitor::open(replica, folder)?;
     monitor.judge_cases(replica, &engine.summaries).await;
     monitor.raise_failures(None);
@@ -72,7 +165,7 @@ pub(crate) async fn list(
         problems == 0,
         "the findings are incomplete, because {problems} tasks failed"
     );
-    to_table(&monitor.store(), all)
+    Ok(monitor)
 }
 
 fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
@@ -85,6 +178,10 @@ fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
     let column = |value: fn(&FindingStatus<'_>) -> Option<String>| -> ArrayRef {
         Arc::new(rows.iter().map(value).collect::<StringArray>())
     };
+    let cases = rows
+        .iter()
+        .map(|status| u64::try_from(status.finding.facts.case_count()?).ok());
+    let cases: ArrayRef = Arc::new(cases.collect::<UInt64Array>());
     Ok(RecordBatch::try_from_iter([
         (
             "kind",
@@ -96,7 +193,7 @@ fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
         ),
         (
             "decision",
-            column(|status| status.finding.facts.case.clone()),
+            column(|status| status.finding.facts.first_case().map(str::to_owned)),
         ),
         ("model", column(|status| status.finding.facts.model.clone())),
         (
@@ -119,5 +216,6 @@ fn to_table(store: &FindingStore, all: bool) -> anyhow::Result<RecordBatch> {
             "finding",
             column(|status| Some(status.finding.facts.id.clone())),
         ),
+        ("cases", cases),
     ])?)
 }

@@ -85,7 +85,9 @@ fn failed_run(folder: &Path, console_started: Micros) -> Option<(Micros, String)
 pub(super) fn facts(kind: Kind, reporter: &str, time: Micros, error: &str) -> Facts {
     let at = format_time(time);
     let summary = match kind {
-        Kind::CheckFailed => format!("A check of the ledger or its replica failed at {at}."),
+        Kind::CheckFailed => {
+            format!("A check of the ledger, or of the console's copy, failed at {at}.")
+        }
         _ => format!("A retention run failed at {at}, so contents may be kept too long."),
     };
 

@@ -10,7 +10,7 @@ use tokio::task::block_in_place;
 
 use super::store::Facts;
 use crate::monitoring::saved::{AnalysisResult, SavedAnalysis};
-use crate::monitoring::{Selection, drift};
+use crate::monitoring::{Parity, Selection, drift};
 use crate::numbering::Numbering;
 use crate::replica::Snapshot;
 
@@ -19,8 +19,18 @@ const NAME_CHARS_MAX: usize = 200;
 /// The result of one test for drift, fairness or missing records.
 pub(super) struct TestResult {
     pub(super) facts: Facts,
-    /// `None` if the result is not evidenced. That neither raises a finding nor clears one.
-    pub(super) passed: Option<bool>,
+    pub(super) outcome: TestOutcome,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TestOutcome {
+    Passed,
+    /// Raises a finding.
+    Failed,
+    /// Chance could explain the result. That clears a finding, which needs evidence.
+    Inconclusive,
+    /// Data is missing. That neither raises a finding nor clears one.
+    NotEvidenced,
 }
 
 /// A test of a model version for drift or fairness, as a report states it.
@@ -28,9 +38,9 @@ pub(crate) struct Measurement {
     pub(crate) kind: Kind,
     pub(crate) model: String,
     pub(crate) version: String,
-    /// `None` for the whole period of a saved analysis.
+    /// `None` for a whole period.
     pub(crate) month: Option<String>,
-    /// `None` if the result is not evidenced.
+    /// `None` if the result is inconclusive or not evidenced.
     pub(crate) passed: Option<bool>,
     pub(crate) text: String,
     /// The ID of its finding, if it failed.
@@ -59,7 +69,7 @@ pub(crate) fn collect_measurements(
 
     let measurements = tests
         .into_iter()
-        .map(|TestResult { facts, passed }| Measurement {
+        .map(|TestResult { facts, outcome }| Measurement {
             text: format!(
                 "{}: {}",
                 facts.model_version().unwrap_or_default(),
@@ -69,7 +79,11 @@ pub(crate) fn collect_measurements(
             model: facts.model.unwrap_or_default(),
             version: facts.version.unwrap_or_default(),
             month: facts.month,
-            passed,
+            passed: match outcome {
+                TestOutcome::Passed => Some(true),
+                TestOutcome::Failed => Some(false),
+                TestOutcome::Inconclusive | TestOutcome::NotEvidenced => None,
+            },
             finding: facts.id,
         });
     Ok(measurements.collect())
@@ -80,15 +94,16 @@ pub(crate) fn drift_id(row: &drift::DriftRow) -> String {
     drift_facts(row).id
 }
 
-/// Tests each field of the selected model versions for drift, by month.
+/// Tests each field of the selected model versions for drift, by month and over the period.
 pub(super) fn drift(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<TestResult>> {
     let rows = drift::compare(snapshot, selection)?;
-    let results = rows.iter().map(|row| TestResult {
+    let telling = rows.iter().filter(|row| !row.is_redundant);
+    let results = telling.map(|row| TestResult {
         facts: drift_facts(row),
-        passed: match row.drifted {
-            Rating::Yes => Some(false),
-            Rating::No => Some(true),
-            _ => None,
+        outcome: match row.drifted {
+            Rating::Yes => TestOutcome::Failed,
+            Rating::No => TestOutcome::Passed,
+            _ => TestOutcome::NotEvidenced,
         },
     });
     Ok(results.collect())
@@ -107,21 +122,34 @@ fn drift_facts(row: &drift::DriftRow) -> Facts {
     let field = field.as_deref().unwrap_or_default();
     let name = quote(field);
     let psi = row.psi.unwrap_or_default();
+    let when = if row.is_period {
+        format!("From {month}")
+    } else {
+        format!("In {month}")
+    };
     let summary = match (row.drifted, row.reason) {
         (Rating::Yes, _) => format!(
-            "In {month}, {name} moved away from the evaluation data (PSI {psi:.2}, threshold {}).",
+            "{when}, {name} moved away from the evaluation data (PSI {psi:.2}, threshold {}).",
             drift::THRESHOLD
         ),
         (_, None) => {
-            format!("In {month}, {name} stayed close to the evaluation data (PSI {psi:.2}).")
+            format!("{when}, {name} stayed close to the evaluation data (PSI {psi:.2}).")
         }
         (_, Some(reason)) if field.is_empty() => {
-            format!("In {month}, drift is not evidenced: {reason}.")
+            format!("{when}, drift is not evidenced: {reason}.")
         }
-        (_, Some(reason)) => format!("In {month}, drift of {name} is not evidenced: {reason}."),
+        (_, Some(reason)) => format!("{when}, drift of {name} is not evidenced: {reason}."),
     };
 
-    let names = [model, version, field, month, &approval.to_string()];
+    // All periods of a field share one finding, so that a report on any of them finds its steps.
+    let month = (!row.is_period).then_some(month.as_str());
+    let names = [
+        model,
+        version,
+        field,
+        month.unwrap_or_default(),
+        &approval.to_string(),
+    ];
     let scope = category
         .as_ref()
         .map(|category| format!(" of the category `{category}`"))
@@ -131,7 +159,7 @@ fn drift_facts(row: &drift::DriftRow) -> Facts {
         details: vec![format!("the comparison covers {records} records{scope}")],
         model: Some(model.clone()),
         version: Some(version.clone()),
-        month: Some(month.clone()),
+        month: month.map(str::to_owned),
         ..Facts::new(Kind::Drift, &names, summary)
     }
 }
@@ -163,27 +191,43 @@ pub(super) fn fairness(saved: &SavedAnalysis, stored: &AnalysisResult) -> Vec<Te
             (month, _) => format!("In {month}"),
         };
 
-        // Round down, so that a ratio that fails never shows as 0.80.
-        let ratio = (parity.ratio.unwrap_or_default() * 100.0 + 1e-9).floor() / 100.0;
-        let summary = match parity.is_met {
-            Ok(is_met) => format!(
-                "{when}, the groups by {attribute} {} the four-fifths rule (selection ratio {ratio:.2}).",
-                if is_met { "met" } else { "failed" }
-            ),
-            Err(reason) => format!("{when}, fairness by {attribute} is not evidenced: {}.", reason.text()),
-        };
+        let (outcome, verdict) = describe_parity(parity, &attribute);
+        let summary = format!("{when}, {verdict}.");
 
         let names = [&saved.name, &slice.model, &slice.version, month];
         let facts = Facts {
-            details: vec![format!("the saved analysis `{}` counted {} decisions", saved.name, row.counts.decisions)],
+            details: vec![format!(
+                "the saved analysis `{}` counted {} decisions",
+                saved.name, row.counts.decisions
+            )],
             model: Some(slice.model.clone()),
             version: Some(slice.version.clone()),
             month: slice.month.clone(),
             ..Facts::new(Kind::Fairness, &names, summary)
         };
-        TestResult { facts, passed: parity.is_met.ok() }
+        TestResult { facts, outcome }
     });
     results.collect()
+}
+
+fn describe_parity(parity: Parity, attribute: &str) -> (TestOutcome, String) {
+    let ratio = parity.describe_ratio().unwrap_or_default();
+    let verdict = |verb| format!("the groups by {attribute} {verb} the four-fifths rule ({ratio})");
+    match parity.is_met {
+        Ok(true) => (TestOutcome::Passed, verdict("met")),
+        Ok(false) => (TestOutcome::Failed, verdict("failed")),
+        Err(_) if parity.is_inconclusive() => (
+            TestOutcome::Inconclusive,
+            format!("fairness by {attribute} is inconclusive ({ratio})"),
+        ),
+        Err(reason) => (
+            TestOutcome::NotEvidenced,
+            format!(
+                "fairness by {attribute} is not evidenced: {}",
+                reason.text()
+            ),
+        ),
+    }
 }
 
 /// Drops a failure over a whole period if one of its months has failed, since that says the same.
@@ -191,11 +235,13 @@ pub(super) fn without_repetition(mut tests: Vec<TestResult>) -> Vec<TestResult> 
     let version = |test: &TestResult| (test.facts.model.clone(), test.facts.version.clone());
     let failed_months = tests
         .iter()
-        .filter(|test| test.facts.month.is_some() && test.passed == Some(false));
+        .filter(|test| test.facts.month.is_some() && test.outcome == TestOutcome::Failed);
     let failed: Vec<_> = failed_months.map(version).collect();
 
     tests.retain(|test| {
-        test.facts.month.is_some() || test.passed != Some(false) || !failed.contains(&version(test))
+        test.facts.month.is_some()
+            || test.outcome != TestOutcome::Failed
+            || !failed.contains(&version(test))
     });
     tests
 }
@@ -219,12 +265,14 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
 
         // A gap may have been pruned, or filled by another actor.
         let is_proved = snapshot.first == Seq(0) && sums.other_actors == 0;
-        let passed = if missing + unknown > 0 {
-            Some(false)
+        let outcome = if missing + unknown > 0 {
+            TestOutcome::Failed
+        } else if is_proved {
+            TestOutcome::Passed
         } else {
-            is_proved.then_some(true)
+            TestOutcome::NotEvidenced
         };
-        TestResult { facts, passed }
+        TestResult { facts, outcome }
     });
     Ok(results.collect())
 }

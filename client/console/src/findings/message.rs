@@ -44,12 +44,13 @@ impl MessageBuilder<'_> {
             "model_version": facts.version,
             "month": facts.month,
             "entry": facts.entry.as_ref().map(|(seq, _)| seq),
+            "cases": facts.case_count(),
             "url": self.finding_url(finding),
         });
         if webhook.case_ids
             && let Some(data) = data.as_object_mut()
         {
-            data.insert("case".to_owned(), facts.case.clone().into());
+            data.insert("case".to_owned(), facts.first_case().into());
         }
 
         let event_type = if finding.announcement.is_first {
@@ -111,9 +112,14 @@ impl MessageBuilder<'_> {
             names.push(format!("model {}", quote(&model)));
         }
         if webhook.case_ids
-            && let Some(case) = &facts.case
+            && let Some(case) = facts.first_case()
         {
-            names.push(format!("case {}", quote(case)));
+            let label = if facts.case_count() > Some(1) {
+                "first case"
+            } else {
+                "case"
+            };
+            names.push(format!("{label} {}", quote(case)));
         }
         let names = names.join(", ");
 

@@ -3,7 +3,7 @@
 //! Like verdicts, findings are derived from the replica, so the console needs no right to write.
 //! Their history is in the ledger, under the name of whoever acted: see [`candor_records::findings`].
 //!
-//! - [`cases`], [`measures`] and [`failures`] raise findings in the [`store`].
+//! - [`cases`], [`causes`], [`measures`] and [`failures`] raise findings in the [`store`].
 //! - [`delivery`] sends each as a [`message`] to the webhooks of the [`settings`].
 //! - [`steps`] records and reads owners, notes and resolutions.
 
@@ -23,6 +23,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::task::block_in_place;
 
 mod cases;
+mod causes;
 pub(crate) mod command;
 mod delivery;
 mod failures;
@@ -42,7 +43,7 @@ use crate::replica::Replica;
 use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
 pub(crate) use failures::record_failure;
-use measures::TestResult;
+use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{collect_measurements, drift_id, is_analysis_finding};
 use settings::AlertSettings;
 pub(crate) use store::{Disposition, Facts, FindingStatus, FindingStore};
@@ -251,7 +252,11 @@ impl Monitor {
             return Ok(());
         }
 
+        let mut violation_steps = Vec::new();
         for step in block_in_place(|| steps::since(&snapshot, search.next_step))? {
+            if step.kind == Kind::Violation {
+                violation_steps.push(step.seq.0);
+            }
             self.store()
                 .steps
                 .entry(step.finding.clone())
@@ -263,13 +268,21 @@ impl Monitor {
         let judge = Judge::load(&snapshot, &self.folder)?;
         let mut scan_cursor = self.store().scan_cursor.clone();
         let verdicts = summaries.update(&judge, &snapshot).await?;
-        let changed_cases = block_in_place(|| verdicts.changed_cases(&mut scan_cursor, notice))?;
+        let mut changed_cases =
+            block_in_place(|| verdicts.changed_cases(&mut scan_cursor, notice))?;
         drop(summaries);
+
+        // A step on a case changes no verdict, but takes the case out of a shared finding.
+        let changed = &mut changed_cases.entries;
+        changed.append(&mut violation_steps);
+        changed.sort_unstable_by(|left, right| right.cmp(left));
+        changed.dedup();
 
         block_in_place(|| self.judge_changed_cases(&snapshot, &judge, &changed_cases, notice))?;
 
         let mut store = self.store();
         store.scan_cursor = scan_cursor;
+        store.has_no_approval = snapshot.first.0 == 0 && !judge.models.has_approval();
         store.forget(entries);
         search.inputs = inputs;
         self.checked.store(sealed, Ordering::Relaxed);
@@ -292,7 +305,7 @@ impl Monitor {
                 .into_iter()
                 .map(|facts| TestResult {
                     facts,
-                    passed: Some(false),
+                    outcome: TestOutcome::Failed,
                 })
                 .collect(),
         );
@@ -359,11 +372,15 @@ impl Monitor {
     /// Raises the findings of failed tests, clears those of passed ones, and stores the result.
     fn raise_or_clear(&self, results: Vec<TestResult>) {
         let mut store = self.store();
-        for TestResult { facts, passed } in results {
-            match passed {
-                Some(false) => store.raise(facts, None),
-                Some(true) => store.clear(facts.kind, &facts.id, None),
-                None => {}
+        for TestResult { facts, outcome } in results {
+            match outcome {
+                TestOutcome::Failed => store.raise(facts, None),
+                TestOutcome::Passed => store.clear(facts.kind, &facts.id, None),
+                TestOutcome::Inconclusive => {
+                    let remark = "the result is now inconclusive: chance could explain it";
+                    store.clear(facts.kind, &facts.id, Some(remark));
+                }
+                TestOutcome::NotEvidenced => {}
             }
         }
         drop(store);

@@ -2,7 +2,7 @@
 
 use candor_client::{ChangeOptions, Client, NewRecord, Recorded};
 use candor_ledger::entry::{Entry, Model, Subject};
-use candor_records::findings::{Action, DECISION, KIND, NOTE_ROLE, Remedy, Step};
+use candor_records::findings::{Action, DECISION, KIND, NOTE_ROLE, Remedy, Step, UNVERSIONED};
 use candor_records::json::to_canonical;
 use serde_json::{Map, Value};
 
@@ -23,6 +23,9 @@ const FIELDS: [&str; 8] = [
 
 /// The longest text that a permanent field can have, in characters.
 const SUMMARY_MAX: usize = 200;
+
+/// The most characters of a note.
+pub(crate) const NOTE_MAX: usize = 10_000;
 
 /// A step that is yet to be recorded.
 #[derive(Clone)]
@@ -83,7 +86,9 @@ fn step_subject(facts: &Facts) -> Subject {
         return Subject::Decision(case.clone());
     }
 
-    if let Some((name, version)) = facts.model.clone().zip(facts.version.clone()) {
+    let placeholder = facts.shared.as_ref().map(|_| UNVERSIONED.to_owned());
+    let version = facts.version.clone().or(placeholder);
+    if let Some((name, version)) = facts.model.clone().zip(version) {
         // A record can name a model that is not valid as a subject.
         let model = Subject::Model(Model { name, version });
         if Subject::parse(&model.to_string()).is_ok() {

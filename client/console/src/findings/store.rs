@@ -20,6 +20,9 @@ use crate::governance::ScanCursor;
 /// The number of findings that are kept after their cause is gone.
 const CLEARED_MAX: usize = 2_000;
 
+/// The number of reasons that a finding keeps.
+pub(super) const DETAILS_MAX: usize = 5;
+
 /// The number of hex digits in the ID of a finding or a message.
 const SHORT_DIGEST_LEN: usize = 20;
 
@@ -35,6 +38,9 @@ pub(crate) struct Facts {
     /// For those who are signed in. They quote recorded text.
     pub(crate) details: Vec<String>,
     pub(crate) case: Option<String>,
+    /// Set instead of `case` if the finding is that of a cause which cases share.
+    #[serde(default)]
+    pub(crate) shared: Option<SharedCases>,
     pub(crate) model: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) month: Option<String>,
@@ -42,6 +48,29 @@ pub(crate) struct Facts {
     pub(crate) entry: Option<(u64, String)>,
     /// A fingerprint of the cause. If it changes after the finding was closed, the finding reopens.
     pub(crate) basis: String,
+}
+
+/// The cases that one finding stands for.
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+pub(crate) struct SharedCases {
+    pub(crate) count: usize,
+    /// The ID of the oldest.
+    pub(crate) first: String,
+    /// The summary without its subject, such as `used a model that was not approved`.
+    pub(super) breach: String,
+    /// The newest `since` of the cases that are too many to list.
+    pub(super) uncounted: Option<u64>,
+}
+
+/// A case that shares a finding.
+#[derive(Deserialize, Serialize)]
+pub(super) struct Member {
+    pub(super) finding: String,
+    /// The case's first and newest entry.
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The entry that completed its violations.
+    pub(super) since: u64,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -71,8 +100,14 @@ pub(super) struct Announcement {
 
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct FindingStore {
-    /// By [`finding_key`].
+    /// By [`finding_key`] or [`shared_key`].
     findings: BTreeMap<String, StoredFinding>,
+    /// The cases that share a finding, by ID.
+    #[serde(default)]
+    pub(super) members: BTreeMap<String, Member>,
+    /// False in the file of a release in which every case had a finding of its own.
+    #[serde(default)]
+    knows_causes: bool,
     pub(super) last_number: u64,
     #[serde(rename = "marks")]
     pub(super) scan_cursor: ScanCursor,
@@ -81,6 +116,9 @@ pub(crate) struct FindingStore {
     pub(super) steps: HashMap<String, Vec<Step>>,
     #[serde(skip)]
     pub(super) resolvers: Vec<String>,
+    /// Whether the tenant has never approved a model.
+    #[serde(skip)]
+    pub(crate) has_no_approval: bool,
     /// Whether a finding differs from the stored one.
     #[serde(skip)]
     pub(super) is_changed: bool,
@@ -101,6 +139,8 @@ pub(crate) struct FindingStatus<'b> {
     pub(crate) finding: &'b StoredFinding,
     pub(crate) steps: &'b [Step],
     pub(crate) lifecycle: FindingState<'b>,
+    /// Whether it only shows that the tenant has yet to write its first approval.
+    pub(crate) awaits_first_approval: bool,
 }
 
 /// Returns a short digest of some texts.
@@ -118,20 +158,44 @@ fn finding_key(kind: Kind, case_or_id: &str) -> String {
     format!("{} {case_or_id}", kind.name())
 }
 
+/// No case can take this key, whatever its ID.
+fn shared_key(id: &str) -> String {
+    format!("shared {id}")
+}
+
 impl Facts {
     /// `names` distinguishes the finding from the others of its kind.
     pub(super) fn new(kind: Kind, names: &[&str], summary: String) -> Self {
         Self {
             kind,
-            id: format!("f{}", short_digest(&[&[kind.name()], names].concat())),
+            id: Self::id_of(kind, names),
             summary,
             details: Vec::new(),
             case: None,
+            shared: None,
             model: None,
             version: None,
             month: None,
             entry: None,
             basis: String::new(),
+        }
+    }
+
+    pub(super) fn id_of(kind: Kind, names: &[&str]) -> String {
+        format!("f{}", short_digest(&[&[kind.name()], names].concat()))
+    }
+
+    /// Returns the ID of its case, or of the oldest if it has several.
+    pub(crate) fn first_case(&self) -> Option<&str> {
+        let shared = self.shared.as_ref().map(|cases| cases.first.as_str());
+        self.case.as_deref().or(shared)
+    }
+
+    /// Returns the number of its cases, if it is about cases.
+    pub(super) fn case_count(&self) -> Option<usize> {
+        match &self.shared {
+            Some(cases) => Some(cases.count),
+            None => self.case.is_some().then_some(1),
         }
     }
 
@@ -156,14 +220,20 @@ impl FindingStore {
             bytes => bytes.with_context(|| format!("cannot read `{}`", path.display()))?,
         };
 
-        Ok(serde_json::from_slice(&bytes).unwrap_or_else(|error| {
+        let mut store = serde_json::from_slice(&bytes).unwrap_or_else(|error| {
             let path = path.display();
             tracing::warn!("`{path}` is damaged, so all findings are raised again: {error}");
             Self::default()
-        }))
+        });
+        if !store.knows_causes {
+            // Judging every case again merges the findings that have one cause.
+            store.scan_cursor = ScanCursor::default();
+        }
+        Ok(store)
     }
 
     pub(super) fn write(&mut self, path: &Path) -> anyhow::Result<()> {
+        self.knows_causes = true;
         file::replace(path, serde_json::to_vec(self)?)
             .with_context(|| format!("cannot write `{}`", path.display()))?;
         self.is_changed = false;
@@ -213,12 +283,16 @@ impl FindingStore {
             finding,
             steps,
             lifecycle: FindingState::of(valid_steps, &finding.facts.basis),
+            awaits_first_approval: self.has_no_approval && finding.facts.shared.is_some(),
         }
     }
 
     /// Raises a finding, or updates it. `position` is the newest entry of its case.
     pub(super) fn raise(&mut self, mut facts: Facts, position: Option<u64>) {
-        let key = finding_key(facts.kind, facts.case.as_deref().unwrap_or(&facts.id));
+        let key = match facts.shared {
+            Some(_) => shared_key(&facts.id),
+            None => finding_key(facts.kind, facts.case.as_deref().unwrap_or(&facts.id)),
+        };
         let Some(existing) = self.findings.get_mut(&key) else {
             let announcement = Announcement {
                 number: next_number(&mut self.last_number),
@@ -250,9 +324,26 @@ impl FindingStore {
         existing.position = position.or(existing.position);
     }
 
+    /// Forgets a case's own finding, because a shared one replaces it.
+    pub(super) fn remove_own(&mut self, case: &str) {
+        if self.find_by_case(Kind::Violation, case).is_some() {
+            self.findings.remove(&finding_key(Kind::Violation, case));
+            self.is_changed = true;
+        }
+    }
+
     /// Records that the cause of a finding is gone, if there is such a finding.
     pub(super) fn clear(&mut self, kind: Kind, case_or_id: &str, remark: Option<&str>) {
-        let finding = self.findings.get_mut(&finding_key(kind, case_or_id));
+        self.clear_key(&finding_key(kind, case_or_id), remark);
+    }
+
+    /// Records that a shared finding has no cases left.
+    pub(super) fn clear_shared(&mut self, id: &str) {
+        self.clear_key(&shared_key(id), None);
+    }
+
+    fn clear_key(&mut self, key: &str, remark: Option<&str>) {
+        let finding = self.findings.get_mut(key);
         if let Some(finding) = finding.filter(|finding| finding.cleared.is_none()) {
             finding.cleared = Some(now().0);
             finding.facts.details.extend(remark.map(str::to_owned));

@@ -7,13 +7,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use candor_ledger::ids::Seq;
-use candor_records::findings::Kind;
+use candor_records::findings::{Cause, Kind};
 use serde_json::{Value, json};
 
 use super::delivery::WebhookSender;
 use super::message::Message;
 use super::settings::AlertSettings;
-use super::{Facts, Monitor, cases, collect_measurements, record_failure};
+use super::{Facts, Monitor, cases, causes, collect_measurements, record_failure};
 use crate::monitoring::Selection;
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, with_ledger};
@@ -261,7 +261,7 @@ fn time_and_later_records_raise_and_clear_the_findings_on_cases() {
         for (approvers, state) in [("somebody-else", "open"), ("risk", "cleared")] {
             ledger.write("approvers", approvers);
             update(&ledger, &monitor).await;
-            assert!(listed(&monitor).contains(&format!("violation good {state}")));
+            assert!(listed(&monitor).contains(&format!("violation - {state}")));
         }
 
         ledger.replica().await.remove(Seq(64)).unwrap();
@@ -355,6 +355,169 @@ fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
     });
 }
 
+/// Lists the state and the summary of each finding that cases share.
+fn shared(monitor: &Monitor) -> Vec<String> {
+    let store = monitor.store();
+    let shared = store
+        .all()
+        .filter(|status| status.finding.facts.shared.is_some());
+    let mut lines: Vec<_> = shared
+        .map(|status| {
+            format!(
+                "{}: {}",
+                status.state().name(),
+                status.finding.facts.summary
+            )
+        })
+        .collect();
+    lines.sort();
+    lines
+}
+
+fn shared_facts(monitor: &Monitor, case: &str) -> Facts {
+    monitor
+        .store()
+        .find_shared(case)
+        .unwrap()
+        .finding
+        .facts
+        .clone()
+}
+
+fn close_shared(ledger: &Ledger, facts: &Facts) {
+    let case = format!("model:m/{}", facts.version.as_ref().unwrap());
+    let facts = Facts {
+        case: Some(case),
+        ..facts.clone()
+    };
+    close(ledger, &facts, "resolve", "officer");
+}
+
+#[test]
+fn an_unapproved_version_is_one_finding_and_a_step_covers_the_cases_before_it() {
+    with_ledger(async |ledger| {
+        let receiver = Receiver::start(&ledger, "case_ids = true").await;
+        let unapproved = |id: String| decide(&ledger, &json!([{"id": id, "model_version": "2"}]));
+        let finding = |state: &str, cases: &str| {
+            format!("{state}: {cases} used a model that was not approved.")
+        };
+        for id in 0..60 {
+            unapproved(format!("c{id}"));
+        }
+
+        let monitor = restart(&ledger).await;
+        assert_eq!(listed(&monitor), ["violation - open"]);
+        assert!(monitor.store().has_no_approval);
+        let [(id, body)] = receiver.deliver(&monitor).await.try_into().unwrap();
+        for part in [r#""cases":60"#, r#""case":"c0""#, r#""kind":"violation""#] {
+            assert_contains(&body, part);
+        }
+
+        drop(monitor);
+        std::fs::remove_dir_all(ledger.folder().join("findings")).unwrap();
+        let monitor = restart(&ledger).await;
+        assert_eq!(receiver.deliver(&monitor).await[0].0, id);
+
+        // Approving the version afterwards neither clears the finding nor opens it again.
+        close_shared(&ledger, &shared_facts(&monitor, "c7"));
+        ledger.add(json!({
+            "id": "model:m/2", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "mandate": {"category": "loan"},
+        }));
+        update(&ledger, &monitor).await;
+        assert_eq!(shared(&monitor), [finding("resolved", "60 cases")]);
+        assert!(!monitor.store().has_no_approval);
+
+        // A step cannot cover cases that are yet to come.
+        let mut ahead = shared_facts(&monitor, "c7");
+        ahead.basis = Cause::basis(Seq(1_000_000));
+        close_shared(&ledger, &ahead);
+        ledger.add(json!({"id": "model:m/2", "kind": "model", "by": "risk", "event": "retired"}));
+        for (cases, messages) in [(61, 1), (62, 0)] {
+            let later =
+                json!([{"id": format!("c{cases}"), "model_version": "2", "category": "loan"}]);
+            decide(&ledger, &later);
+            update(&ledger, &monitor).await;
+            assert_eq!(
+                shared(&monitor),
+                [finding("open", &format!("{cases} cases"))]
+            );
+            assert_eq!(receiver.deliver(&monitor).await.len(), messages);
+        }
+
+        // Another violation is not hidden among them.
+        let worse = json!([{"id": "c3", "model_version": "2", "policy": {"outcome": "failed"}}]);
+        decide(&ledger, &worse);
+        update(&ledger, &monitor).await;
+        assert_eq!(listed(&monitor), ["violation - open", "violation c3 open"]);
+        assert_eq!(shared(&monitor), [finding("open", "61 cases")]);
+
+        for id in 0..causes::MEMBERS_MAX {
+            let later = json!([{"id": id.to_string(), "model_version": "2", "category": "loan"}]);
+            decide(&ledger, &later);
+        }
+        update(&ledger, &monitor).await;
+        close_shared(&ledger, &shared_facts(&monitor, "c7"));
+        update(&ledger, &monitor).await;
+        assert_eq!(
+            shared(&monitor),
+            [finding("resolved", "More than 100 cases")]
+        );
+    });
+}
+
+#[test]
+fn a_backdated_withdrawal_opens_a_resolved_cause_again() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        decide(&ledger, &json!([{"id": "before"}]));
+        ledger.advance(Duration::from_mins(1));
+        let retired = json!({"id": "model:m/1", "kind": "model", "by": "risk", "event": "retired"});
+        ledger.add(retired.clone());
+        decide(&ledger, &json!([{"id": "after"}]));
+        let monitor = restart(&ledger).await;
+        close_shared(&ledger, &shared_facts(&monitor, "after"));
+        update(&ledger, &monitor).await;
+        assert_contains(&shared(&monitor).concat(), "resolved: A case used");
+
+        ledger.add_all(&retired, &json!([{"occurred": "2025-05-14T10:00:30Z"}]));
+        update(&ledger, &monitor).await;
+        assert_contains(&shared(&monitor).concat(), "open: 2 cases used");
+    });
+}
+
+#[test]
+fn the_stored_findings_of_a_release_merge_and_keep_their_steps_and_links() {
+    with_ledger(async |ledger| {
+        decide(&ledger, &json!([{"id": "a"}, {"id": "b"}, {"id": "c"}]));
+        drop(restart(&ledger).await);
+
+        // The release has one finding for each case, and has seen every entry.
+        let path = ledger.folder().join("findings/board.json");
+        let stored: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+        let id = |seq: u64| Facts::id_of(Kind::Violation, &[&seq.to_string()]);
+        let mut released = json!({"findings": {}, "last_number": 3, "marks": stored["marks"]});
+        for (case, seq) in [("a", 3), ("b", 4), ("c", 5)] {
+            released["findings"][format!("violation {case}")] = json!({
+                "facts": {"kind": "violation", "id": id(seq), "summary": "", "details": [], "case": case, "basis": ""},
+                "found": 1, "position": seq, "announcement": {"number": seq - 2, "basis": "", "is_first": true},
+            });
+        }
+        std::fs::write(&path, released.to_string()).unwrap();
+        ledger.add(json!({
+            "id": "c", "kind": "finding_step", "finding": id(5), "finding_kind": "violation",
+            "step": "assign", "assignee": "kim",
+        }));
+
+        let monitor = restart(&ledger).await;
+        assert_eq!(listed(&monitor), ["violation - open", "violation c open"]);
+        let store = monitor.store();
+        assert_eq!(store.find(&id(5)).unwrap().lifecycle.owner, Some("kim"));
+        let successor = store.find_successor(&id(3)).unwrap();
+        assert_eq!(store.cases_of(&successor.finding.facts.id), ["b", "a"]);
+    });
+}
+
 #[test]
 fn a_flood_is_bounded_and_is_one_message_for_slack() {
     with_ledger(async |ledger| {
@@ -371,6 +534,48 @@ fn a_flood_is_bounded_and_is_one_message_for_slack() {
         let text = body["text"].as_str().unwrap();
         assert_contains(text, "model `'&lt;!channel&gt;&amp;`): A case ");
         assert_contains(text, "\nAnd 31 more. <");
+    });
+}
+
+#[test]
+fn months_that_are_too_small_are_judged_together_and_chance_raises_no_finding() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        let analysis = "[[analysis]]\nname = 'a'\npositive = ['yes']\nattribute = 'band'";
+        ledger.write("fairness.toml", analysis);
+        for id in 0..504 {
+            if id % 252 == 251 {
+                ledger.advance(Duration::from_hours(24 * 31));
+            }
+            // A sixth of one band is selected, and a ninth of the other.
+            let (band, step) = [("a", 6), ("b", 9)][id % 2];
+            let prediction = if id / 2 % step == 0 { "yes" } else { "no" };
+            let decision = json!({"id": id.to_string(), "prediction": prediction, "band": band});
+            decide(&ledger, &json!([decision]));
+        }
+
+        let monitor = restart(&ledger).await;
+        assert_eq!(listed(&monitor), ["drift - open"]);
+
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        let selection = Selection {
+            until: "2025-06-30".to_owned(),
+            ..Selection::default()
+        };
+        let all = collect_measurements(&snapshot, ledger.folder(), &selection).unwrap();
+        let [drift, fairness @ ..] = &all[..] else {
+            panic!("nothing was measured");
+        };
+        assert_contains(
+            &drift.text,
+            "From 2025-05 to 2025-06, `prediction` moved away",
+        );
+        assert!(monitor.store().find(&drift.finding).is_some());
+        assert_eq!(fairness.len(), 3);
+        for measurement in fairness {
+            assert_contains(&measurement.text, "is inconclusive (selection ratio 0.6");
+            assert_eq!(measurement.passed, None);
+        }
     });
 }
 
@@ -419,7 +624,7 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
             .collect();
         assert_contains(
             &summaries,
-            "failed the four-fifths rule (selection ratio 0.50)",
+            "failed the four-fifths rule (selection ratio 0.50, 95% interval 0.43 to 0.56)",
         );
         assert!(
             !summaries.contains("laptop") && !summaries.contains("male"),

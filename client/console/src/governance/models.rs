@@ -52,6 +52,16 @@ impl Models {
         Ok(Self { approvals, events })
     }
 
+    /// Returns whether any model was ever approved.
+    pub(crate) fn has_approval(&self) -> bool {
+        let approved = Some(candor_records::schema::ModelEvent::DeploymentApproved);
+        let mut records = self
+            .events
+            .iter()
+            .filter_map(|event| Record::of(&event.entry));
+        records.any(|record| record.get(field::MODEL_EVENT) == approved)
+    }
+
     pub(crate) fn event(&self, seq: Seq) -> Option<&ModelEvent> {
         let index = self
             .events

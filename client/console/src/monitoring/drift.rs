@@ -1,4 +1,5 @@
-//! Compares each month's results with the reference in the model's mandate.
+//! Compares the results of each month, and of the whole period, with the reference in the model's
+//! mandate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,7 @@ use serde_json::Value;
 use tokio::task::block_in_place;
 
 use super::names::Interner;
-use super::stored::{self, Observation};
+use super::stored::{self, Observation, SeriesKey};
 use super::{PRUNED, RecordFilter, Selection, counts, numbers, texts};
 use crate::governance::Models;
 use crate::replica::Snapshot;
@@ -32,6 +33,7 @@ pub(crate) struct DriftSeries {
     pub(crate) version: String,
     pub(crate) category: Option<String>,
     pub(crate) field: Option<String>,
+    /// For a whole period, its first and last month.
     pub(crate) month: String,
     pub(crate) approval: Seq,
 }
@@ -63,6 +65,10 @@ pub(crate) struct DriftRow {
     pub(crate) drifted: Rating,
     pub(crate) reason: Option<&'static str>,
     pub(crate) shares: Vec<Share>,
+    /// Whether it sums all months of its field.
+    pub(crate) is_period: bool,
+    /// Whether another row says all that this one does.
+    pub(crate) is_redundant: bool,
 }
 
 /// The percentage of values in one bin, in the reference and in the month.
@@ -72,12 +78,15 @@ pub(crate) struct Share {
     pub(crate) found: f64,
 }
 
-/// Returns the rows of [`compare`] as a table.
+/// Returns the monthly rows of [`compare`] as a table.
 pub(crate) fn measure(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<RecordBatch> {
-    to_table(&compare(snapshot, selection)?)
+    let mut rows = compare(snapshot, selection)?;
+    rows.retain(|row| !row.is_period);
+    to_table(&rows)
 }
 
-/// Compares the selected records with their references: one row for each [`DriftSeries`].
+/// Compares the selected records with their references: one row for each [`DriftSeries`], and one
+/// for the whole period of each field that has several months.
 pub(crate) fn compare(snapshot: &Snapshot, selection: &Selection) -> anyhow::Result<Vec<DriftRow>> {
     let filter = selection.filter(snapshot)?;
     let models = Models::load(snapshot)?;
@@ -141,22 +150,66 @@ fn compare_series(
             .reference
             .map(|key| find_reference(models, key))
             .transpose()?;
-        for (month, sample) in observed.by_month() {
-            let series = DriftSeries {
-                model: series.model.clone(),
-                version: series.version.clone(),
-                month: names.get(month).to_owned(),
-                ..DriftSeries::default()
-            };
-            rows.push(match &reference {
-                Some(reference) => DriftRow::compared(series, &sample, reference, filter),
-                None => DriftRow::without_reference(series, &sample),
-            });
+        let months = observed.by_month().into_iter();
+        let months = months.map(|(month, sample)| (names.get(month), sample));
+        match &reference {
+            Some(reference) => {
+                rows.extend(compare_months(&series, months.collect(), reference, filter));
+            }
+            None => rows.extend(months.map(|(month, sample)| {
+                DriftRow::without_reference(DriftSeries::new(&series, month), &sample)
+            })),
         }
     }
 
     rows.sort_by(|left, right| left.series.cmp(&right.series));
     Ok(rows)
+}
+
+/// Compares each month of one field, and then all of them together.
+fn compare_months(
+    key: &SeriesKey,
+    months: BTreeMap<&str, Sample>,
+    reference: &Reference,
+    filter: &RecordFilter,
+) -> Vec<DriftRow> {
+    let mut rows = Vec::new();
+    let mut whole = Sample::default();
+    for (month, sample) in months {
+        let series = DriftSeries::new(key, month);
+        let is_pruned = filter.is_pruned(Some(month));
+        rows.push(DriftRow::compared(series, &sample, reference, is_pruned));
+        whole.merge(sample);
+    }
+
+    let [first, .., last] = &rows[..] else {
+        return rows;
+    };
+    let label = format!("{} to {}", first.series.month, last.series.month);
+    let series = DriftSeries::new(key, &label);
+    let mut period = DriftRow::compared(series, &whole, reference, filter.is_pruned(None));
+    period.is_period = true;
+
+    // A month that drifted says more than its period, and one with too few records says less.
+    let has_drifted = |row: &DriftRow| row.drifted == Rating::Yes;
+    period.is_redundant = has_drifted(&period) && rows.iter().any(has_drifted);
+    for row in &mut rows {
+        row.is_redundant = row.records < RECORDS_MIN;
+    }
+
+    rows.push(period);
+    rows
+}
+
+impl DriftSeries {
+    fn new(key: &SeriesKey, month: &str) -> Self {
+        Self {
+            model: key.model.clone(),
+            version: key.version.clone(),
+            month: month.to_owned(),
+            ..Self::default()
+        }
+    }
 }
 
 /// The reference for one field, with the entry of its approval and the category of its mandate.
@@ -184,7 +237,7 @@ impl DriftRow {
         series: DriftSeries,
         sample: &Sample,
         reference: &Reference,
-        filter: &RecordFilter,
+        is_pruned: bool,
     ) -> Self {
         let Reference {
             approval,
@@ -192,7 +245,7 @@ impl DriftRow {
             histogram,
         } = reference;
         let records = sample.bins.values().sum();
-        let (drifted, reason) = if filter.is_pruned(Some(&series.month)) {
+        let (drifted, reason) = if is_pruned {
             (Rating::NotEvidenced, Some(PRUNED))
         } else {
             sample.drifted(histogram)
@@ -211,6 +264,8 @@ impl DriftRow {
             drifted,
             reason,
             shares: shares(histogram, &sample.bins),
+            is_period: false,
+            is_redundant: false,
         }
     }
 
@@ -223,6 +278,8 @@ impl DriftRow {
             drifted: Rating::NotEvidenced,
             reason: Some("no mandate with a reference applies to these decisions"),
             shares: Vec::new(),
+            is_period: false,
+            is_redundant: false,
         }
     }
 }

@@ -441,5 +441,13 @@ pub(crate) fn to_table(rows: &[FairnessRow]) -> anyhow::Result<RecordBatch> {
             "reason",
             texts(rows, |row| row.parity?.is_met.err().map(NoVerdict::text)),
         ),
+        (
+            "ratio_low",
+            numbers(rows, |row| Some(row.parity?.interval?.low)),
+        ),
+        (
+            "ratio_high",
+            numbers(rows, |row| Some(row.parity?.interval?.high)),
+        ),
     ])?)
 }

@@ -16,6 +16,7 @@ mod census;
 pub(crate) mod drift;
 pub(crate) mod fairness;
 mod groups;
+mod interval;
 mod names;
 mod parity;
 pub(crate) mod saved;
@@ -23,9 +24,9 @@ mod stored;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use parity::GROUP_MIN;
+pub(crate) use parity::{GROUP_MIN, Parity};
 
-const PRUNED: &str = "records of this period may have been pruned from the replica";
+const PRUNED: &str = "records of this period may have been pruned from the console's copy";
 
 /// The records to analyse.
 #[derive(Args, Clone, Default)]

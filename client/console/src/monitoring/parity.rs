@@ -1,8 +1,12 @@
-//! The four-fifths verdict. It is "yes" or "no" only if no unknown value could change it.
+//! The four-fifths verdict. It is "yes" or "no" only if neither chance nor an unknown value could
+//! change it.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+use super::interval::{Extremes, Interval, Proportion};
+use crate::governance::INCONCLUSIVE;
 
 /// Smaller groups are hidden, as are rates over fewer decisions. They would be unreliable, and
 /// could identify people.
@@ -34,6 +38,7 @@ pub(super) type ByGroup<'g> = BTreeMap<Option<&'g str>, Results>;
 pub(crate) struct Parity {
     /// The lowest rate of a shown group over the highest.
     pub(crate) ratio: Option<f64>,
+    pub(crate) interval: Option<Interval>,
     /// The decisions in hidden groups or in none, and those without a prediction.
     pub(crate) not_compared: u32,
     /// Whether the four-fifths rule is met, or why that is not evidenced.
@@ -49,6 +54,7 @@ pub(crate) enum NoVerdict {
     UnknownValues,
     Unplaced,
     Pruned,
+    Inconclusive,
 }
 
 impl NoVerdict {
@@ -64,6 +70,7 @@ impl NoVerdict {
                 "decisions that name no version, or that only the file has, could change the answer"
             }
             Self::Pruned => super::PRUNED,
+            Self::Inconclusive => "the interval includes 0.8, so chance could change the answer",
         }
     }
 }
@@ -83,16 +90,18 @@ impl Parity {
         let lowest = rates().fold(1.0, f64::min);
         let highest = rates().fold(0.0, f64::max);
         let ratio = (rates().count() > 1 && highest > 0.0).then(|| lowest / highest);
+        let interval = ratio.map(|_| observed_interval(groups));
 
         let total: u32 = groups.values().map(|results| results.all()).sum();
         Self {
             ratio,
+            interval,
             not_compared: total
                 - visible_groups(groups)
                     .map(|(_, results)| results.known())
                     .sum::<u32>(),
-            is_met: match ratio {
-                Some(_) => is_met(groups, unplaced),
+            is_met: match interval {
+                Some(interval) => is_met(groups, unplaced, interval),
                 None if highest <= 0.0 && rates().count() > 1 => Err(NoVerdict::NoneSelected),
                 None => Err(NoVerdict::TooFewGroups),
             },
@@ -103,19 +112,51 @@ impl Parity {
         match self.is_met {
             Ok(true) => "yes",
             Ok(false) => "no",
+            Err(NoVerdict::Inconclusive) => INCONCLUSIVE,
             Err(_) => "not_evidenced",
         }
     }
+
+    pub(crate) fn is_inconclusive(self) -> bool {
+        self.is_met == Err(NoVerdict::Inconclusive)
+    }
+
+    /// States the ratio with its interval, if there is one.
+    pub(crate) fn describe_ratio(self) -> Option<String> {
+        let interval = self.interval?;
+        // Round down, so that a ratio that fails never shows as 0.80.
+        let [ratio, low, high] = [self.ratio?, interval.low, interval.high]
+            .map(|value| (value * 100.0 + 1e-9).floor() / 100.0);
+        Some(format!(
+            "selection ratio {ratio:.2}, 95% interval {low:.2} to {high:.2}"
+        ))
+    }
+}
+
+/// Returns the interval of the ratio itself, which covers only the known results of shown groups.
+fn observed_interval(groups: &ByGroup<'_>) -> Interval {
+    let rates = visible_groups(groups).map(|(_, results)| {
+        let rate = Proportion {
+            selected: results.selected,
+            total: results.known(),
+        };
+        Extremes {
+            worst: rate,
+            best: rate,
+        }
+    });
+    Interval::of_ratio(&rates.collect::<Vec<_>>())
 }
 
 /// Returns whether the four-fifths rule is met, or why that is not evidenced. The answer never
 /// depends on a hidden group's results, so it cannot disclose them.
-fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdict> {
-    let bounds = bounds(groups);
-    // The rule fails for certain if one group's best case is too far below another's worst.
-    let lowest = bounds.iter().map(|rate| rate.high).fold(1.0, f64::min);
-    let highest = bounds.iter().map(|rate| rate.low).fold(0.0, f64::max);
-    if lowest < FOUR_FIFTHS * highest {
+fn is_met(
+    groups: &ByGroup<'_>,
+    unplaced: &ByGroup<'_>,
+    observed: Interval,
+) -> Result<bool, NoVerdict> {
+    // The rule fails only if one group's best case is too far below another's worst.
+    if Interval::of_ratio(&extremes(groups)).high < FOUR_FIFTHS {
         return Ok(false);
     }
 
@@ -126,6 +167,8 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
 
     if has_hidden(groups) {
         Err(NoVerdict::HiddenGroup)
+    } else if (observed.low..=observed.high).contains(&FOUR_FIFTHS) {
+        Err(NoVerdict::Inconclusive)
     } else if !is_always_met(groups) {
         Err(NoVerdict::UnknownValues)
     } else if has_hidden(&with_unplaced) || !is_always_met(&with_unplaced) {
@@ -137,7 +180,16 @@ fn is_met(groups: &ByGroup<'_>, unplaced: &ByGroup<'_>) -> Result<bool, NoVerdic
 
 /// Returns whether the rule is met whatever the unknown groups and results are.
 fn is_always_met(groups: &ByGroup<'_>) -> bool {
-    let mut bounds = bounds(groups);
+    let extremes = extremes(groups);
+    if Interval::of_ratio(&extremes).low < FOUR_FIFTHS {
+        return false;
+    }
+
+    let to_bounds = |group: &Extremes| Bounds {
+        low: group.worst.rate(),
+        high: group.best.rate(),
+    };
+    let mut bounds: Vec<_> = extremes.iter().map(to_bounds).collect();
     if let Some(ungrouped) = possible_group(groups) {
         // Any subset of them could be a group, so its rate is known only if all results agree.
         bounds.push(Bounds {
@@ -172,20 +224,23 @@ fn possible_group(groups: &ByGroup<'_>) -> Option<Results> {
         .then_some(ungrouped)
 }
 
-/// Returns the bounds of each shown group, to which any decision without a group may belong.
-fn bounds(groups: &ByGroup<'_>) -> Vec<Bounds> {
+/// Returns the extremes of each shown group, to which any decision without a group may belong.
+fn extremes(groups: &ByGroup<'_>) -> Vec<Extremes> {
     let ungrouped = groups.get(&None).copied().unwrap_or_default();
     let worst = ungrouped.rejected + ungrouped.unknown;
     let best = ungrouped.selected + ungrouped.unknown;
 
-    let bounds = visible_groups(groups).map(|(_, results)| Bounds {
-        low: share(results.selected, results.all() + worst),
-        high: share(
-            results.selected + results.unknown + best,
-            results.all() + best,
-        ),
+    let extremes = visible_groups(groups).map(|(_, results)| Extremes {
+        worst: Proportion {
+            selected: results.selected,
+            total: results.all() + worst,
+        },
+        best: Proportion {
+            selected: results.selected + results.unknown + best,
+            total: results.all() + best,
+        },
     });
-    bounds.collect()
+    extremes.collect()
 }
 
 /// Returns the named groups that are large enough to be shown.
@@ -265,6 +320,93 @@ mod tests {
         rates().fold(1.0, f64::min) >= 0.8 * rates().fold(0.0, f64::max) - 1e-9
     }
 
+    /// Compares groups, each given by its selected decisions and all of them.
+    fn compare(counts: &[(u32, u32)]) -> Parity {
+        let groups = ["a", "b", "c", "d"].into_iter().zip(counts);
+        let groups = groups.map(|(name, &(selected, total))| {
+            let results = Results {
+                selected,
+                rejected: total - selected,
+                unknown: 0,
+            };
+            (Some(name), results)
+        });
+        Parity::compare(&groups.collect(), &ByGroup::new())
+    }
+
+    /// The limits are those of statsmodels' `confint_proportions_2indep`, with `compare="ratio"`,
+    /// `method="score"`, `correction=False`, and `alpha` divided by the number of pairs.
+    #[test]
+    fn the_interval_is_that_of_statsmodels_and_decides_the_verdict() {
+        // The women and the men of the UCI Adult data who earn more than $50,000.
+        let adult = [(1_179, 10_771), (6_662, 21_790)];
+        let four_groups = [(30, 120), (45, 150), (20, 40), (70, 300)];
+        for (counts, low, high, verdict) in [
+            (&adult[..], 0.337_984, 0.379_139, "no"),
+            (&four_groups, 0.284_158, 0.808_736, "inconclusive"),
+            (&[(3, 25), (4, 25)], 0.202_664, 1.0, "inconclusive"),
+            (&[(3, 30), (24, 30)], 0.042_750, 0.327_924, "no"),
+        ] {
+            let parity = compare(counts);
+            let is_close = parity.interval.is_some_and(|interval| {
+                (interval.low - low).abs() < 1e-6 && (interval.high - high).abs() < 1e-6
+            });
+            assert!(is_close, "{counts:?}: {:?}", parity.interval);
+            assert_eq!(parity.four_fifths(), verdict, "{counts:?}");
+        }
+
+        for (counts, verdict) in [
+            (&[(0, 20), (20, 20)][..], "no"),
+            (&[(0, 20), (0, 20), (1, 20)], "inconclusive"),
+            (&[(10, 20), (10, 20)], "inconclusive"),
+            (&[(500, 1_000), (500, 1_000)], "yes"),
+            (&[(50, 50), (50, 50)], "yes"),
+        ] {
+            assert_eq!(compare(counts).four_fifths(), verdict, "{counts:?}");
+        }
+    }
+
+    /// Returns in how many of 400 months four groups fail the rule: by the verdict of any of four
+    /// weekly runs, and by the month's ratio alone.
+    fn simulate(random: &mut StdRng, weekly: [u32; 4], rates: [f64; 4]) -> (u32, u32) {
+        let mut alarms = 0;
+        let mut low_ratios = 0;
+        for _ in 0..400 {
+            let mut counts = [(0, 0); 4];
+            let mut has_alarmed = false;
+            for _ in 0..4 {
+                for (((selected, total), size), rate) in counts.iter_mut().zip(weekly).zip(rates) {
+                    *selected += results(random, size, rate, 0).selected;
+                    *total += size;
+                }
+                has_alarmed |= compare(&counts).is_met == Ok(false);
+            }
+
+            alarms += u32::from(has_alarmed);
+            low_ratios += u32::from(compare(&counts).ratio.is_some_and(|ratio| ratio < 0.8));
+        }
+        (alarms, low_ratios)
+    }
+
+    #[test]
+    fn a_fair_model_with_four_groups_alarms_in_at_most_five_percent_of_months() {
+        let mut random = StdRng::seed_from_u64(71);
+        for (weekly, rate) in [
+            ([22; 4], 0.2),
+            ([6; 4], 0.5),
+            ([40; 4], 0.05),
+            ([6, 10, 30, 120], 0.25),
+        ] {
+            let (alarms, low_ratios) = simulate(&mut random, weekly, [rate; 4]);
+            println!("{weekly:?} at {rate}: {alarms} alarms, {low_ratios} ratios below 0.8");
+            assert!(alarms <= 20 && low_ratios > 200);
+        }
+
+        // One group is selected a third as often, as women are in the Adult data.
+        let (alarms, _) = simulate(&mut random, [50; 4], [0.1, 0.3, 0.3, 0.3]);
+        assert!(alarms > 360, "{alarms}");
+    }
+
     #[test]
     fn a_verdict_holds_whatever_is_unknown_and_says_nothing_about_a_hidden_group() {
         let mut random = StdRng::seed_from_u64(54);
@@ -272,8 +414,8 @@ mod tests {
         for _ in 0..3_000 {
             let mut groups = ByGroup::new();
             for (group, sizes, chance) in [
-                (Some("a"), 20..200, 1.0),
-                (Some("b"), 20..200, 1.0),
+                (Some("a"), 20..900, 1.0),
+                (Some("b"), 20..900, 1.0),
                 (Some("small"), 1..20, 0.3),
                 (None, 1..30, 0.3),
             ] {

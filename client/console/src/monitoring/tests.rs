@@ -37,11 +37,10 @@ const CELLS: [(&str, &str, &str, Option<bool>, usize); 15] = [
     ("rates", "b", "declined", Some(true), 2),
     ("rates", "b", "declined", Some(false), 12),
     ("rates", "small", "declined", None, 19),
-    // In floating point, 0.6 / 0.75 is less than 0.8.
-    ("edge", "a", "approved", None, 12),
-    ("edge", "a", "declined", None, 8),
-    ("edge", "b", "approved", None, 15),
-    ("edge", "b", "declined", None, 5),
+    ("skewed", "a", "approved", None, 2),
+    ("skewed", "a", "declined", None, 18),
+    ("skewed", "b", "approved", None, 15),
+    ("skewed", "b", "declined", None, 5),
     ("single", "a", "approved", None, 20),
     ("single", "b", "declined", None, 5),
 ];
@@ -77,8 +76,8 @@ fn rates_match_the_counts_and_too_few_decisions_evidence_nothing() {
 
         let parity = "four_fifths,not_compared";
         for (model, expected) in [
-            ("rates", "no,19"),
-            ("edge", "yes,0"),
+            ("rates", "not_evidenced,19"),
+            ("skewed", "no,0"),
             ("single", "not_evidenced,5"),
         ] {
             let found = run(analysis(model, "approved", "band"), parity)
@@ -134,7 +133,7 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
                 "yes,0.9",
             ),
             ("hidden", 19, json!({}), "not_evidenced,"),
-            ("blank", 10, json!({"band": " "}), "not_evidenced,0.72"),
+            ("blank", 20, json!({"band": " "}), "not_evidenced,0.75"),
             (
                 "unpredicted",
                 9,
@@ -150,8 +149,8 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
         ];
         for (model, count, change, _) in &cases {
             for band in ["a", "b"] {
-                add(model, 18, json!({"band": band, "prediction": "ok"}));
-                add(model, 2, json!({"band": band}));
+                add(model, 45, json!({"band": band, "prediction": "ok"}));
+                add(model, 5, json!({"band": band}));
             }
             add(model, *count, change.clone());
         }
@@ -172,8 +171,8 @@ fn hidden_missing_or_foreign_decisions_that_could_change_a_yes_leave_it_not_evid
             );
         }
 
-        for (listed, expected) in [(40, "yes,0.9"), (59, "not_evidenced,0.9")] {
-            let lines: Vec<_> = (0..listed).map(|id| format!("d{id},{}", id / 20)).collect();
+        for (listed, expected) in [(100, "yes,0.9"), (119, "not_evidenced,0.9")] {
+            let lines: Vec<_> = (0..listed).map(|id| format!("d{id},{}", id / 50)).collect();
             let file = format!("decision,band\n{}", lines.join("\n"));
             let analysis = Analysis {
                 groups: Some(ledger.write("groups.csv", &file)),

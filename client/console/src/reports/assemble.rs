@@ -12,6 +12,7 @@ use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
 use candor_ledger::tree::leaf_hash;
+use candor_records::findings::UNVERSIONED;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
 
 use super::proof::ProofBasis;
@@ -155,7 +156,8 @@ impl Assembler<'_> {
     ) -> anyhow::Result<BTreeSet<Seq>> {
         let named = used.iter().filter_map(|model| {
             let name = model.name.clone();
-            let version = model.version.clone()?;
+            // Cases that name no version have the steps of their shared finding under this one.
+            let version = model.version.as_deref().unwrap_or(UNVERSIONED).to_owned();
             Name::model(&name, Some(&version))
                 .is_possible()
                 .then_some(Subject::Model(Model { name, version }))

@@ -158,6 +158,8 @@ fn heading(name: &str, names: &[String]) -> String {
         "model_version" => "version",
         "latency_ms" => "latency (ms)",
         "ratio" if names.iter().any(|other| other == "four_fifths") => "selection ratio",
+        "ratio_low" if names.iter().any(|other| other == "four_fifths") => "interval from",
+        "ratio_high" if names.iter().any(|other| other == "four_fifths") => "interval to",
         "four_fifths" => "four fifths met",
         "psi" => "PSI",
         "half" => "p50",

@@ -33,20 +33,15 @@ pub(crate) fn governed(tally: &Tally, is_pruned: bool) -> Verdict {
         Rating::No => Some(false),
         _ => None,
     };
-    let mut verdict = Verdict::new("Governed?", passed, &format!("{answer}."));
-
-    let cases: u64 = counts.iter().map(|(_, count)| count).sum();
-    let mut parts = vec![format!("Cases with a decision or model call: {cases}.")];
-    let present = counts.iter().rev().filter(|(_, count)| *count > 0);
-    parts.extend(present.map(|(answer, count)| format!("{answer}: {count}.")));
+    let mut verdict = if is_pruned && answer == Rating::Yes {
+        Verdict::new("Governed?", None, "Only for the newer cases.")
+    } else {
+        Verdict::new("Governed?", passed, &format!("{answer}."))
+    };
     if is_pruned {
-        parts.push("Cases that were pruned from the replica are not judged.".to_owned());
+        let text = "Older cases were pruned from the console's copy, and are not judged.";
+        verdict.add_reason(text.to_owned(), None);
     }
-
-    if is_pruned && answer == Rating::Yes {
-        verdict = Verdict::new("Governed?", None, "Only for the cases in the replica.");
-    }
-    verdict.add_reason(parts.join(" "), None);
     verdict
 }
 

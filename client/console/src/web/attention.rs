@@ -4,11 +4,12 @@ use askama::Template;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
+use candor_records::names;
 
 use super::Console;
 use super::frame::url;
 use super::unit::{format_thousands, format_time, with_plain_times};
-use crate::findings::{Disposition, FindingStatus};
+use crate::findings::{Disposition, Facts, FindingStatus, FindingStore};
 use crate::monitoring::saved::SavedAnalysis;
 
 /// The number of findings that the overview lists.
@@ -48,10 +49,20 @@ pub(super) struct Problems {
     texts: Vec<String>,
 }
 
+/// Asks a tenant that has approved no model to write its first approval.
+#[derive(Template)]
+#[template(path = "findings/invitation.html")]
+pub(super) struct Invitation {
+    /// The most used model version, and the URL of its page.
+    model: String,
+    url: String,
+}
+
 /// The top of the overview.
 #[derive(Default, Template)]
 #[template(path = "findings/attention.html")]
 pub(super) struct Attention {
+    invitation: Option<Invitation>,
     open: usize,
     /// Each kind with open findings, their number, the class of its badge, and its URL.
     kinds: Vec<(Kind, String, &'static str, String)>,
@@ -89,6 +100,32 @@ pub(super) fn sort(findings: &mut [FindingStatus<'_>]) {
     });
 }
 
+impl Invitation {
+    pub(super) fn new(store: &FindingStore) -> Option<Self> {
+        let waiting = store.all().filter(|status| status.awaits_first_approval);
+        let facts = waiting
+            .filter(|status| status.finding.cleared.is_none())
+            .map(|status| &status.finding.facts)
+            .max_by_key(|facts| facts.shared.as_ref().map(|cases| cases.count))?;
+        Some(Self {
+            model: escape_text(&facts.model_version()?),
+            url: model_url(facts),
+        })
+    }
+}
+
+/// Returns the URL of a finding's model version, or of all models if it names no version.
+pub(super) fn model_url(facts: &Facts) -> String {
+    match (&facts.model, &facts.version) {
+        (Some(name), Some(version)) => {
+            let name = names::display(name);
+            let version = names::display(version);
+            url("/model", &[("name", &name), ("version", &version)])
+        }
+        _ => "/models".to_owned(),
+    }
+}
+
 impl FindingItem {
     pub(super) fn from_status(status: FindingStatus<'_>) -> Self {
         let facts = &status.finding.facts;
@@ -103,12 +140,15 @@ impl FindingItem {
             url: url("/finding", &[("id", &facts.id)]),
             kind: facts.kind,
             state,
-            class: if state == Disposition::Open {
-                badge_class(facts.kind)
-            } else {
-                "neutral"
+            class: match state {
+                Disposition::Open if status.awaits_first_approval => "warn",
+                Disposition::Open => badge_class(facts.kind),
+                _ => "neutral",
             },
-            summary: escape_text(&with_plain_times(&facts.summary)).replace('`', ""),
+            // Messages keep the wording that receivers know.
+            summary: escape_text(&with_plain_times(&facts.summary))
+                .replace("an actor without", "somebody without")
+                .replace('`', ""),
             details: facts
                 .details
                 .iter()
@@ -134,8 +174,9 @@ impl Console {
         let findings =
             [Kind::Violation, Kind::ReviewDue].map(|kind| store.find_by_case(kind, case));
         CaseFindings {
-            items: findings
+            items: [store.find_shared(case)]
                 .into_iter()
+                .chain(findings)
                 .flatten()
                 .map(FindingItem::from_status)
                 .collect(),
@@ -176,6 +217,7 @@ impl Console {
 
         let store = self.monitor.store();
         let mut open: Vec<_> = store.all().filter(FindingStatus::is_open).collect();
+        open.retain(|status| !status.awaits_first_approval);
         sort(&mut open);
         let by_kind =
             || open.chunk_by(|left, right| left.finding.facts.kind == right.finding.facts.kind);
@@ -199,6 +241,7 @@ impl Console {
         ranked.sort_by_key(|(_, status)| status.finding.facts.kind);
 
         Attention {
+            invitation: Invitation::new(&store),
             open: open.len(),
             kinds: kinds.collect(),
             items: ranked

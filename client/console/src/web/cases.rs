@@ -14,7 +14,7 @@ use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray}
 use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
 
-use super::error::{PageError, render};
+use super::error::{PageError, describe_error, render};
 use super::filter::{CONDITION, Choices, PageFilter};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_FULL_PAGE};
@@ -114,7 +114,7 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
     let table = selection
         .table(&frame)
         .await
-        .map_err(|error| format!("{error:#}"));
+        .map_err(|error| describe_error(&error));
     let view = selection.view;
     let filter = PageFilter::from_frame(&frame);
 

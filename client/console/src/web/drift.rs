@@ -16,7 +16,7 @@ use super::buckets::every_month;
 use super::chart::{COLOURS, Chart, Series, Shape};
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_FULL_PAGE};
+use super::listing::{Listing, ROWS_COMPACT, ROWS_FULL_PAGE};
 use super::session::User;
 use super::unit::{Unit, display_name};
 use crate::findings::{FindingStore, drift_id};
@@ -32,8 +32,11 @@ struct DriftPage {
     stable: usize,
     as_stated: usize,
     open: usize,
+    has_period_drifted: bool,
     distributions: Vec<Distribution>,
     chart: Chart,
+    /// The fields that have several months, each over all of them.
+    periods: Option<Table>,
     table: Table,
     as_of: String,
 }
@@ -75,7 +78,22 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
     let compared = drift::compare(&view.snapshot, &selection)?;
     let distributions = distributions(&console.monitor.store(), &compared);
 
-    let rows = drift::to_table(&compared)?;
+    let (periods, months): (Vec<_>, Vec<_>) = compared.into_iter().partition(|row| row.is_period);
+    let has_period_drifted = periods.iter().any(|row| row.drifted == Rating::Yes);
+    let periods = if periods.is_empty() {
+        None
+    } else {
+        let table = view.list(Listing {
+            id: "periods",
+            title: "Over all months of the time range",
+            source: Source::Rows(drift::to_table(&periods)?),
+            rows: ROWS_COMPACT,
+            empty: "No field matches.",
+        });
+        Some(table.await?)
+    };
+
+    let rows = drift::to_table(&months)?;
     let columns = psi_by_series(&rows).zip(count_answers(&rows));
     let (indexes, [drifted, as_stated, open, stable]) =
         columns.context("the drift table lacks a column")?;
@@ -92,21 +110,24 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
         stable,
         as_stated,
         open,
+        has_period_drifted,
         distributions,
         chart: chart(indexes),
+        periods,
         table: table.await?,
         as_of: view.snapshot.as_of(),
     })
 }
 
-/// Draws each field's latest month that drifted. If none did, it draws the latest with an index.
+/// Draws each field's latest month that drifted. If none did, it draws the latest with an index. A
+/// whole period stands in where no month has one.
 fn distributions(store: &FindingStore, rows: &[DriftRow]) -> Vec<Distribution> {
     let has_drifted = |row: &DriftRow| row.drifted == Rating::Yes;
     let any_drifted = rows.iter().any(has_drifted);
     let mut latest = BTreeMap::new();
     for row in rows
         .iter()
-        .filter(|row| row.psi.is_some() && has_drifted(row) == any_drifted)
+        .filter(|row| row.psi.is_some() && !row.is_redundant && has_drifted(row) == any_drifted)
     {
         let series = &row.series;
         latest.insert(

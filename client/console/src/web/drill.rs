@@ -8,6 +8,7 @@ use candor_ledger::time::Micros;
 use candor_runtime::now;
 
 use super::Console;
+use super::error::describe_error;
 use super::frame::Frame;
 use super::range::zoned_bound;
 use super::session::User;
@@ -47,7 +48,7 @@ impl Drill {
         let result = retrieve(console, user, &until).await;
         Self {
             until,
-            result: Some(result.map_err(|error| format!("{error:#}"))),
+            result: Some(result.map_err(|error| describe_error(&error))),
         }
     }
 }

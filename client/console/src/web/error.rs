@@ -29,7 +29,7 @@ impl<E: Into<anyhow::Error>> From<E> for PageError {
             .map(|invalid: &InvalidInput| invalid.field.clone());
         Self::InvalidInput(InvalidInput {
             field: field.unwrap_or_default(),
-            message: format!("{error:#}"),
+            message: describe_error(&error),
         })
     }
 }
@@ -47,6 +47,22 @@ impl IntoResponse for PageError {
                 (Extension(invalid), page).into_response()
             }
         }
+    }
+}
+
+/// Describes an error with its causes, for somebody who does not operate the cluster.
+pub(super) fn describe_error(error: &anyhow::Error) -> String {
+    let causes: Vec<_> = error.chain().map(describe_cause).collect();
+    causes.join(": ")
+}
+
+/// Leaves out the address of a node that refused, and its error code.
+pub(super) fn describe_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    match error.downcast_ref() {
+        Some(candor_client::Error::Rejected { message, .. }) => {
+            format!("the ledger refused the request: {message}")
+        }
+        _ => error.to_string(),
     }
 }
 

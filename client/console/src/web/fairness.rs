@@ -24,18 +24,18 @@ use serde::Deserialize;
 use super::Shared;
 use super::buckets::every_month;
 use super::chart::{COLOURS, Chart, Comparison, Series, Shape};
-use super::error::{PageError, render};
+use super::error::{PageError, describe_error, render};
 use super::frame::{Frame, url};
 use super::listing::{Listing, ROWS_COMPACT};
 use super::range::Range;
 use super::session::{User, new_secret};
 use super::submission::{HiddenFields, Outcome, OutcomeParams};
-use super::unit::{Unit, display_name};
+use super::unit::{Unit, display_name, pluralize};
 use super::view::View;
 use crate::findings::is_analysis_finding;
-use crate::monitoring::GROUP_MIN;
 use crate::monitoring::fairness::{Analysis, Counts, FairnessRow, Slice, to_table};
 use crate::monitoring::saved::{AnalysisResult, GROUPS_DIR, SavedAnalysis};
+use crate::monitoring::{GROUP_MIN, Parity};
 use crate::reports::table::Table;
 use crate::sql::window::Source;
 
@@ -64,6 +64,16 @@ const LAYOUTS: [(&str, &str, bool, bool); 4] = [
     ("versions", "By model version", false, false),
     ("months", "By month", true, false),
     ("both", "By month and group", true, true),
+];
+
+/// The columns that compare groups, in the order in which the tables end with them.
+const PARITY_COLUMNS: [&str; 6] = [
+    "ratio",
+    "ratio_low",
+    "ratio_high",
+    "four_fifths",
+    "not_compared",
+    "reason",
 ];
 
 /// The recent analyses of all sessions, oldest first.
@@ -97,7 +107,8 @@ struct FairnessPage {
     outcome: Option<Outcome>,
     conclusions: Vec<Conclusion>,
     comparisons: Vec<Comparison>,
-    trend: Option<Chart>,
+    /// By month: the selection ratio or rate, and the accuracy.
+    trends: Vec<Chart>,
     tables: Vec<Table>,
     as_of: String,
 }
@@ -217,7 +228,7 @@ pub(super) async fn start(
         let task = tokio::spawn(async move {
             let rows = run.analysis.run(&view.tables, &user.client).await;
             run.result
-                .get_or_init(|| rows.map_err(|error| format!("{error:#}")));
+                .get_or_init(|| rows.map_err(|error| describe_error(&error)));
         });
         // After the timeout, the task goes on in the background.
         drop(tokio::time::timeout(WAIT, task).await);
@@ -361,7 +372,7 @@ impl FairnessPage {
             self.conclusions = conclusions(rows);
         }
         self.comparisons = comparisons(rows);
-        self.trend = Some(trend(rows, has_groups));
+        self.trends = vec![selection_trend(rows, has_groups), accuracy_trend(rows)];
         self.tables = tables(view, rows, has_groups).await?;
         for table in &mut self.tables {
             table.scope = Some(label.to_owned());
@@ -372,7 +383,11 @@ impl FairnessPage {
 
 /// Returns whether each model version met the rule, in each month and in all.
 fn verdicts(rows: &[FairnessRow]) -> impl Iterator<Item = Option<bool>> {
-    rows.iter().filter_map(|row| Some(row.parity?.is_met.ok()))
+    parities(rows).map(|parity| parity.is_met.ok())
+}
+
+fn parities(rows: &[FairnessRow]) -> impl Iterator<Item = Parity> {
+    rows.iter().filter_map(|row| row.parity)
 }
 
 impl SavedItem {
@@ -383,21 +398,26 @@ impl SavedItem {
                 .count()
         };
         let failed = count(Some(false));
-        let unevidenced = count(None);
+        let inconclusive = parities(&stored.rows)
+            .filter(|parity| parity.is_inconclusive())
+            .count();
+        let unevidenced = count(None) - inconclusive;
         let met = count(Some(true));
         let (class, verdict) = match &stored.error {
             _ if failed > 0 => ("bad", "Failed"),
-            None if unevidenced + met == 0 => ("neutral", "No result yet"),
-            None if unevidenced == 0 => ("ok", "Met"),
+            None if unevidenced + inconclusive + met == 0 => ("neutral", "No result yet"),
+            None if unevidenced + inconclusive == 0 => ("ok", "Met"),
+            None if unevidenced == 0 => ("warn", "Inconclusive"),
             _ => ("warn", "Not evidenced"),
         };
 
         let model = saved.model.as_deref().unwrap_or("all models");
         let mut parts = vec![format!("Groups by {}, for {model}.", saved.attribute)];
         if !stored.rows.is_empty() {
+            let all = pluralize(failed + met + inconclusive + unevidenced, "comparison");
             parts.push(format!(
-                "Comparisons by model version and month that fail the four-fifths rule: {failed}. \
-                 Not evidenced: {unevidenced}. Met: {met}."
+                "Of {all} by model version and month, {failed} failed the four-fifths rule, {met} \
+                 met it, {inconclusive} had too few decisions to tell, and {unevidenced} lacked data."
             ));
         }
 
@@ -429,7 +449,7 @@ fn conclusions(rows: &[FairnessRow]) -> Vec<Conclusion> {
 /// Describes the rows of one model version.
 fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
     let overall = || rows.iter().filter(|row| row.slice.month.is_none());
-    let is_met = overall().find_map(|row| row.parity)?.is_met;
+    let parity = overall().find_map(|row| row.parity)?;
     let mut rates: Vec<_> = overall()
         .filter_map(|row| Some((row.group.as_deref()?, row.counts.selection_rate()?)))
         .collect();
@@ -437,14 +457,18 @@ fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
 
     let mut parts = vec![format!("{name}:")];
     if let [(low, lowest), .., (high, highest)] = rates[..] {
+        let ratio = parity
+            .describe_ratio()
+            .map(|text| format!(" ({text})"))
+            .unwrap_or_default();
         let lowest = Unit::Percent.format(100.0 * lowest);
         let highest = Unit::Percent.format(100.0 * highest);
         parts.push(format!(
-            "“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}."
+            "“{low}” got a positive prediction in {lowest} of decisions, and “{high}” in {highest}{ratio}."
         ));
     }
 
-    if let Err(reason) = is_met {
+    if let Err(reason) = parity.is_met {
         parts.push(format!("There is no verdict, because {}.", reason.text()));
     }
 
@@ -463,15 +487,15 @@ fn conclude(name: &str, rows: &[&FairnessRow]) -> Option<Conclusion> {
     };
     let unevidenced = rows.iter().filter(is_month_without_verdict).count();
     if unevidenced > 0 {
-        parts.push(format!(
-            "Months without a verdict of their own: {unevidenced}."
-        ));
+        let months = pluralize(unevidenced, "month");
+        parts.push(format!("Taken alone, {months} gave no verdict."));
     }
 
-    let (class, answer) = match is_met {
+    let (class, answer) = match parity.is_met {
         Ok(false) => ("bad", "No"),
         _ if !months.is_empty() => ("bad", "Not in every month"),
         Ok(true) => ("ok", "Yes, overall"),
+        Err(_) if parity.is_inconclusive() => ("warn", "Inconclusive"),
         Err(_) => ("warn", "Not evidenced"),
     };
     Some(Conclusion {
@@ -513,13 +537,19 @@ async fn tables(view: &View, rows: &[FairnessRow], has_groups: bool) -> anyhow::
             &all_rows,
             &rows.iter().map(fits_layout).collect::<BooleanArray>(),
         )?;
-        let is_shown = |column: &usize| match all_rows.schema_ref().field(*column).name().as_str() {
+        let name = |column: &usize| all_rows.schema_ref().field(*column).name().as_str();
+        let is_shown = |column: &usize| match name(column) {
             "month" => by_month,
             "group" => by_group,
-            "ratio" | "four_fifths" | "not_compared" | "reason" => has_groups && !by_group,
+            name if PARITY_COLUMNS.contains(&name) => has_groups && !by_group,
             _ => true,
         };
-        let columns: Vec<_> = (0..all_rows.num_columns()).filter(is_shown).collect();
+        let mut columns: Vec<_> = (0..all_rows.num_columns()).filter(is_shown).collect();
+        columns.sort_by_key(|column| {
+            PARITY_COLUMNS
+                .iter()
+                .position(|other| *other == name(column))
+        });
 
         let table = view.list(Listing {
             id,
@@ -605,7 +635,31 @@ fn comparisons(rows: &[FairnessRow]) -> Vec<Comparison> {
 }
 
 /// Charts the selection ratio by month, or the selection rate if there are no groups to compare.
-fn trend(rows: &[FairnessRow], has_groups: bool) -> Chart {
+fn selection_trend(rows: &[FairnessRow], has_groups: bool) -> Chart {
+    if !has_groups {
+        return trend("Selection rate", rows, |row| {
+            Some(100.0 * row.counts.selection_rate()?)
+        });
+    }
+
+    Chart {
+        note: "per month, of the shown groups".to_owned(),
+        unit: Unit::Ratio,
+        limit: Some((0.8, "Four fifths")),
+        ..trend("Selection ratio", rows, |row| row.parity?.ratio)
+    }
+}
+
+fn accuracy_trend(rows: &[FairnessRow]) -> Chart {
+    Chart {
+        note: "per month, where the true result is known".to_owned(),
+        empty: "No month has enough decisions with a true result.",
+        ..trend("Accuracy", rows, |row| Some(100.0 * row.counts.accuracy()?))
+    }
+}
+
+/// Charts a percentage by month, for each of the most used model versions.
+fn trend(title: &str, rows: &[FairnessRow], value: fn(&FairnessRow) -> Option<f64>) -> Chart {
     let versions = by_version(rows, |row| row.slice.month.is_some() && row.group.is_none());
     let periods = every_month(rows.iter().filter_map(|row| row.slice.month.as_deref()));
     let series = versions.iter().zip(COLOURS).map(|((name, rows), colour)| {
@@ -613,33 +667,20 @@ fn trend(rows: &[FairnessRow], has_groups: bool) -> Chart {
             let row = rows
                 .iter()
                 .find(|row| row.slice.month.as_ref() == Some(&period.name))?;
-            if has_groups {
-                row.parity?.ratio
-            } else {
-                Some(100.0 * row.counts.selection_rate()?)
-            }
+            value(row)
         });
         Series::new(name, colour, values.collect())
     });
 
-    let (title, note, unit) = if has_groups {
-        (
-            "Selection ratio",
-            "per month, of the shown groups",
-            Unit::Ratio,
-        )
-    } else {
-        ("Selection rate", "per month", Unit::Rate)
-    };
     Chart {
         title: title.to_owned(),
-        note: note.to_owned(),
+        note: "per month".to_owned(),
         series: series.collect(),
         periods,
-        unit,
+        unit: Unit::Rate,
         links: Vec::new(),
         shape: Shape::Lines,
-        limit: has_groups.then_some((0.8, "Four fifths")),
+        limit: None,
         empty: "No month has enough decisions.",
     }
 }

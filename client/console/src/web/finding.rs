@@ -9,23 +9,23 @@ use axum::http::StatusCode;
 use axum::response::Redirect;
 use candor_client::Client;
 use candor_ledger::time::Micros;
-use candor_records::findings::{Action, Kind, NOTE_ROLE, Remedy, Step};
+use candor_records::findings::{Action, Cause, Kind, NOTE_ROLE, Remedy, Step};
 
-use super::attention::{FindingItem, escape_text};
-use super::error::{PageError, PageResult, render};
+use super::attention::{FindingItem, escape_text, model_url};
+use super::error::{PageError, PageResult, describe_cause, render};
 use super::form::{Fields, invalid};
 use super::frame::{Frame, url};
+use super::listing::ROWS_FULL_PAGE;
 use super::session::User;
 use super::status::Status;
 use super::submission::{HiddenFields, Outcome, OutcomeParams, Submission};
 use super::unit::format_time;
 use super::{Console, Shared};
-use crate::findings::steps::{self, StepDraft};
-use crate::findings::{Facts, FindingStatus};
+use crate::findings::steps::{self, NOTE_MAX, StepDraft};
+use crate::findings::{Facts, FindingStatus, FindingStore};
 
-/// The most characters of an owner's name, and of a note.
+/// The most characters of an owner's name.
 const OWNER_MAX: usize = 100;
-const NOTE_MAX: usize = 10_000;
 
 /// The most findings that one form changes, and the most steps that a page lists.
 const COUNT_MAX: usize = 100;
@@ -36,12 +36,22 @@ struct FindingPage {
     item: FindingItem,
     /// The URL and the text of the link to what was found.
     link: (String, &'static str),
+    cases: Option<CaseList>,
     remarks: Vec<String>,
     history: Vec<HistoryItem>,
     has_unread_notes: bool,
     form: StepForm,
     outcome: Option<Outcome>,
     as_of: String,
+}
+
+/// One page of the cases that share a finding.
+struct CaseList {
+    /// The name and the URL of each.
+    links: Vec<(String, String)>,
+    position: String,
+    previous: Option<String>,
+    next: Option<String>,
 }
 
 struct HistoryItem {
@@ -58,6 +68,25 @@ pub(super) struct StepForm {
     guard: HiddenFields,
     may_close: bool,
     may_reopen: bool,
+}
+
+impl CaseList {
+    fn new(store: &FindingStore, finding: &str, frame: &Frame) -> Option<Self> {
+        let cases = store.cases_of(finding);
+        let last = cases.len().div_ceil(ROWS_FULL_PAGE).max(1);
+        let page = frame.param("page").parse().unwrap_or(1).clamp(1, last);
+        let on_page = cases.chunks(ROWS_FULL_PAGE).nth(page - 1)?;
+
+        let case_link = |id: &&str| (escape_text(id), url("/case", &[("id", *id)]));
+        let page_url =
+            |page: usize| url("/finding", &[("id", finding), ("page", &page.to_string())]);
+        Some(Self {
+            links: on_page.iter().map(case_link).collect(),
+            position: format!("Page {page} of {last}"),
+            previous: (page > 1).then(|| page_url(page - 1)),
+            next: (page < last).then(|| page_url(page + 1)),
+        })
+    }
 }
 
 impl StepForm {
@@ -81,9 +110,10 @@ pub(super) async fn page(
 ) -> PageResult {
     console.update_findings_briefly().await;
     let frame = Frame::current();
-    let (item, link, remarks, mut history) = {
+    let (item, link, cases, remarks, mut history) = {
         let store = console.monitor.store();
-        let Some(status) = store.find(frame.param("id")) else {
+        let id = frame.param("id");
+        let Some(status) = store.find(id).or_else(|| store.find_successor(id)) else {
             let error =
                 "There is no such finding. Its cause may be long gone, or its entries were pruned.";
             return Err(PageError::Status(StatusCode::NOT_FOUND, error.to_owned()));
@@ -102,6 +132,7 @@ pub(super) async fn page(
         (
             FindingItem::from_status(status),
             cause_link(&status.finding.facts),
+            CaseList::new(&store, &status.finding.facts.id, &frame),
             remarks(status),
             history.collect::<Vec<_>>(),
         )
@@ -125,6 +156,7 @@ pub(super) async fn page(
             .unwrap_or_default(),
         item,
         link,
+        cases,
         remarks,
         history,
     })
@@ -135,6 +167,7 @@ fn cause_link(facts: &Facts) -> (String, &'static str) {
     let model = [("model", facts.model.as_deref().unwrap_or_default())];
     match (&facts.case, facts.kind) {
         (Some(case), _) => (url("/case", &[("id", case)]), "Open the case"),
+        (None, _) if facts.shared.is_some() => (model_url(facts), "Open the model"),
         (None, Kind::Drift) => (url("/drift", &model), "See what moved"),
         (None, Kind::Fairness) => (url("/fairness", &[("finding", &facts.id)]), "See the rates"),
         (None, Kind::Gap) => ("/queries/completeness".to_owned(), "See the sources"),
@@ -149,8 +182,12 @@ fn cause_link(facts: &Facts) -> (String, &'static str) {
 fn remarks(status: FindingStatus<'_>) -> Vec<String> {
     let mut remarks = Vec::new();
     if let Some(step) = status.lifecycle.outdated {
+        let change = match status.finding.facts.shared {
+            Some(_) => "further cases have followed. That step still covers the earlier ones",
+            None => "the facts have changed since, so that no longer counts",
+        };
         remarks.push(format!(
-            "It was closed in entry {}, but the facts have changed since, so that no longer counts.",
+            "It was closed in entry {}, but {change}.",
             step.seq
         ));
     }
@@ -202,7 +239,10 @@ pub(super) async fn change(
     }
 
     let page = match form.get("id") {
-        "" => "/findings".to_owned(),
+        "" => {
+            let filter = ["state", "kind", "text"].map(|name| (name, form.get(name)));
+            url("/findings", &filter)
+        }
         id => url("/finding", &[("id", id)]),
     };
     let shared = Arc::clone(&console);
@@ -222,7 +262,7 @@ pub(super) async fn change(
 /// Returns the findings that the form names, unless one has changed since its page was shown.
 fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Facts>> {
     let store = console.monitor.store();
-    let findings: Vec<_> = store
+    let mut findings: Vec<_> = store
         .all()
         .map(|status| &status.finding.facts)
         .filter(|facts| form.has(&facts.id))
@@ -235,11 +275,19 @@ fn selected_findings(console: &Console, form: &Fields) -> anyhow::Result<Vec<Fac
     );
 
     // A checkbox's value is the basis, after a `b` that keeps it from being empty.
-    let is_current = |facts: &Facts| form.get(&facts.id).strip_prefix('b') == Some(&facts.basis);
-    anyhow::ensure!(
-        findings.iter().all(is_current),
-        "A finding has changed since you loaded the page, and nothing was recorded. Read it again."
-    );
+    for facts in &mut findings {
+        let seen = form.get(&facts.id).strip_prefix('b');
+        // New cases may join a shared finding all the time. The step covers those that were shown.
+        if facts.shared.is_some()
+            && let Some(seen) = seen.filter(|seen| Cause::is_earlier(seen, &facts.basis))
+        {
+            seen.clone_into(&mut facts.basis);
+        }
+        anyhow::ensure!(
+            seen == Some(&facts.basis),
+            "A finding has changed since you loaded the page, and nothing was recorded. Read it again."
+        );
+    }
     Ok(findings)
 }
 
@@ -328,17 +376,15 @@ fn summarize_results(
         1 => format!("entry {}", last.seq),
         count => format!("{count} entries, up to entry {}", last.seq),
     };
-    let text = format!(
-        "Recorded in {place}, under the actor {}.",
-        escape_text(&last.actor)
-    );
+    let text = format!("Recorded in {place}, by {}.", escape_text(&last.actor));
     Ok(match errors.first() {
         None => Outcome::new(Status::Ok, text),
         Some(error) => Outcome::new(
             Status::Failed,
             format!(
-                "{text} {} other steps were not confirmed: {error}.",
-                errors.len()
+                "{text} {} other steps were not confirmed: {}.",
+                errors.len(),
+                describe_cause(error)
             ),
         ),
     })

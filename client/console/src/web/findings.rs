@@ -4,7 +4,7 @@ use askama::Template;
 use axum::extract::Query;
 use candor_records::findings::Kind;
 
-use super::attention::{FindingItem, Problems, sort};
+use super::attention::{FindingItem, Invitation, Problems, sort};
 use super::error::{PageResult, render};
 use super::finding::StepForm;
 use super::frame::{Frame, url};
@@ -19,6 +19,7 @@ use crate::findings::{DeliveryProgress, Disposition, FindingStatus};
 #[derive(Template)]
 #[template(path = "findings/list.html")]
 struct FindingsPage {
+    invitation: Option<Invitation>,
     list: FindingList,
     form: StepForm,
     outcome: Option<Outcome>,
@@ -34,6 +35,9 @@ struct FindingList {
     /// Each state with the number of its findings and its URL.
     states: Vec<(Disposition, String, String)>,
     items: Vec<FindingItem>,
+    /// The URL of this page with every finding ticked, and whether this is that page.
+    select_all: String,
+    selects_all: bool,
     position: String,
     previous: Option<String>,
     next: Option<String>,
@@ -51,7 +55,9 @@ pub(super) async fn page(
 
     console.update_findings().await;
     let list = FindingList::from_request(&console, &frame);
+    let invitation = Invitation::new(&console.monitor.store());
     render(&FindingsPage {
+        invitation,
         form: StepForm::new(&console, &user, &list.items),
         list,
         outcome: done.outcome(&console, &user),
@@ -77,15 +83,18 @@ impl FindingList {
         let text = frame.param("text").trim().to_lowercase();
 
         let store = console.monitor.store();
+        let shared = store.find_shared(frame.param("text").trim());
         let matches_filter = |status: &FindingStatus<'_>| {
-            kind.is_none_or(|kind| kind == status.finding.facts.kind) && mentions(status, &text)
+            let facts = &status.finding.facts;
+            let has_case = shared.is_some_and(|shared| shared.finding.facts.id == facts.id);
+            kind.is_none_or(|kind| kind == facts.kind) && (has_case || mentions(status, &text))
         };
         let mut findings: Vec<_> = store.all().filter(matches_filter).collect();
 
         let link = |state: Disposition, page: &str| {
             let params = [
                 ("kind", frame.param("kind")),
-                ("text", &text),
+                ("text", frame.param("text")),
                 ("state", state.name()),
                 ("page", page),
             ];
@@ -111,6 +120,9 @@ impl FindingList {
             state,
             states: states.into(),
             items: on_page.copied().map(FindingItem::from_status).collect(),
+            select_all: link(state, &page.to_string()) + "&select=all",
+            // A form that was refused keeps the ticks that were sent.
+            selects_all: frame.param("select") == "all" && !frame.form("/findings").is_refused(),
             position: format!("Page {page} of {last}"),
             previous: (page > 1).then(|| link(state, &(page - 1).to_string())),
             next: (page < last).then(|| link(state, &(page + 1).to_string())),

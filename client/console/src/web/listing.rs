@@ -245,7 +245,9 @@ fn format_cell(column: &str, cell: &mut Cell, currency: &str) {
         cell.text = names::display(&cell.text).into_owned();
     } else if ["event", "question"].contains(&column) {
         cell.text = cell.text.replace('_', " ");
-    } else if cell.text.is_empty() && (is_rate || ["ratio", "psi"].contains(&column)) {
+    } else if cell.text.is_empty()
+        && (is_rate || ["ratio", "ratio_low", "ratio_high", "psi"].contains(&column))
+    {
         "too few".clone_into(&mut cell.text);
     } else if cell.is_number
         && let Ok(value) = cell.text.parse::<f64>()
@@ -253,7 +255,7 @@ fn format_cell(column: &str, cell: &mut Cell, currency: &str) {
         cell.text = match column {
             _ if is_rate => Unit::Rate.format(value * 100.0),
             "entry" | "psi" => return,
-            "ratio" => Unit::Ratio.format(value),
+            "ratio" | "ratio_low" | "ratio_high" => Unit::Ratio.format(value),
             "cost" | "saved" | "paid" | "checking_cost" | "net_saved" => money(value, currency),
             "share" => Unit::Percent.format(value * 100.0),
             "confidence" | "latency_ms" => format_thousands(cell.text.trim_end_matches(".0")),

@@ -38,6 +38,7 @@ mod finding;
 mod findings;
 mod form;
 pub(crate) mod frame;
+mod governed;
 mod health;
 mod internal;
 mod listing;

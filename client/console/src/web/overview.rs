@@ -10,10 +10,10 @@ use super::chart::Chart;
 use super::error::{PageResult, render};
 use super::figures::Figures;
 use super::frame::Frame;
+use super::governed::{GovernedBar, lacks_only_approvals};
 use super::panels::Tile;
 use super::session::User;
-use super::unit::format_time;
-use super::verdicts::QuestionCounts;
+use super::unit::{format_thousands, format_time, pluralize};
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
@@ -25,8 +25,8 @@ use crate::reports::verdict::{Verdict, governed};
 struct OverviewPage {
     attention: Attention,
     verdicts: Vec<Verdict>,
-    /// The answers behind the last verdict.
-    questions: Vec<QuestionCounts>,
+    /// The cases behind the last verdict.
+    bar: Option<GovernedBar>,
     /// Whether nothing has been recorded yet.
     is_new: bool,
     tiles: Vec<Tile>,
@@ -49,23 +49,25 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         });
     }
 
-    let (view, _, tally) = console
+    let (view, judge, tally) = console
         .query_verdicts(|verdicts| verdicts.tally(None))
         .await?;
     let frame = Frame::current();
     let figures = Figures::load_with_reviews(&view, &frame.range).await?;
-    let mut questions = QuestionCounts::from_tally(&tally);
-    questions.retain(|row| !row.worst_first().is_empty());
+
+    let awaits_first_approval = !judge.models.has_approval() && lacks_only_approvals(&tally);
+    let bar = GovernedBar::new(&tally, awaits_first_approval);
+    let governed = if awaits_first_approval {
+        Verdict::new("Governed?", None, "Not yet.")
+    } else {
+        governed(&tally, view.tables.is_pruned())
+    };
 
     render(&OverviewPage {
         attention,
-        verdicts: vec![
-            unaltered,
-            completeness(&view)?,
-            governed(&tally, view.tables.is_pruned()),
-        ],
-        is_new: questions.is_empty(),
-        questions,
+        verdicts: vec![unaltered, completeness(&view)?, governed],
+        is_new: bar.is_none(),
+        bar,
         tiles: vec![
             figures.decisions_tile(),
             figures.calls_tile(),
@@ -107,7 +109,10 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
             verdict.passed = None;
             "Unknown since the last check.".clone_into(&mut verdict.answer);
         }
-        verdict.add_reason(format!("The replica cannot be updated: {error}."), None);
+        verdict.add_reason(
+            format!("The console's copy of the ledger cannot be updated: {error}."),
+            None,
+        );
     }
 
     if let Some(error) = health.upload_error {
@@ -140,7 +145,7 @@ fn verified_verdict(console: &Console, time: candor_ledger::time::Micros) -> Ver
                 .parts()
                 .any(|part| part.outline.may_have("tenant", |name| name == tenant)) =>
         {
-            let reason = "The replica has no entry of this tenant.".to_owned();
+            let reason = "Nothing is recorded for this tenant.".to_owned();
             (None, "Nothing to check yet.", reason)
         }
         Ok(snapshot) => {
@@ -150,9 +155,9 @@ fn verified_verdict(console: &Console, time: candor_ledger::time::Micros) -> Ver
                 .0
                 .saturating_sub(snapshot.first.0);
             let reason = format!(
-                "All {} entries of the replica were verified against a signed checkpoint when they \
+                "All {} entries were verified against a signed checkpoint when they \
                  arrived. Last check at {}.",
-                super::unit::format_thousands(&entries.to_string()),
+                format_thousands(&entries.to_string()),
                 format_time(time)
             );
             (Some(true), "Yes.", reason)
@@ -181,8 +186,9 @@ fn completeness_verdict(sums: &Numbering, unnumbered: u64) -> Verdict {
             "Only for numbered records.".clone_into(&mut verdict.answer);
         }
         let text = format!(
-            "Decisions and calls recorded in other ways: {unnumbered}. They have no sequence \
-             numbers, so the ledger cannot show whether any are missing."
+            "{} of decisions and calls came without a sequence number, so the ledger cannot show \
+             whether any are missing.",
+            pluralize(unnumbered, "record")
         );
         verdict.add_reason(text, None);
     }
@@ -214,13 +220,15 @@ fn numbering_verdict(sums: &Numbering) -> Verdict {
     };
     let mut verdict = Verdict::new("Complete?", passed, answer);
     if other_actors > 0 {
-        let text = "Several actors used the numbers of one source, so one may have filled a gap.";
+        let text = "Several writers used the numbers of one source, so one may have filled a gap.";
         verdict.add_reason(text.to_owned(), None);
     }
 
     // Round down, so that a missing record never shows as 100 %.
     let basis_points = 10_000 * recorded / numbered;
     let share = format!("{}.{:02}", basis_points / 100, basis_points % 100);
+    let [recorded, numbered] =
+        [recorded, numbered].map(|count| format_thousands(&count.to_string()));
     let text = format!(
         "{recorded} of the {numbered} records that gateways and buffered SDKs numbered are in the \
          ledger ({share} %); {without_outcome} of them have no known outcome. Calls that bypass \

@@ -1,5 +1,7 @@
 //! The result of a check, as the pages show it.
 
+use super::error::describe_error;
+
 /// The state of a check, from best to worst. Only evidence makes it `Ok`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Status {
@@ -63,7 +65,12 @@ impl ChecklistItem {
 
     /// Creates an item from a check that may itself have failed.
     pub(super) fn from_result(title: &str, result: anyhow::Result<Check>) -> Self {
-        let unknown = |error| (Status::Unknown, format!("Could not check: {error:#}."));
+        let unknown = |error| {
+            (
+                Status::Unknown,
+                format!("Could not check: {}.", describe_error(&error)),
+            )
+        };
         Self::new(title, result.unwrap_or_else(unknown))
     }
 

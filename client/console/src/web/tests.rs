@@ -378,6 +378,21 @@ fn recorded_and_typed_text_is_never_markup() {
 }
 
 #[test]
+fn a_refusal_is_described_without_the_node_and_the_error_code() {
+    let refusal = candor_client::Error::Rejected {
+        code: "PERMISSION_DENIED".to_owned(),
+        message: "the token lacks the right `write`".to_owned(),
+        field: None,
+        endpoint: "http://node-1:7401".to_owned(),
+    };
+    let error = anyhow::Error::from(refusal).context("cannot erase");
+    assert_eq!(
+        super::error::describe_error(&error),
+        "cannot erase: the ledger refused the request: the token lacks the right `write`"
+    );
+}
+
+#[test]
 fn imported_history_is_not_green_and_a_second_person_is_found() {
     with_ledger(async |ledger| {
         ledger.write("approvers", "risk");

@@ -5,6 +5,7 @@ use candor_ledger::time::Micros;
 use candor_records::names;
 
 use super::frame::Frame;
+pub(super) use crate::counts::{format_thousands, pluralize};
 
 /// The unit of a figure.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,34 +64,9 @@ impl Unit {
     }
 }
 
-/// Separates the thousands of a decimal number.
-pub(super) fn format_thousands(number: &str) -> String {
-    let (sign, number) = number
-        .strip_prefix('-')
-        .map_or(("", number), |rest| ("-", rest));
-    let length = number.bytes().take_while(u8::is_ascii_digit).count();
-
-    let mut text = sign.to_owned();
-    for (index, char) in number.chars().enumerate() {
-        if index > 0 && index < length && (length - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(char);
-    }
-    text
-}
-
 /// Converts a position or a length in a chart.
 pub(super) fn float(number: usize) -> f64 {
     u32::try_from(number).map_or(f64::MAX, f64::from)
-}
-
-/// Formats a number of things, such as `1 case` or `7,214 cases`.
-pub(super) fn pluralize(number: impl TryInto<u64>, noun: &str) -> String {
-    match number.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        number => format!("{} {noun}s", format_thousands(&number.to_string())),
-    }
 }
 
 /// Formats an amount with its currency, if that is known.

@@ -39,22 +39,22 @@ pub(super) struct VerdictCounts {
 }
 
 /// The number of cases with each answer to a question.
-pub(super) struct QuestionCounts {
-    pub(super) question: Question,
+struct QuestionCounts {
+    question: Question,
     counts: [Count; Rating::ALL.len()],
 }
 
-pub(super) struct Count {
-    pub(super) answer: Rating,
-    pub(super) cases: String,
+struct Count {
+    answer: Rating,
+    cases: String,
     is_zero: bool,
     /// The class of its badge.
-    pub(super) class: &'static str,
-    pub(super) url: String,
+    class: &'static str,
+    url: String,
 }
 
 impl QuestionCounts {
-    pub(super) fn from_tally(tally: &Tally) -> Vec<Self> {
+    fn from_tally(tally: &Tally) -> Vec<Self> {
         let count = |question: Question, answer: Rating| {
             let cases = tally.count(Some(question), answer);
             let params = [("question", question.name()), ("answer", answer.name())];
@@ -76,15 +76,6 @@ impl QuestionCounts {
             counts: Rating::ALL.map(|answer| count(question, answer)),
         });
         answers.into()
-    }
-
-    /// Returns the answers that any case has.
-    pub(super) fn worst_first(&self) -> Vec<&Count> {
-        self.counts
-            .iter()
-            .rev()
-            .filter(|count| !count.is_zero)
-            .collect()
     }
 }
 

@@ -17,6 +17,11 @@ use crate::mandate::{Answer, Finding, Judgement};
 use crate::schema::{Field, RecordKind, Text, field};
 use crate::view::Record;
 
+mod cause;
+
+#[doc(hidden)]
+pub use cause::{Cause, UNVERSIONED};
+
 /// The kind of the records.
 pub const KIND: &str = candor_ledger::rules::privileged::FINDING_KIND;
 
@@ -243,6 +248,16 @@ impl Step {
             has_note: record.body.content.contains_key(NOTE_ROLE),
         })
     }
+
+    /// Returns whether the step's author saw the facts with this basis.
+    #[doc(hidden)]
+    pub fn covers(&self, basis: &str) -> bool {
+        match (cause::parse_basis(&self.basis), cause::parse_basis(basis)) {
+            // No step covers what came after it, whatever it states.
+            (Some(seen), Some(newest)) => newest <= seen && newest < self.seq,
+            _ => self.basis == basis,
+        }
+    }
 }
 
 impl<'s> FindingState<'s> {
@@ -258,7 +273,7 @@ impl<'s> FindingState<'s> {
                     state.outdated = None;
                 }
                 Action::Resolve | Action::Accept => {
-                    if step.basis == basis {
+                    if step.covers(basis) {
                         state.closed_by = Some(step);
                         state.outdated = None;
                     } else if state.closed_by.is_none() {

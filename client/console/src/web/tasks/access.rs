@@ -158,7 +158,7 @@ pub(super) async fn close_request(
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
         let actor = &entry.entry.actor;
-        let text = format!("The answer is recorded in entry {seq}, under the actor {actor}.");
+        let text = format!("The answer is recorded in entry {seq}, by {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, "/access-request", change).await

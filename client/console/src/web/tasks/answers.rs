@@ -22,7 +22,7 @@ use crate::reports::table::{COUNTED_MAX, Table};
 use crate::sql::Tables;
 use crate::sql::output::csv;
 use crate::web::Shared;
-use crate::web::error::{PageError, render};
+use crate::web::error::{PageError, describe_error, render};
 use crate::web::form::invalid;
 use crate::web::frame::Frame;
 use crate::web::queries::{file, spreadsheet};
@@ -136,7 +136,7 @@ impl CachedAnswers {
         };
         let (mut outputs, error) = match lookup.await {
             Ok(outputs) => (outputs, None),
-            Err(error) => (Vec::new(), Some(format!("{error:#}"))),
+            Err(error) => (Vec::new(), Some(describe_error(&error))),
         };
 
         let has_more = outputs.len() > LISTED_MAX;
@@ -234,8 +234,8 @@ pub(super) async fn revoke(
         let seq = entry.seq;
         let actor = entry.actor;
         let text = format!(
-            "The answer is revoked, and will not be served again. Recorded in entry {seq}, under \
-             the actor {actor}. Those who were served it are not notified."
+            "The answer is revoked, and will not be served again. Recorded in entry {seq}, by \
+             {actor}. Those who were served it are not notified."
         );
         Ok(Outcome::new(Status::Ok, text))
     };
@@ -394,7 +394,7 @@ impl CachedOutput {
         let mut answers = Vec::new();
         for (entry, usage) in fetch_entries(client, seqs).await?.iter().zip(rows) {
             let answer =
-                Self::from_entry(entry).context("the replica names a write that is none")?;
+                Self::from_entry(entry).context("an entry that is listed as a write is none")?;
             answers.push(Self {
                 hits: usage.hits,
                 last_hit: usage.last_hit.unwrap_or_default(),

@@ -15,7 +15,7 @@ use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
 use crate::web::Shared;
-use crate::web::error::{PageError, PageResult, render};
+use crate::web::error::{PageError, PageResult, describe_cause, render};
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{
@@ -115,13 +115,10 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
 
     let mut text = vec![erasure.summary()];
     if let Some(first) = erasure.erased.first() {
-        text.push(format!(
-            "Recorded under the actor {}.",
-            first.recorded.entry.actor
-        ));
+        text.push(format!("Recorded by {}.", first.recorded.entry.actor));
     }
     if let Some(error) = erasure.error() {
-        text.push(format!("The cause: {error}."));
+        text.push(format!("The cause: {}.", describe_cause(&error)));
     }
 
     let remaining = |reason| {
@@ -181,7 +178,7 @@ fn describe_permanent_data(client: &Client) -> Vec<String> {
         "Ledger entries and their proofs are permanent, with fields such as the case ID, the \
          model and the result.",
         pseudonym,
-        "The erasure itself is permanent, with its reason, approver and actor.",
+        "The erasure itself is permanent, with its reason, its approver and your name.",
         "Earlier backups and downloaded reports keep their copies. Expire them separately.",
     ]
     .map(str::to_owned)

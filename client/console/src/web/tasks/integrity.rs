@@ -10,7 +10,7 @@ use super::witnesses::{self, OutsideEvidence};
 use crate::replica::Snapshot;
 use crate::web::Shared;
 use crate::web::drill::Drill;
-use crate::web::error::{PageResult, render};
+use crate::web::error::{PageResult, describe_error, render};
 use crate::web::session::User;
 use crate::web::status::ChecklistItem;
 use crate::web::storage::Storage;
@@ -57,7 +57,7 @@ pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
         replica: replica_item(&console),
         origin: user.client.origin().to_owned(),
         checkpoint: snapshot.as_ref().map(Checkpoint::from_snapshot),
-        outside: outside.map_err(|error| format!("{error:#}")),
+        outside: outside.map_err(|error| describe_error(&error)),
         earlier: earlier.map(format_time),
         storage,
         drill,

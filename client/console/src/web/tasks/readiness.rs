@@ -163,9 +163,8 @@ pub(in crate::web) async fn record_items(
             "Record through the gateway or an SDK's buffered mode, which number their records.",
         )
         .link("/queries/completeness", "Gaps by source"),
-        ChecklistItem::from_result("Approvers are named", check_approvers(&console)).next_step(
-            "An operator lists their actors in `approvers`, in the console's directory.",
-        ),
+        ChecklistItem::from_result("Approvers are named", check_approvers(&console))
+            .next_step("An operator lists their names in `approvers`, in the console's directory."),
         ChecklistItem::from_result(
             "Deciding models have mandates",
             check_mandates(tables, &judge).await,
@@ -194,7 +193,7 @@ pub(in crate::web) async fn record_items(
 
 pub(super) fn replica_item(console: &Console) -> ChecklistItem {
     let check = verdict_check(&overview::unaltered(console));
-    ChecklistItem::new("The replica matches the ledger", check)
+    ChecklistItem::new("The console's copy matches the ledger", check)
 }
 
 fn verdict_check(verdict: &Verdict) -> Check {
@@ -443,7 +442,8 @@ fn review_caveats(
     }
     if self_reviewed > 0 {
         caveats.push(format!(
-            "Reviewed only according to the actor that decided: {self_reviewed}."
+            "For {}, only the decider vouches for the review.",
+            pluralize(self_reviewed, "decision")
         ));
     }
 

@@ -162,7 +162,7 @@ async fn change_hold(client: Client, form: Fields) -> anyhow::Result<Outcome> {
     let waiting = change.waiting.iter().map(ToString::to_string).collect();
     Ok(Outcome {
         status,
-        text: format!("{text} Recorded in entry {seq}, under the actor {actor}."),
+        text: format!("{text} Recorded in entry {seq}, by {actor}."),
         details: vec![(
             "Erasures that waited for this hold, and must be repeated",
             waiting,

@@ -162,7 +162,7 @@ async fn save(
 
     let seq = entry.seq();
     let actor = &entry.entry.actor;
-    let text = format!("The rules are saved. Recorded in entry {seq}, under the actor {actor}.");
+    let text = format!("The rules are saved. Recorded in entry {seq}, by {actor}.");
     Ok(Outcome::new(Status::Ok, text))
 }
 

@@ -17,7 +17,7 @@ use crate::replica::CheckResult;
 use crate::retention::Rules;
 use crate::retention::schedule::{self, Run, Schedule, next_hour};
 use crate::sql::{Engine, Limits};
-use crate::web::error::PageError;
+use crate::web::error::{PageError, describe_error};
 use crate::web::form::Fields;
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission, require_erase_right, wait_for_replica};
@@ -141,7 +141,8 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
     require_erase_right(console_client).await.map_err(|error| {
         anyhow!(
             "The schedule stays off. It erases with the console's own token, which needs the right \
-             `write`: ask an operator to add it. The cause: {error:#}"
+             `write`: ask an operator to add it. The cause: {}",
+            describe_error(&error)
         )
     })?;
 
@@ -176,11 +177,16 @@ async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcom
     update_stored_state(console, |state| state.schedule = None)?;
     let entry = record_task(client, "retention_schedule_off", json!({}))
         .await
-        .map_err(|error| anyhow!("The schedule is off, but not recorded: {error:#}"))?;
+        .map_err(|error| {
+            anyhow!(
+                "The schedule is off, but not recorded: {}",
+                describe_error(&error)
+            )
+        })?;
 
     let seq = entry.seq();
     let actor = &entry.entry.actor;
-    let text = format!("The schedule is off. Recorded in entry {seq}, under the actor {actor}.");
+    let text = format!("The schedule is off. Recorded in entry {seq}, by {actor}.");
     Ok(Outcome::new(Status::Ok, text))
 }
 
@@ -255,7 +261,7 @@ impl Job {
         update_stored_state(&self.console, |state| state.start(&run))?;
 
         let result = self.erase(&mut run).await;
-        run.error = result.err().map(|error| format!("{error:#}"));
+        run.error = result.err().map(|error| describe_error(&error));
         run.is_finished = true;
         update_stored_state(&self.console, |state| state.finish(&run))?;
         Ok(run)
@@ -267,7 +273,7 @@ impl Job {
         let client = &self.client;
         let approver = &self.approver;
         if let Some((_, CheckResult::Invalid(error))) = console.health().checked {
-            bail!("the replica failed its check: {error}");
+            bail!("the console's copy of the ledger failed its check: {error}");
         }
 
         let rules = Rules::read(&console.folder)?;
@@ -285,7 +291,7 @@ impl Job {
         // A missing record could be the one that makes a longer rule apply.
         let replicated = wait_for_replica(Arc::clone(console), client.clone());
         let replicated = tokio::time::timeout(REPLICATION_TIMEOUT, replicated).await;
-        replicated.context("the replica is behind the ledger")??;
+        replicated.context("the console's copy is behind the ledger")??;
 
         let snapshot = console.replica.snapshot()?;
         let engine = Engine::new(LIMITS)?;

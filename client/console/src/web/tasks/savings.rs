@@ -224,8 +224,7 @@ pub(super) async fn save(
 
         let seq = entry.seq();
         let actor = &entry.entry.actor;
-        let text =
-            format!("The prices are saved. Recorded in entry {seq}, under the actor {actor}.");
+        let text = format!("The prices are saved. Recorded in entry {seq}, by {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, "/cache", change).await
