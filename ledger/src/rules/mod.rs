@@ -24,6 +24,7 @@ mod overlay;
 mod past;
 pub mod privileged;
 pub mod register;
+pub mod roles;
 mod state;
 
 pub use allowed::{

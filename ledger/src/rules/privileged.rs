@@ -4,6 +4,7 @@
 use candor_verify::entry::Subject;
 
 use super::erasure_request;
+use super::roles::{self, Role};
 use super::state::HOLD_KIND;
 
 /// The kind of the records that retract imported ones.
@@ -18,13 +19,25 @@ pub fn action<'r>(
     kind: &str,
     text: impl Fn(&str) -> Option<&'r str>,
 ) -> Option<&'static str> {
-    match kind {
-        HOLD_KIND if text("action") == Some("lift") => Some("lifting a legal hold"),
-        RETRACTION_KIND => Some("retracting an import"),
-        FINDING_KIND if !matches!(text("step"), Some("assign" | "note" | "reopen")) => {
-            Some("closing a finding")
-        }
+    match role(kind, text) {
+        Some(Role::Administer) => Some("changing a role"),
+        Some(Role::LiftHold) => Some("lifting a legal hold"),
+        Some(Role::Resolve) => Some("closing a finding"),
+        Some(Role::Retract) => Some("retracting an import"),
         _ if erasure_request::is_request(subject, kind) => Some("requesting an erasure"),
+        _ => None,
+    }
+}
+
+/// Returns the role without which nodes can refuse a record. `text` is as for [`action`].
+pub fn role<'r>(kind: &str, text: impl Fn(&str) -> Option<&'r str>) -> Option<Role> {
+    match kind {
+        HOLD_KIND if text("action") == Some("lift") => Some(Role::LiftHold),
+        RETRACTION_KIND => Some(Role::Retract),
+        FINDING_KIND if !matches!(text("step"), Some("assign" | "note" | "reopen")) => {
+            Some(Role::Resolve)
+        }
+        roles::KIND => Some(Role::Administer),
         _ => None,
     }
 }

@@ -8,6 +8,7 @@ use std::io;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
+use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::{
     AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
     RULES_V4, Request, Revoke, Supersede,
@@ -232,7 +233,10 @@ fn operation_to_repeat(entry: &Entry) -> Option<Operation> {
             reason: supersede.reason.clone(),
         })),
         Body::RecordAdd(add)
-            if add.kind == HOLD_KIND || tenant::is_register(entry) || limits_access(entry, add) =>
+            if add.kind == HOLD_KIND
+                || tenant::is_register(entry)
+                || limits_access(entry, add)
+                || revokes_role(add) =>
         {
             Operation::AddRecord(Box::new(AddRecord {
                 subject: entry.subject.clone(),
@@ -244,6 +248,11 @@ fn operation_to_repeat(entry: &Entry) -> Option<Operation> {
         }
         _ => return None,
     })
+}
+
+/// Like a token, a later grant is not repeated.
+fn revokes_role(add: &RecordAdd) -> bool {
+    add.kind == roles::KIND && RoleChange::read(&add.record).is_some_and(|change| !change.is_grant)
 }
 
 /// A later token is not created again: its source may be unverified, and must not grant access.

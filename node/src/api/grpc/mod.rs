@@ -29,6 +29,7 @@ mod proofs;
 mod quotas;
 mod records;
 mod reserved;
+mod roles;
 mod search;
 mod submission;
 mod tenant;

@@ -1,12 +1,12 @@
 //! Limits a token to the entries that its tenant recorded within a period.
 //!
 //! The period goes by ledger time, which no writer can choose. The log's own entries, the reserved
-//! records and the tenant's register stay readable, because proofs need them.
+//! records, and the tenant's register and roles stay readable, because proofs and verdicts need them.
 
 use std::cmp::Ordering;
 
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
-use candor_ledger::rules;
+use candor_ledger::rules::{self, roles};
 
 use super::Api;
 use super::call::Call;
@@ -54,7 +54,10 @@ pub(super) fn require_enforced(principal: &Principal, call: &str) -> Result<(), 
 pub(super) fn allows(principal: &Principal, entry: &Entry) -> bool {
     let is_own_read = matches!(entry.body, Body::RecordRead(_)) && entry.actor == principal.actor;
     principal.period.as_ref().is_none_or(|period| {
-        period.contains(&entry.time) || is_own_read || tenant::is_register(entry)
+        period.contains(&entry.time)
+            || is_own_read
+            || tenant::is_register(entry)
+            || roles::is_subject(&entry.subject)
     })
 }
 
@@ -64,8 +67,10 @@ pub(super) fn compare_to_period(principal: &Principal, line: &[u8]) -> Result<Or
         return Ok(Ordering::Equal);
     };
 
-    let time = parse_entry(line)?.time;
-    Ok(if time < *period.start() {
+    let Entry { time, subject, .. } = parse_entry(line)?;
+    Ok(if roles::is_subject(&subject) {
+        Ordering::Equal
+    } else if time < *period.start() {
         Ordering::Less
     } else if time > *period.end() {
         Ordering::Greater

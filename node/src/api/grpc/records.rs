@@ -7,6 +7,7 @@ use candor_ledger::canonical::{self, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::rules::roles::Roles;
 use candor_ledger::rules::{
     AddRecord, EraseValue, Operation, ReadContent, StateView as _, privileged,
 };
@@ -22,6 +23,7 @@ use super::cache::{ProofOptions, check_batch_size, is_proved, item_error, requir
 use super::call::Call;
 use super::convert::{FieldPrefix, parse_entry};
 use super::proofs::not_sealed;
+use super::roles::needs_role;
 use super::search::{Budget, SearchQuery};
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
@@ -43,6 +45,11 @@ impl<E: Env> Api<E> {
             Acknowledgement::Sealed,
         );
 
+        let mut roles = Roles::default();
+        if call.principal.may(Right::Write) && request.items.iter().any(needs_role) {
+            roles = Box::pin(self.read_roles(call)).await?;
+        }
+
         let log = self.log_state();
         let len_max = self.value_len_max();
         let queue = |number, item: RecordItem| {
@@ -51,6 +58,7 @@ impl<E: Env> Api<E> {
             let (operation, contents) = parse_record(item, len_max.clone()?, at)?;
             self.authorize_kind(call, &operation)?;
             self.authorize_record(call, &operation)?;
+            self.authorize_role(call, &operation, &roles)?;
             self.queue(
                 call,
                 &log,

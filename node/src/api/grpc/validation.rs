@@ -7,6 +7,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::{self, PERSONS_FIELD, Register};
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_keys};
+use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::{
     AddRecord, Key, Operation, RULES_V4, Record, Request, Set, StateView as _, ViewError,
 };
@@ -22,6 +23,7 @@ use crate::error::ApiError;
 
 const NOT_KEYED: &str = "is not under a registered tenant key, although the tenant is strict: \
     write with a client that has the tenant's current key";
+const RESERVED_FOR_ROLES: &str = "is reserved for the tenant's roles: use another id";
 /// The role of the content that holds the key of a record's other contents.
 const KEY_ROLE: &str = "key";
 
@@ -84,6 +86,20 @@ impl<E: Env> Api<E> {
     }
 }
 
+/// Keeps the subject of the roles to valid changes, because every report carries all its records.
+fn check_role_change(add: &AddRecord) -> CheckResult {
+    match (roles::is_subject(&add.subject), add.kind == roles::KIND) {
+        (false, false) => Ok(()),
+        (true, false) => refuse("subject", RESERVED_FOR_ROLES),
+        (false, true) => refuse("kind", "is reserved: use `candor role`"),
+        (true, true) => require(
+            RoleChange::read(&add.record).is_some() && add.content.is_empty(),
+            "record",
+            "must have only a valid `action`, `role` and `holder`: use `candor role`",
+        ),
+    }
+}
+
 /// Returns whether the request already took effect. A retry must get the first response, even if
 /// the request would be refused by now.
 pub(super) fn is_repeated(state: &LiveState, request: &Request) -> Result<bool, ViewError> {
@@ -116,6 +132,7 @@ impl Validator<'_> {
             return refuse(field, problem);
         }
 
+        check_role_change(add)?;
         check_persons(&add.record)?;
         self.check_schema(add)?;
         if add.schema == "candor.model/1" && !matches!(add.subject, Subject::Model(_)) {
@@ -173,6 +190,9 @@ impl Validator<'_> {
             "told.decision",
             "is reserved for the register: use another id",
         )?;
+        if set.told.decision.as_deref() == Some(roles::DECISION) {
+            return refuse("told.decision", RESERVED_FOR_ROLES);
+        }
         if !requires_keys(self.register) {
             return Ok(());
         }

@@ -1,0 +1,84 @@
+//! Refuses the records that need one of the tenant's roles, if the caller lacks it.
+//!
+//! Those are changes of roles, and acts that release something. An approval, an evaluation or a
+//! review is always admitted, because refusing it would hide the event.
+
+use candor_ledger::canonical::{self, Value};
+use candor_ledger::rules::roles::{self, NOW, Role, Roles};
+use candor_ledger::rules::{self, HOLD_KIND, Operation, privileged};
+use candor_proto::record_v1::RecordItem;
+
+use super::Api;
+use super::call::Call;
+use super::convert::parse_entry;
+use crate::api::access::BATCH_ADD;
+use crate::api::principal::Right;
+use crate::env::Env;
+use crate::error::{ApiError, ErrorCode};
+
+/// Returns whether a record needs a role. Records of most kinds are not even parsed.
+pub(super) fn needs_role(item: &RecordItem) -> bool {
+    if item.kind != HOLD_KIND && privileged::role(&item.kind, |_| None).is_none() {
+        return false;
+    }
+    let Ok(Value::Object(record)) = canonical::parse(item.record.as_bytes()) else {
+        return false;
+    };
+    let text = |name: &str| record.get(name).and_then(Value::as_str);
+    privileged::role(&item.kind, text).is_some()
+}
+
+fn required_role(operation: &Operation) -> Option<Role> {
+    let Operation::AddRecord(add) = operation else {
+        return None;
+    };
+    let text = |name: &str| add.record.get(name).and_then(Value::as_str);
+    privileged::role(&add.kind, text)
+}
+
+impl<E: Env> Api<E> {
+    /// Reads the roles of the caller's tenant.
+    pub(super) async fn read_roles(&self, call: &Call) -> Result<Roles, ApiError> {
+        // A follower may not know a revocation yet.
+        self.cluster.require_ready_leader().await?;
+        let tenant = &call.principal.tenant;
+        let lifecycle = rules::lifecycle(&*self.ledger.state.read(), tenant, &roles::subject())?;
+
+        let mut roles = Roles::default();
+        let mut next = lifecycle.map(|lifecycle| lifecycle.last);
+        while let Some(seq) = next {
+            let entry = parse_entry(&self.read_entry(call, seq).await?)?;
+            roles.add(&entry);
+            next = entry.subject_prev;
+        }
+        Ok(roles)
+    }
+
+    /// Requires the role that an operation needs.
+    pub(super) fn authorize_role(
+        &self,
+        call: &Call,
+        operation: &Operation,
+        roles: &Roles,
+    ) -> Result<(), ApiError> {
+        let principal = &call.principal;
+        let actor = &principal.actor;
+        let message = match required_role(operation) {
+            // This role is never open to all, or an application could appoint its own approver.
+            Some(role @ Role::Administer) => {
+                if principal.may(Right::Admin) || roles.holds(actor, role, NOW) {
+                    return Ok(());
+                }
+                format!("changing a role requires the role `{role}` or the right `admin`")
+            }
+            Some(role) if !roles.permits(actor, role, NOW) => {
+                format!("this requires the role `{role}`, which `{actor}` does not hold")
+            }
+            _ => return Ok(()),
+        };
+
+        let error = ApiError::new(ErrorCode::PermissionDenied, message);
+        self.record_denial(BATCH_ADD, Some(principal), &error);
+        Err(error)
+    }
+}
