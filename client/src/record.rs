@@ -51,6 +51,7 @@ pub(crate) mod person;
 mod register;
 mod reserved;
 mod retraction;
+mod roles;
 mod schema;
 pub(crate) mod search;
 mod transcript;
@@ -546,6 +547,11 @@ impl Client {
         // A record without a version has found the events of all versions.
         let mut seen = std::collections::BTreeSet::new();
         models.retain(|event| seen.insert(event.seq()));
+
+        // Without an event of a model, no verdict depends on a role.
+        if !models.is_empty() {
+            models.append(&mut Box::pin(self.role_records()).await?);
+        }
 
         let results = match &trail.subject {
             Subject::Decision(id) => {

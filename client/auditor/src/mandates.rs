@@ -6,10 +6,12 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::export::check::ExportReport;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{
-    Answer, Approvals, Finding, Judgement, Rating, judge, retracted_violations,
+    Answer, Approvals, Finding, Judgement, Rating, judge, rests_on_retraction, retracted_violations,
 };
+use candor_records::view::Revision;
 use serde_json::{Value, json};
 
 use crate::args::{MandatesArgs, Output};
@@ -41,6 +43,8 @@ struct Verdicts {
     cases: Vec<Case>,
     /// The cases of which nothing is left to judge, and whose retracted records were a violation.
     retracted: Vec<Case>,
+    /// Whether a decider has retracted a whole case that was no violation, but not governed either.
+    has_own_retraction: bool,
 }
 
 pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
@@ -58,10 +62,15 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
         tenants.clear();
     }
 
-    let Verdicts { cases, retracted } = judge_all(tenants, &export, &args.approvers);
+    let Verdicts {
+        cases,
+        retracted,
+        has_own_retraction,
+    } = judge_all(tenants, &export, &args.approvers);
     let mut worst = cases.iter().map(|case| case.judgement.rating()).max();
     // A retraction is its writer's statement, so it cannot turn a violation into a yes.
-    if !retracted.is_empty() {
+    let is_yes_withheld = has_own_retraction && worst == Some(Rating::Yes);
+    if !retracted.is_empty() || is_yes_withheld {
         worst = worst.max(Some(Rating::AsStated));
     }
 
@@ -88,7 +97,7 @@ pub(crate) fn run(args: &MandatesArgs, output: Output) -> CommandResult {
             format!("{report:#}\n")
         }
         Output::Text if is_proved => {
-            verdict + &render_text(&cases, &retracted, governed, is_partial)
+            verdict + &render_text(&cases, &retracted, governed, is_partial, is_yes_withheld)
         }
         Output::Text => verdict,
     });
@@ -115,6 +124,7 @@ fn collect_record(tenants: &mut BTreeMap<String, Tenant>, line: &[u8]) {
 
     let tenant = tenants.entry(entry.tenant.clone()).or_default();
     match &entry.subject {
+        subject if roles::is_subject(subject) => tenant.approvals.add(&entry),
         Subject::Decision(id) => tenant.cases.entry(id.clone()).or_default().push(entry),
         _ => tenant.approvals.add(&entry),
     }
@@ -126,6 +136,7 @@ fn judge_all(
     approvers: &[String],
 ) -> Verdicts {
     let mut verdicts = Verdicts::default();
+    let revision = Revision::default();
     let as_of = export.last.unwrap_or_default();
     for (name, mut tenant) in tenants {
         if export.from != Seq(0) {
@@ -142,6 +153,8 @@ fn judge_all(
                 judgement.findings =
                     retracted_violations(&entries, &tenant.approvals, approvers, end);
                 list = &mut verdicts.retracted;
+                verdicts.has_own_retraction |= judgement.findings.is_empty()
+                    && rests_on_retraction(revision, &entries, &tenant.approvals, approvers);
             }
 
             if !judgement.findings.is_empty() {
@@ -164,7 +177,13 @@ fn count_with_rating(cases: &[Case], rating: Rating) -> usize {
         .count()
 }
 
-fn render_text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial: bool) -> String {
+fn render_text(
+    cases: &[Case],
+    retracted: &[Case],
+    governed: Rating,
+    is_partial: bool,
+    is_yes_withheld: bool,
+) -> String {
     let mut page = TextReport::default();
     page.gap();
 
@@ -201,6 +220,10 @@ fn render_text(cases: &[Case], retracted: &[Case], governed: Rating, is_partial:
         page.line("caveat", caveat);
     }
 
+    if is_yes_withheld {
+        let caveat = "an actor retracted its own decisions, which were not shown to be governed";
+        page.line("caveat", caveat);
+    }
     if is_partial {
         let caveat = "the export leaves out entries, which could withdraw an approval";
         page.line("caveat", caveat);

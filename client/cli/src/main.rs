@@ -36,6 +36,7 @@ mod model;
 mod node;
 mod record;
 mod replay;
+mod role;
 #[cfg(feature = "server")]
 mod serve;
 #[cfg(feature = "server")]

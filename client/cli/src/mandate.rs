@@ -80,7 +80,8 @@ pub(crate) struct JudgeArgs {
     /// mandate.
     #[arg(long)]
     judge: bool,
-    /// An actor whose approvals you accept. Repeatable. Implies `--judge`.
+    /// An actor whose approvals you accept. Repeatable. Implies `--judge`. Default: those who held
+    /// the role `approve`.
     #[arg(long = "approver", value_name = "ACTOR")]
     approvers: Vec<String>,
 }
@@ -118,8 +119,15 @@ fn approve(args: &ApproveArgs, output: Output) -> anyhow::Result<ExitCode> {
         members.insert("reference".to_owned(), read_json(path)?);
     }
 
-    Mandate::parse(&mandate)
+    let terms = Mandate::parse(&mandate)
         .map_err(|error| Usage(format!("invalid mandate: {}", escaped(&error))))?;
+    for actor in terms.self_reviewers() {
+        let actor = escaped(actor);
+        eprintln!("warning: `{actor}` may decide and review, but its own review gives no yes");
+    }
+    if let required @ 2.. = terms.required_approvers() {
+        eprintln!("note: this takes effect once {required} approvers have recorded the same terms");
+    }
     if has_confidence_above_one(&mandate) {
         eprintln!("warning: a bound on `confidence` is above 1, but a confidence is from 0 to 1");
     }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::{NOW, Role};
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
@@ -64,7 +65,7 @@ struct AnswerSet(u32);
 #[derive(Clone, Default)]
 pub(crate) struct Tally(BTreeMap<(Option<Question>, Rating), u64>);
 
-/// Reads the accepted approvers. Without the file, no approval counts as authorised.
+/// Reads the accepted approvers. They apply until the tenant first grants the role `approve`.
 pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
     let path = folder.join(APPROVERS_FILE);
     let read = || match std::fs::read(&path) {
@@ -114,6 +115,27 @@ impl Judge {
             approvers: approvers(folder)?,
             as_of: snapshot.checkpoint.sealed(),
         })
+    }
+
+    /// Returns whether the tenant's roles or the console's list name any approver.
+    pub(crate) fn has_approvers(&self) -> bool {
+        let roles = self.models.approvals.roles();
+        roles.is_reserved(Role::Approve, NOW) || !self.approvers.is_empty()
+    }
+
+    /// Returns the actors whose approval would count now.
+    pub(crate) fn current_approvers(&self) -> Vec<String> {
+        let roles = self.models.approvals.roles();
+        if !roles.is_reserved(Role::Approve, NOW) {
+            return self.approvers.clone();
+        }
+        let holders = roles.holders(Role::Approve);
+        holders.into_iter().map(str::to_owned).collect()
+    }
+
+    /// Returns whether an actor's approval counts if it is the entry `at`.
+    pub(crate) fn accepts(&self, actor: &str, at: Seq) -> bool {
+        self.models.approvals.accepts(actor, at, &self.approvers)
     }
 
     /// Judges these cases, one at a time. Cases without findings are skipped.

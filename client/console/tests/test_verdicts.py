@@ -114,10 +114,10 @@ class TenantTest(unittest.TestCase):
         return str(cls.folder / name)
 
     @classmethod
-    def issue(cls, actor: str) -> list[str]:
+    def issue(cls, actor: str, rights: str = "audit,read,write") -> list[str]:
         """Issues a token, and returns the options that use it."""
         token = cls.folder / f"{actor}.token"
-        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", "audit,read,write"]
+        options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
         run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
         config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')

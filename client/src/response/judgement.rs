@@ -7,7 +7,7 @@ use crate::response::story::Story;
 
 impl Story {
     /// Judges whether the case was within what was approved. `approvers` lists the actors whose
-    /// approvals you accept.
+    /// approvals you accept. If it is empty, the tenant's role `approve` alone decides.
     ///
     /// The model's events come from a node's search, which is not proved to be complete. The
     /// console and the auditor work on all entries, so only they can rule out a withheld event.

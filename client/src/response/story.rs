@@ -6,6 +6,7 @@ use std::fmt;
 use candor_ledger::entry::{Entry, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles;
 use candor_records::case::Case;
 use candor_records::names;
 use candor_records::timeline::Timeline;
@@ -23,7 +24,8 @@ use crate::response::trail::AuditTrail;
 pub struct Story {
     /// The verified records, oldest first.
     pub trail: AuditTrail,
-    /// The lifecycle records of the models involved, oldest first.
+    /// The lifecycle records of the models involved, oldest first. If the tenant has granted roles,
+    /// their records follow, because they decide whose approvals count.
     pub models: Vec<Recorded>,
     /// The results that were cached or served for the decision, newest first.
     pub results: Vec<Recorded>,
@@ -41,6 +43,14 @@ impl Story {
             .flat_map(|record| record.model_spellings(Revision::default()))
             .map(|(name, version)| (name.to_owned(), version.map(str::to_owned)))
             .collect()
+    }
+
+    /// Returns the lifecycle records of the models, without the tenant's roles.
+    #[doc(hidden)]
+    pub fn model_events(&self) -> impl Iterator<Item = &Recorded> {
+        self.models
+            .iter()
+            .filter(|event| !roles::is_subject(&event.entry.subject))
     }
 
     /// Returns what the records amount to: the decision, its reviews, and how it ended.

@@ -47,6 +47,7 @@ pub(super) const GROUPS: [(&str, &[&str]); 4] = [
             "health",
             "tenant",
             "token",
+            "role",
             "config",
             "keys",
             "certs",

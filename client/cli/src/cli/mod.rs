@@ -102,6 +102,7 @@ enum Command {
     Reinstate(cache::ReinstateArgs),
     Replay(replay::Arguments),
     Revoke(cache::RevokeArgs),
+    Role(crate::role::Arguments),
     #[cfg(feature = "server")]
     Serve(serve::Arguments),
     Set(cache::SetArgs),
@@ -246,6 +247,7 @@ pub(crate) fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Spool(command) => crate::spool::run(&command, output),
         Command::Supersede(args) => cache::supersede(&args, output),
         Command::SupersedeModel(args) => cache::supersede_model(&args, output),
+        Command::Role(args) => crate::role::run(&args, output),
         Command::Tenant(args) => tenant::run(&args, output),
         Command::Token(args) => token::run(&args, output),
         Command::Verify(args) => Ok(verify::run(args, output)),

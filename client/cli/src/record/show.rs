@@ -278,7 +278,7 @@ impl Arguments {
 fn to_json(timeline: &Story) -> anyhow::Result<Value> {
     let json = |line: &Vec<u8>| serde_json::from_slice::<Value>(line);
     let events = timeline.trail.entries.iter().map(|event| json(&event.line));
-    let models = timeline.models.iter().map(|event| json(&event.line));
+    let models = timeline.model_events().map(|event| json(&event.line));
     let results = timeline.results.iter().map(|event| json(&event.line));
     let contents = timeline.contents.iter().map(|((seq, role), content)| {
         json!({

@@ -1,8 +1,9 @@
-//! The events of all models.
+//! The events of all models, and the tenant's roles.
 
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_records::json::from_canonical;
 use candor_records::mandate::{Approvals, Mandate};
@@ -30,14 +31,21 @@ pub(crate) struct ModelEvent {
 impl Models {
     pub(crate) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
         let mut approvals = Approvals::default();
+        approvals.prefer_roles();
         let mut events = Vec::new();
         if snapshot.first != Seq(0) {
             approvals.set_partial();
         }
 
         for part in snapshot.parts() {
+            // A role applies only to later entries, so it outdates no stored verdict.
+            if part.outline.may_have_kind(&[roles::KIND]) {
+                for line in block_in_place(|| lines_of(part, "roles", roles::KIND))? {
+                    approvals.add(&Entry::parse(line.as_bytes())?);
+                }
+            }
             if part.outline.may_have_kind(&[RecordKind::Model.name()]) {
-                for line in block_in_place(|| model_lines(part))? {
+                for line in block_in_place(|| lines_of(part, "models", RecordKind::Model.name()))? {
                     events.extend(ModelEvent::from_entry(
                         Entry::parse(line.as_bytes())?,
                         &line,
@@ -70,10 +78,11 @@ impl Models {
     }
 }
 
-fn model_lines(part: &Segment) -> anyhow::Result<Vec<String>> {
-    part.derive("models", &(), || {
+/// Returns a segment's records of one kind, which it keeps in the derived file `name`.
+fn lines_of(part: &Segment, name: &'static str, kind: &'static str) -> anyhow::Result<Vec<String>> {
+    part.derive(name, &(), || {
         let mut lines = Vec::new();
-        part.each_line(&[RecordKind::Model.name()], |line| {
+        part.each_line(&[kind], |line| {
             lines.push(line.to_owned());
             Ok(())
         })?;

@@ -11,6 +11,7 @@ use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
+use candor_ledger::rules::roles;
 use candor_ledger::tree::leaf_hash;
 use candor_records::findings::UNVERSIONED;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
@@ -148,7 +149,8 @@ impl Assembler<'_> {
         Ok(seqs)
     }
 
-    /// Returns the models' events, and notes in the bundle who of their actors may approve.
+    /// Returns the models' events and the tenant's roles, and notes in the bundle which of the
+    /// events' actors the console lists as approvers.
     async fn model_entries(
         &self,
         used: &BTreeSet<ModelName>,
@@ -174,9 +176,12 @@ impl Assembler<'_> {
         let sql = "SELECT line FROM lifecycle";
         self.tables.each_entry(sql, Vec::new(), add).await?;
 
+        let roles = self.trail(&roles::subject()).await?;
         let with_staff = self.args.disclose.contains(&Disclosure::Mandates);
         let is_private = |entry: &Entry| {
-            self.scope.is_own(entry) == Some(false) || (!with_staff && person::names_staff(entry))
+            // The roles name staff too, and no approval can be judged without them.
+            let names_staff = roles.is_some() || person::names_staff(entry);
+            self.scope.is_own(entry) == Some(false) || (!with_staff && names_staff)
         };
 
         let mut seqs = BTreeSet::new();
@@ -200,6 +205,12 @@ impl Assembler<'_> {
                     .filter(|actor| self.approvers.contains(actor))
                     .cloned(),
             );
+        }
+
+        if with_staff || self.scope.person.is_none() {
+            let entries = roles.iter().flat_map(|trail| &trail.entries);
+            let all = entries.map(|event| event.entry.seq);
+            seqs.extend(all.filter(|seq| seq.0 <= bundle.last));
         }
 
         bundle.approvers = (!self.approvers.is_empty()).then_some(approvers);

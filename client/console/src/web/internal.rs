@@ -1,9 +1,11 @@
 //! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
 
 use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::rules::roles;
 use candor_records::view::Record;
 
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 10] = [
+    roles::KIND,
     tenant::KIND,
     "console_task",
     "content_search",

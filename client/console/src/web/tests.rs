@@ -29,6 +29,7 @@ const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /fi
 const CHANGES: &str = "/case /fairness /access-request/answered /erase/confirm /retention \
     /retention/rules /retention/run /retention/schedule /cached-answers/revoke /savings /case/hold \
     /model/draft /model/approve /model/discard /model/document /findings /fairness/saved \
+    /model/withdraw /model/countersign \
     /search/contents /search/stop";
 
 const SEARCHES: &str = "/cases /search /queries/person /report /access-request /erase /cache";

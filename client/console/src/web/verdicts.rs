@@ -89,7 +89,7 @@ impl VerdictCounts {
         Self {
             questions: QuestionCounts::from_tally(tally),
             hidden: (hidden > 0).then(|| format_thousands(&hidden.to_string())),
-            has_approvers: !judge.approvers.is_empty(),
+            has_approvers: judge.has_approvers(),
         }
     }
 }

@@ -180,8 +180,7 @@ async fn show(call: ApiCall, query: CaseQuery) -> Result<Case, Problem> {
         .map(|event| (&event.entry, event.path.is_some()))
         .collect();
     let models: Vec<_> = story
-        .models
-        .iter()
+        .model_events()
         .map(|event| (&event.entry, event.sealed.is_some()))
         .collect();
 

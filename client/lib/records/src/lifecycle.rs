@@ -4,6 +4,7 @@ use crate::schema::ModelEvent::{
     self, Deployed, DeploymentApproved, Deprecated, DocumentAdded, EvaluationCompleted, Retired,
     Rollback, TrainingCompleted, TrainingStarted,
 };
+use crate::view::Revision;
 
 /// The event that adds a document to a model version. It is no step of the lifecycle.
 pub const DOCUMENT_EVENT: &str = DocumentAdded.name();
@@ -32,6 +33,14 @@ pub fn check_model_event<'s>(
     before: impl IntoIterator<Item = &'s str>,
     event: &str,
 ) -> Result<(), String> {
+    check_model_event_under(Revision::default(), before, event)
+}
+
+pub(crate) fn check_model_event_under<'s>(
+    revision: Revision,
+    before: impl IntoIterator<Item = &'s str>,
+    event: &str,
+) -> Result<(), String> {
     if event == DOCUMENT_EVENT {
         return Ok(());
     }
@@ -47,6 +56,14 @@ pub fn check_model_event<'s>(
             _ => Ok(()),
         };
     };
+
+    // A second approver or another category adds an approval, and one can be withdrawn unused.
+    if revision >= Revision::V3
+        && matches!(event, DeploymentApproved | Rollback)
+        && last.is_some_and(|last| *last == DeploymentApproved)
+    {
+        return Ok(());
+    }
 
     let predecessors: Vec<_> = predecessors.iter().map(|event| event.name()).collect();
     let expected = predecessors.join("` or `");

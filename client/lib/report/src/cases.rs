@@ -7,12 +7,14 @@ use std::ops::RangeInclusive;
 use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
+use candor_ledger::rules::roles::{self, Role, Roles};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::case::Case as FoldedCase;
+use candor_records::findings::Step;
 use candor_records::mandate::{self, Approvals, Judgement, Rating, ReviewState};
 use candor_records::review::Review;
-use candor_records::schema::{RecordKind, field};
+use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision, value_text};
 
 use crate::bundle::{Bundle, Content, Topic};
@@ -56,6 +58,12 @@ pub(crate) struct Case<'b> {
     pub(crate) is_retracted: bool,
     /// The violations that the case would have without the retraction.
     pub(crate) retracted_violations: Vec<mandate::Finding>,
+    /// Whether leaving out its retracted records keeps the report from a "yes".
+    pub(crate) rests_on_retraction: bool,
+    /// The resolutions that do not count, because the decider or an actor without the role made them.
+    pub(crate) void_resolutions: BTreeSet<Seq>,
+    /// The steps of the finding that it shares with other cases, and its own basis in that finding.
+    pub(crate) shared_finding: Option<(Vec<Step>, String)>,
 }
 
 /// A bundle's entries, sorted into cases.
@@ -71,6 +79,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) other_cases: Vec<Case<'b>>,
     /// The entries about the model versions that the cases use.
     pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
+    /// The grants and revocations of the tenant's roles.
+    pub(crate) roles: Vec<&'b Entry>,
     /// The contents that the producer decrypted, by record.
     pub(crate) contents: BTreeMap<Seq, Vec<&'b Content>>,
 }
@@ -111,6 +121,7 @@ impl<'b> Selection<'b> {
             cases: Vec::new(),
             other_cases: Vec::new(),
             lifecycles: BTreeMap::new(),
+            roles: Vec::new(),
             contents: contents_by_record(bundle, entries),
         };
 
@@ -118,6 +129,7 @@ impl<'b> Selection<'b> {
         for entry in selection.own_entries() {
             match (&entry.subject, cached_for_decision(entry)) {
                 _ if selection.is_register(entry) => {}
+                _ if selection.is_about_roles(entry) => selection.roles.push(entry),
                 (Subject::Model(model), _) => {
                     selection.lifecycles.entry(model).or_default().push(entry);
                 }
@@ -198,7 +210,8 @@ impl<'b> Selection<'b> {
 
     pub(crate) fn approvals(&self, revision: Revision) -> Approvals {
         let mut approvals = Approvals::under(revision);
-        for entry in self.lifecycles.values().flatten() {
+        approvals.prefer_roles();
+        for entry in self.lifecycles.values().flatten().chain(&self.roles) {
             approvals.add(entry);
         }
         approvals
@@ -219,6 +232,27 @@ impl<'b> Selection<'b> {
         self.bundle.revision() != Revision::V1 && tenant::is_register(entry)
     }
 
+    fn is_about_roles(&self, entry: &Entry) -> bool {
+        self.bundle.revision() >= Revision::V3 && roles::is_subject(&entry.subject)
+    }
+
+    /// Returns the actors whose approvals count, by the producer's list or by their role.
+    pub(crate) fn approvers(&self) -> BTreeSet<&'b String> {
+        let granted = Roles::of(self.roles.iter().copied());
+        let is_approval = |entry: &Entry| {
+            Record::of(entry).and_then(|record| record.get(field::MODEL_EVENT))
+                == Some(ModelEvent::DeploymentApproved)
+        };
+
+        let mut actors: BTreeSet<_> = self.bundle.approvers.iter().flatten().collect();
+        for entry in self.lifecycles.values().flatten().copied() {
+            if is_approval(entry) && granted.holds(&entry.actor, Role::Approve, entry.seq) {
+                actors.insert(&entry.actor);
+            }
+        }
+        actors
+    }
+
     pub(crate) fn models(&self) -> BTreeSet<ModelName> {
         self.cases.iter().flat_map(Case::models).collect()
     }
@@ -229,6 +263,9 @@ impl<'b> Selection<'b> {
         // Nothing is known about the cases that were left out.
         if self.bundle.withheld.older_cases > 0 {
             worst = worst.max(Some(Rating::NotEvidenced));
+        }
+        if worst == Some(Rating::Yes) && self.cases.iter().any(|case| case.rests_on_retraction) {
+            return Rating::AsStated;
         }
         worst.unwrap_or(Rating::NotEvidenced)
     }
@@ -250,6 +287,7 @@ impl<'b> Selection<'b> {
             .filter(|case| !shared.contains(case.id))
             .map(|case| &case.entries)
             .chain(self.lifecycles.values())
+            .chain([&self.roles])
             .filter_map(|entries| {
                 // The entries of a subject are numbered from 1.
                 let (after_gap, _) = entries
@@ -287,6 +325,7 @@ impl<'b> Selection<'b> {
         let related: BTreeSet<_> = cases
             .flat_map(|case| case.entries.iter().chain(&case.results))
             .chain(self.lifecycles.values().flatten())
+            .chain(&self.roles)
             .map(|entry| entry.seq)
             .collect();
 

@@ -13,7 +13,9 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError, starts_rules_4};
+use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
+use candor_records::view::Revision;
 
 use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
@@ -74,6 +76,10 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
             required.extend(seqs.clone());
         }
         decision_entries.extend(seqs);
+    }
+
+    if bundle.revision() >= Revision::V3 {
+        required.append(&mut listed_under(&Name::decision(roles::DECISION)));
     }
 
     // A model's own events are among those that name it and no decision.

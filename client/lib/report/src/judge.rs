@@ -1,7 +1,10 @@
 //! Judges the cases of a report.
 
 use candor_ledger::entry::Subject;
-use candor_records::mandate::{Question, Rating, judge_under, retracted_violations_under};
+use candor_records::findings::{Cause, Step};
+use candor_records::mandate::{
+    Question, Rating, judge_under, rests_on_retraction, retracted_violations_under,
+};
 use candor_records::view::Revision;
 
 use crate::cases::{Case, ModelName, Selection};
@@ -26,6 +29,8 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
             _ => None,
         });
     let models: Vec<_> = models.collect();
+    let model_entries = selection.lifecycles.values().flatten();
+    let model_steps: Vec<_> = model_entries.filter_map(|entry| Step::of(entry)).collect();
 
     for case in &mut selection.cases {
         let is_withheld = |name: ModelName| models.iter().any(|model| name.covers(model));
@@ -49,6 +54,29 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         if !case.retracted.is_empty() && !has_withheld_approval {
             case.retracted_violations =
                 retracted_violations_under(revision, entries, &approvals, &approvers, as_of);
+            case.rests_on_retraction =
+                rests_on_retraction(revision, entries, &approvals, &approvers);
+        }
+
+        let mut steps: Vec<_> = entries.iter().filter_map(|entry| Step::of(entry)).collect();
+        let model_event = |seq| selection.entries.by_seq.get(&seq);
+        if revision >= Revision::V3
+            && let Some(judgement) = &case.judgement
+            && let Some(cause) = Cause::of(&case.folded, judgement, model_event)
+        {
+            steps = model_steps
+                .iter()
+                .filter(|step| step.finding == cause.id)
+                .cloned()
+                .collect();
+            steps.sort_by_key(|step| step.seq);
+            case.shared_finding = Some((steps.clone(), Cause::basis(cause.since)));
+        }
+
+        for step in steps {
+            if step.action.closes() && !approvals.may_resolve(&step.actor, step.seq, &case.folded) {
+                case.void_resolutions.insert(step.seq);
+            }
         }
     }
 

@@ -41,16 +41,16 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "31a9b0591e13"),
-    ("records/src/lifecycle.rs", "e5601561d539"),
-    ("records/src/mandate", "e678d590ceff"),
+    ("records/src/lifecycle.rs", "429e7d49a9a2"),
+    ("records/src/mandate", "ddae4e32405c"),
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "47e0258e6d9b"),
+    ("records/src/timeline", "c7e152f43219"),
     ("records/src/view.rs", "e07946ac221c"),
-    ("report/src/cases.rs", "b9914e34bf2e"),
-    ("report/src/judge.rs", "6a57720f1348"),
-    ("report/src/page", "2f9e0f1a0e61"),
+    ("report/src/cases.rs", "18ba71f8b5a9"),
+    ("report/src/judge.rs", "e799c4fc52b0"),
+    ("report/src/page", "1bb1abd592f0"),
 ];
 
 fn path(relative: &str) -> PathBuf {

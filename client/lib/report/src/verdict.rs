@@ -370,7 +370,7 @@ fn compare_with_request(
         findings.push(Finding::new(fault, "not-complete", "scope", problem));
     }
 
-    let mut approvers = bundle.approvers.iter().flatten();
+    let mut approvers = selection.approvers().into_iter();
     let foreign = approvers.find(|actor| !expected.approvers.contains(actor));
     if let Some(actor) = foreign
         && !expected.approvers.is_empty()
@@ -603,7 +603,8 @@ fn not_proved(
     if coverage::has_unchecked_pseudonym(bundle, expected) {
         items.push(caveats::PSEUDONYM_UNCHECKED.to_owned());
     }
-    if bundle.approvers.is_some() && expected.approvers.is_empty() {
+    let has_approvers = bundle.approvers.is_some() || !selection.approvers().is_empty();
+    if has_approvers && expected.approvers.is_empty() {
         items.push(caveats::APPROVERS_UNCHECKED.into());
     }
     items

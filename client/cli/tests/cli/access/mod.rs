@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::common::{candor, output_text};
 
 mod rights;
+mod roles;
 mod tenants;
 mod tokens;
 

@@ -9,11 +9,13 @@ use candor_ledger::entry::{Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles;
 use candor_records::review::ReviewAction;
 use candor_records::transcript::{RAW_LEN_MAX, Transcript};
 use candor_records::view::Record;
 use serde::Deserialize;
 
+mod consequence;
 pub(super) mod conversation;
 pub(super) mod review;
 mod summary;
@@ -28,9 +30,10 @@ use super::queries::file;
 use super::session::User;
 use super::submission::{HiddenFields, Outcome, OutcomeParams};
 use super::trace::Tree;
-use crate::governance::approvers;
 use crate::replica::as_of;
+use consequence::CaseJudge;
 use conversation::Conversation;
+use review::ReviewForm;
 use summary::CaseSummary;
 use timeline::Timeline;
 
@@ -45,6 +48,7 @@ struct CasePage {
     conversation: Option<Conversation>,
     timeline: Timeline,
     tree: Option<Tree>,
+    review: ReviewForm,
     is_held: bool,
     /// Whether the page has read the contents, and whether there are any.
     shows_contents: bool,
@@ -66,6 +70,8 @@ async fn fetch_story(client: &Client, params: &CaseParams) -> Result<Story, Page
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     let error = if tenant::is_subject(&subject) {
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
+    } else if roles::is_subject(&subject) {
+        "These are the tenant's roles, not a case. Ledger entries lists their records.".to_owned()
     } else {
         match client.story(&subject, false).await {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
@@ -101,7 +107,8 @@ pub(super) async fn timeline(
     let tree = Tree::for_case(entries().filter(|entry| is_on_page(entry.seq)));
     let mut timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
     timeline.retain(is_on_page);
-    let judgement = story.judge(&approvers(&console.folder)?);
+    let judge = CaseJudge::new(&story, &console.folder)?;
+    let judgement = judge.verdict();
     let mut records = entries().filter(|entry| Record::of(entry).is_some());
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
@@ -118,6 +125,7 @@ pub(super) async fn timeline(
         conversation,
         timeline,
         tree,
+        review: ReviewForm::new(&judge),
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
         has_contents: records.any(|entry| !trail.remaining_contents(entry.seq).is_empty()),

@@ -1,17 +1,78 @@
 //! Records a human review of a case.
 
+use std::path::Path;
+
 use axum::extract::State;
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, NewRecord};
+use candor_client::{ChangeOptions, Client, NewRecord};
+use candor_ledger::canonical::Object;
+use candor_records::mandate::Rating;
 use candor_records::review::ReviewAction;
 use candor_records::schema::{RecordFields, RecordKind, field};
 
+use super::consequence::{CaseJudge, Consequence};
 use crate::web::Shared;
 use crate::web::error::PageError;
 use crate::web::form::{Fields, invalid};
-use crate::web::frame::url;
+use crate::web::frame::{Frame, url};
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
+
+/// The checkbox with which a user insists on a review that is a violation.
+const DESPITE_VIOLATION: &str = "despite-violation";
+
+/// What the form tells its user about the case's mandate.
+#[derive(Default)]
+pub(super) struct ReviewForm {
+    /// The results that the mandate allows, if it lists them.
+    pub(super) results: Option<Vec<String>>,
+    /// Why any review by this user would be a violation.
+    pub(super) objection: Option<String>,
+    /// How this user's review would change the verdict.
+    pub(super) effect: Option<String>,
+}
+
+impl ReviewForm {
+    pub(super) fn new(judge: &CaseJudge<'_>) -> Self {
+        let frame = Frame::current();
+        let mut form = Self::default();
+        if !frame.may_append() {
+            return form;
+        }
+        form.results = judge.allowed_results();
+
+        let action = ReviewAction::Confirm.name().into();
+        let confirmation = Object::new().with(field::REVIEW_ACTION.name(), Some(action));
+        if let Some(consequence) = judge.consequence(frame.actor(), confirmation) {
+            form.objection = describe_violation(&consequence);
+            form.effect = describe_effect(&consequence);
+        }
+        form
+    }
+}
+
+fn describe_violation(consequence: &Consequence) -> Option<String> {
+    if consequence.violations.is_empty() {
+        return None;
+    }
+    let reasons = consequence.violations.join("; ");
+    Some(format!(
+        "Your review would be a permanent violation, which no later review repairs: {reasons}."
+    ))
+}
+
+fn describe_effect(consequence: &Consequence) -> Option<String> {
+    let Consequence { before, after, .. } = consequence;
+    if after == before {
+        return None;
+    }
+
+    let change = format!("Your review would change the verdict from “{before}” to “{after}”.");
+    if *after == Rating::AsStated {
+        return Some(format!("{change} A Yes needs independent, timely records."));
+    }
+    Some(change)
+}
 
 pub(in crate::web) async fn record(
     State(console): Shared,
@@ -21,7 +82,15 @@ pub(in crate::web) async fn record(
     let client = submission.user.client.clone();
     let record = review_record(form)?;
 
+    // A script names no page on which it could be asked, and means its request.
+    let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
+    let actor = Frame::current().actor().to_owned();
+    let folder = console.folder.clone();
     let change = async move {
+        if !is_confirmed {
+            Box::pin(refuse_violation(&client, &folder, &actor, &record)).await?;
+        }
+
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
         let actor = &entry.entry.actor;
@@ -31,6 +100,26 @@ pub(in crate::web) async fn record(
 
     let page = url("/case", &[("id", form.get("id"))]);
     submission.once(&console, &page, change).await
+}
+
+/// Fails if the review would be a violation. It reads the case again, because the mandate or the
+/// user's role may have changed since the page was shown.
+async fn refuse_violation(
+    client: &Client,
+    folder: &Path,
+    actor: &str,
+    review: &NewRecord,
+) -> anyhow::Result<()> {
+    let story = client.story(&review.subject, false).await?;
+    let fields = client.ledger_fields(review);
+    let consequence = CaseJudge::new(&story, folder)?.consequence(actor, fields);
+    match consequence.as_ref().and_then(describe_violation) {
+        Some(text) => Err(invalid(
+            DESPITE_VIOLATION,
+            format!("Nothing was recorded. {text}"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// The reason is stored as erasable content.

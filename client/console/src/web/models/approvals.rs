@@ -1,18 +1,17 @@
 //! The approvals that a decision made now would be judged by.
 
-use std::collections::BTreeMap;
-
 use candor_ledger::canonical::Value;
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::ids::Seq;
 use candor_records::json::from_canonical;
-use candor_records::mandate::{Document, Mandate, document_title};
+use candor_records::mandate::{Document, Mandate, Signatures, document_title};
 use candor_records::schema::{ModelEvent, field};
 use candor_records::view::Record;
 use candor_runtime::now;
 
 use super::escape_text;
 use super::terms::Proposal;
+use crate::governance::Judge;
 use crate::web::unit::format_time;
 
 pub(super) struct Approval {
@@ -22,12 +21,21 @@ pub(super) struct Approval {
     /// What was approved, as it was recorded.
     pub(super) proposal: Proposal,
     pub(super) mandate: Option<Mandate>,
+    pub(super) signatures: Signatures,
+    /// Whether it leaves an earlier approval in force.
+    is_void: bool,
+    /// Whether a withdrawal has followed it.
+    pub(super) is_withdrawn: bool,
     /// The reasons why a decision would not pass: a short name, and a sentence.
     pub(super) problems: Vec<(&'static str, String)>,
 }
 
-/// Returns the latest approval for each category, newest first.
-pub(super) fn current(lifecycle: &[Entry], approvers: &[String]) -> Vec<Approval> {
+/// Returns the latest approval for each category, and any later one that has no effect, newest first.
+pub(super) fn current(lifecycle: &[Entry], judge: &Judge) -> Vec<Approval> {
+    let Some(Subject::Model(model)) = lifecycle.first().map(|entry| &entry.subject) else {
+        return Vec::new();
+    };
+
     let mut events = lifecycle.iter().filter_map(Record::of).collect::<Vec<_>>();
     events.sort_by_key(|event| (event.occurred(), event.entry.seq));
 
@@ -38,10 +46,14 @@ pub(super) fn current(lifecycle: &[Entry], approvers: &[String]) -> Vec<Approval
         }
 
         let mut approval = Approval::from_event(*event);
+        approval.is_void = judge.models.approvals.is_void(model, approval.seq);
         // A later approval replaces this one if it has the same category, or none.
-        let covers = |later: &Approval| [None, approval.category()].contains(&later.category());
+        let covers = |later: &Approval| {
+            [None, approval.category()].contains(&later.category())
+                && (approval.is_void || !later.is_void)
+        };
         if !approvals.iter().any(covers) {
-            approval.find_problems(&events, index, approvers);
+            approval.find_problems(&events, index, model, judge);
             approvals.push(approval);
         }
     }
@@ -57,7 +69,7 @@ pub(super) fn state(approvals: &[Approval]) -> &'static str {
 }
 
 impl Approval {
-    fn from_event(event: Record<'_>) -> Self {
+    pub(super) fn from_event(event: Record<'_>) -> Self {
         let terms = event
             .get(field::MANDATE)
             .and_then(Value::as_object)
@@ -80,6 +92,9 @@ impl Approval {
                 artifact: event.get(field::ARTIFACT).map(str::to_owned),
             },
             mandate: mandate.and_then(Result::ok),
+            signatures: Signatures::default(),
+            is_void: false,
+            is_withdrawn: false,
             problems: Vec::from_iter(problem.map(|text| ("no mandate", text))),
         }
     }
@@ -88,12 +103,24 @@ impl Approval {
         self.problems.first().map_or("approved", |(name, _)| name)
     }
 
+    /// Returns whether the terms need a further approver, and could still get one.
+    pub(super) fn is_incomplete(&self) -> bool {
+        let Signatures {
+            actors, required, ..
+        } = &self.signatures;
+        !self.is_withdrawn && (1..*required).contains(&actors.len())
+    }
+
+    pub(super) fn is_signed_by(&self, actor: &str) -> bool {
+        self.signatures.actors.iter().any(|signer| signer == actor)
+    }
+
     fn category(&self) -> Option<&str> {
         self.mandate.as_ref()?.category.as_deref()
     }
 
     /// `events` are in the order in which they occurred, and this approval is the one at `index`.
-    fn find_problems(&mut self, events: &[Record<'_>], index: usize, approvers: &[String]) {
+    fn find_problems(&mut self, events: &[Record<'_>], index: usize, model: &Model, judge: &Judge) {
         let mut problems = Vec::new();
         for event in events.iter().skip(index) {
             let name = match event.get(field::MODEL_EVENT) {
@@ -104,14 +131,27 @@ impl Approval {
             let time = format_time(event.occurred());
             problems.push((name, format!("The version was {name} on {time}.")));
         }
+        self.is_withdrawn = !problems.is_empty();
+
+        let approvals = &judge.models.approvals;
+        self.signatures = approvals.signatures(model, self.seq, &judge.approvers);
+        if self.is_incomplete() {
+            let required = self.signatures.required;
+            let actors = escape_text(&self.signatures.actors.join(", "));
+            let text = format!("These terms need {required} approvers. So far: {actors}.");
+            problems.push(("awaiting an approver", text));
+        }
 
         let until = self.mandate.as_ref().and_then(|mandate| mandate.until);
         if let Some(until) = until.filter(|until| *until < now()) {
             problems.push(("expired", format!("It ended on {}.", format_time(until))));
         }
 
-        for metric in failed_metrics(events) {
-            let text = format!("The latest evaluation of {} failed.", escape_text(metric));
+        for metric in approvals.failed_metrics(model, self.mandate.as_ref()) {
+            let text = format!(
+                "The latest evaluation of {} failed, or its pass does not count.",
+                escape_text(metric)
+            );
             problems.push(("evaluation failed", text));
         }
 
@@ -124,31 +164,12 @@ impl Approval {
             problems.push(("document missing", text));
         }
 
-        if !approvers.contains(&self.actor) {
-            let text = format!("{} is not in the console's list of approvers.", self.actor);
+        if !judge.accepts(&self.actor, self.seq) {
+            let text = format!("{} was not named as an approver.", self.actor);
             problems.push(("approver not listed", text));
         }
 
         // These go first, because the first problem names the approval's state.
         self.problems.splice(0..0, problems);
     }
-}
-
-/// Returns the metrics whose latest result states that it did not pass.
-fn failed_metrics<'e>(events: &[Record<'e>]) -> Vec<&'e str> {
-    let lists = events
-        .iter()
-        .filter_map(|event| event.get(field::EVALUATIONS));
-    let items = lists.flatten();
-    let results = items.filter_map(|item| {
-        let item = item.as_object()?;
-        let metric = item.get("metric")?.as_str()?;
-        Some((metric, item.get("passed")?.as_bool()?))
-    });
-    let latest: BTreeMap<_, _> = results.collect();
-    latest
-        .into_iter()
-        .filter(|(_, passed)| !passed)
-        .map(|(metric, _)| metric)
-        .collect()
 }

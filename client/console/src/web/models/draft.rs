@@ -10,23 +10,27 @@ use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::{NOW, Role};
 use candor_records::mandate::Mandate;
 use candor_records::schema::{ModelEvent, RecordFields, RecordKind, field};
+use candor_records::view::Record;
 use candor_runtime::now;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::approvals::Approval;
 use super::terms::Proposal;
 use super::version_in_form;
-use crate::governance::approvers;
-use crate::web::Shared;
+use crate::governance::{Judge, approvers};
 use crate::web::error::PageError;
 use crate::web::form::{Fields, invalid};
 use crate::web::status::Status;
 use crate::web::submission::{Outcome, Submission};
 use crate::web::tasks::record_task;
 use crate::web::unit::format_time;
+use crate::web::{Console, Shared};
 
 const DIRECTORY: &str = "drafts";
 
@@ -131,7 +135,7 @@ pub(super) async fn approve(
         let _changing = shared.tasks.settings.lock().await;
         let draft = MandateDraft::read_unchanged(folder, &subject, &form)?;
         let draft = draft.context("This version has no draft.")?;
-        require_approver(&client, &approvers(folder)?).await?;
+        require_approver(&shared, &client).await?;
 
         let record = approval_record(&client, &subject, &draft.proposal)?;
         let entry = client.add_record(record, ChangeOptions::default()).await?;
@@ -146,6 +150,37 @@ pub(super) async fn approve(
                 Outcome::new(Status::Attention, text)
             }
         })
+    };
+    submission.once(&console, &page, change).await
+}
+
+/// Adds the user's approval to one that needs a further approver, by recording the same terms.
+pub(super) async fn countersign(
+    State(console): Shared,
+    submission: Submission,
+) -> Result<Redirect, PageError> {
+    let form = &submission.fields;
+    let client = submission.user.client.clone();
+    let (subject, page) = version_in_form(form)?;
+    if form.get("confirmed") != "yes" {
+        return Err(invalid("confirmed", "Confirm that you approve these terms.").into());
+    }
+    let first = form.get("approval").parse().ok().map(Seq);
+
+    let shared = Arc::clone(&console);
+    let change = async move {
+        require_approver(&shared, &client).await?;
+        let judge = Judge::load(&shared.replica.snapshot()?, &shared.folder)?;
+        let proposal = first
+            .and_then(|seq| Record::of(&judge.models.event(seq)?.entry))
+            .filter(|record| record.entry.subject == subject && record.has(field::MANDATE))
+            .map(|record| Approval::from_event(record).proposal)
+            .context("This version has no such approval.")?;
+
+        let record = approval_record(&client, &subject, &proposal)?;
+        client.add_record(record, ChangeOptions::default()).await?;
+        let text = "Your approval of these terms is recorded.".to_owned();
+        Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, &page, change).await
 }
@@ -174,16 +209,29 @@ pub(super) async fn discard(
     submission.once(&console, &page, change).await
 }
 
-/// Fails if the console lists approvers, and the client's actor is not among them. Anybody else's
-/// approval would replace the one in force, and make each later decision a violation.
-async fn require_approver(client: &Client, accepted: &[String]) -> anyhow::Result<()> {
-    if let Some(caller) = client.caller().await? {
+/// Fails if approvers are named, and the client's actor is not among them. Anybody else's approval
+/// would not count, or would make each later decision a violation.
+pub(super) async fn require_approver(console: &Console, client: &Client) -> anyhow::Result<()> {
+    let Some(caller) = client.caller().await? else {
+        return Ok(());
+    };
+
+    // The replica may not have the latest revocation yet.
+    let actor = &caller.actor;
+    let roles = client.roles().await?;
+    if roles.is_reserved(Role::Approve, NOW) {
         ensure!(
-            accepted.is_empty() || accepted.contains(&caller.actor),
-            "`{}` is not in the console's list of approvers, and nothing was recorded.",
-            caller.actor
+            roles.holds(actor, Role::Approve, NOW),
+            "`{actor}` does not hold the role `approve`, and nothing was recorded."
         );
+        return Ok(());
     }
+
+    let accepted = approvers(&console.folder)?;
+    ensure!(
+        accepted.is_empty() || accepted.contains(actor),
+        "`{actor}` is not in the console's list of approvers, and nothing was recorded."
+    );
     Ok(())
 }
 

@@ -20,6 +20,7 @@ mod terms;
 #[cfg(test)]
 mod tests;
 mod version;
+mod withdrawal;
 
 use super::chart::Chart;
 use super::error::{PageResult, render};
@@ -31,7 +32,7 @@ use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::session::User;
 use super::view::View;
 use super::{Console, Shared};
-use crate::governance::approvers;
+use crate::governance::Judge;
 use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
@@ -72,6 +73,8 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/model", get(version::page))
         .route("/model/draft", post(draft::save))
         .route("/model/approve", post(draft::approve))
+        .route("/model/withdraw", post(withdrawal::record))
+        .route("/model/countersign", post(draft::countersign))
         .route("/model/discard", post(draft::discard))
         .route(
             "/model/document",
@@ -84,9 +87,9 @@ async fn list(State(console): Shared, _: User) -> PageResult {
     let view = console
         .filtered_view(PageFilter::from_frame(&frame))
         .await?;
-    let accepted = approvers(&console.folder)?;
+    let judge = Judge::load(&view.snapshot, &console.folder)?;
     let (versions, figures, choices, unapproved, changes) = tokio::try_join!(
-        versions_table(&view, &accepted),
+        versions_table(&view, &judge),
         Figures::load(&view, &frame.range),
         view.filter.choices(&view.tables),
         view.table("without-approval"),
@@ -103,7 +106,7 @@ async fn list(State(console): Shared, _: User) -> PageResult {
 }
 
 /// Lists each model version with the state of its approval and its uses in the time range.
-async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Table> {
+async fn versions_table(view: &View, judge: &Judge) -> anyhow::Result<Table> {
     let lifecycles = lifecycles(&view.tables, &view.filter.model).await?;
     let mut uses = BTreeMap::new();
     if view.filter.environment.is_empty() {
@@ -132,7 +135,7 @@ async fn versions_table(view: &View, accepted: &[String]) -> anyhow::Result<Tabl
 
     let states = uses.keys().map(|version| {
         let events = lifecycles.get(version).map(Vec::as_slice);
-        approvals::state(&approvals::current(events.unwrap_or_default(), accepted))
+        approvals::state(&approvals::current(events.unwrap_or_default(), judge))
     });
     let texts = |values: Vec<&str>| -> ArrayRef { Arc::new(StringArray::from(values)) };
     let counts = |values: Vec<u64>| -> ArrayRef { Arc::new(UInt64Array::from(values)) };

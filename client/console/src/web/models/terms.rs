@@ -49,6 +49,9 @@ impl Proposal {
         prepend(&mut requires, "fields", split_list(form.get("fields")));
         prepend(&mut requires, "records", outcome);
         prepend(&mut requires, "documents", form.all("document").to_vec());
+        if form.get("approvers") == "2" {
+            requires.insert("approvers".to_owned(), 2.into());
+        }
         put_object(&mut terms, "requires", requires);
         Mandate::parse(&terms.clone().into()).in_field("other")?;
 
@@ -92,6 +95,10 @@ impl Proposal {
         if let Some(fields) = requires.get("fields").and_then(join_list) {
             requires.remove("fields");
             set("fields", fields);
+        }
+        if requires.get("approvers").and_then(Value::as_u64) == Some(2) {
+            requires.remove("approvers");
+            set("approvers", "2".to_owned());
         }
         for (kind, _) in DOCUMENT_KINDS {
             let is_kind = |item: &Value| (item == kind).then_some(kind);

@@ -10,7 +10,7 @@ fn a_revision_keeps_every_term_whether_or_not_the_form_has_an_input_for_it() {
         "category": "loan", "until": "2099-12-31",
         "requires": {
             "fields": ["policy"], "records": [{"kind": "outcome", "within_hours": 720}],
-            "documents": ["impact_assessment"],
+            "documents": ["impact_assessment"], "approvers": 2,
         },
         "bounds": [
             {"field": "prediction", "one_of": ["approved", "declined"]},

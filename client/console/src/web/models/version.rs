@@ -14,7 +14,7 @@ use super::documents::{DocumentGroup, document_groups};
 use super::draft::{self, MandateDraft};
 use super::terms::Proposal;
 use super::{escape_text, lifecycles, model_subject, version_url};
-use crate::governance::approvers;
+use crate::governance::Judge;
 use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
@@ -54,8 +54,8 @@ struct VersionPage {
     outcome: Option<Outcome>,
     approvals: Vec<Approval>,
     draft: Option<MandateDraft>,
-    /// The actors whose approvals count.
-    accepted: Vec<String>,
+    /// The actors whose approval would count now. `None` if nobody was ever named.
+    accepted: Option<Vec<String>>,
     /// The initial values of the form for a draft.
     terms: Fields,
     document_groups: Vec<DocumentGroup>,
@@ -96,8 +96,9 @@ pub(super) async fn page(
     let lifecycle = lifecycles
         .remove(&(names::name(&name), names::name(&version)))
         .unwrap_or_default();
-    let accepted = approvers(&console.folder)?;
-    let approvals = approvals::current(&lifecycle, &accepted);
+    let judge = Judge::load(&view.snapshot, &console.folder)?;
+    let accepted = judge.has_approvers().then(|| judge.current_approvers());
+    let approvals = approvals::current(&lifecycle, &judge);
     let draft = match model_subject(&name, &version) {
         Ok(subject) => MandateDraft::read(&console.folder, &subject)?,
         Err(_) => None,
@@ -188,9 +189,46 @@ impl VersionPage {
 
     fn may_approve(&self, actor: &str) -> bool {
         // Nodes of 0.1.0 name no actor.
-        self.accepted.is_empty()
-            || actor.is_empty()
-            || self.accepted.iter().any(|approver| approver == actor)
+        actor.is_empty()
+            || self
+                .accepted
+                .as_ref()
+                .is_none_or(|accepted| accepted.iter().any(|approver| approver == actor))
+    }
+
+    fn approver_names(&self) -> String {
+        match self.accepted.as_deref() {
+            None | Some([]) => "nobody has that role".to_owned(),
+            Some(accepted) => escape_text(&accepted.join(", ")),
+        }
+    }
+
+    fn has_approval_to_withdraw(&self) -> bool {
+        self.approvals.iter().any(|approval| !approval.is_withdrawn)
+    }
+
+    /// Returns what would keep the decisions under the draft from a "yes", if `actor` approved it.
+    fn draft_warnings(&self, actor: &str) -> Vec<String> {
+        let terms = self
+            .draft
+            .as_ref()
+            .map(|draft| draft.proposal.mandate.clone());
+        let Some(Ok(mandate)) = terms.map(|terms| Mandate::parse(&terms.into())) else {
+            return Vec::new();
+        };
+
+        let mut warnings = Vec::new();
+        if mandate.deciders().any(|decider| decider == actor) {
+            let text = "These terms let you decide. If you approve them, each of your own decisions is a violation.";
+            warnings.push(text.to_owned());
+        }
+        for reviewer in mandate.self_reviewers() {
+            let reviewer = escape_text(reviewer);
+            warnings.push(format!(
+                "{reviewer} may decide and review, but a review of one's own decision gives no Yes."
+            ));
+        }
+        warnings
     }
 
     fn draft_digest(&self) -> String {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::mandate::{Mandate, Question, Rating};
 use candor_records::schema::RecordKind;
@@ -16,7 +17,7 @@ use super::cached::Dated;
 use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
-use crate::governance::{GOVERNED, Judge, Tally, approvers};
+use crate::governance::{GOVERNED, Judge, Tally};
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
@@ -39,10 +40,10 @@ const NAMED_MAX: usize = 10;
 
 /// Selects the model versions that made decisions, each with its latest approval.
 const MANDATES_SQL: &str = "
-    SELECT as_typed(u.model), as_typed(u.model_version), a.actor, a.mandate
+    SELECT as_typed(u.model), as_typed(u.model_version), a.actor, a.seq, a.mandate
     FROM (SELECT DISTINCT model, model_version FROM decisions) AS u
     LEFT JOIN (
-      SELECT model, model_version, actor, field(line, 'mandate') AS mandate,
+      SELECT model, model_version, actor, seq, field(line, 'mandate') AS mandate,
         ROW_NUMBER() OVER (PARTITION BY model, model_version ORDER BY seq DESC) AS place
       FROM lifecycle WHERE event = 'deployment_approved'
     ) AS a ON a.model = u.model AND a.model_version = u.model_version AND a.place = 1
@@ -163,8 +164,8 @@ pub(in crate::web) async fn record_items(
             "Record through the gateway or an SDK's buffered mode, which number their records.",
         )
         .link("/queries/completeness", "Gaps by source"),
-        ChecklistItem::from_result("Approvers are named", check_approvers(&console))
-            .next_step("An operator lists their names in `approvers`, in the console's directory."),
+        ChecklistItem::from_result("Approvers are named", Ok(check_approvers(&judge)))
+            .next_step("An administrator runs `candor role grant approve ACTOR` for each."),
         ChecklistItem::from_result(
             "Deciding models have mandates",
             check_mandates(tables, &judge).await,
@@ -353,26 +354,26 @@ fn check_retention_schedule(console: &Console) -> anyhow::Result<Check> {
     })
 }
 
-fn check_approvers(console: &Console) -> anyhow::Result<Check> {
-    let approvers = approvers(&console.folder)?;
+fn check_approvers(judge: &Judge) -> Check {
+    let approvers = judge.current_approvers();
     if approvers.is_empty() {
         let text = "None is listed, so no approval counts as authorised.";
-        return Ok((Status::Attention, text.to_owned()));
+        return (Status::Attention, text.to_owned());
     }
     let names = escape_text(Some(&approvers.join(", ")));
-    Ok((Status::Ok, format!("Approvals are accepted from {names}.")))
+    (Status::Ok, format!("Approvals are accepted from {names}."))
 }
 
 /// Checks that an approver gave each deciding model version its latest mandate.
 async fn check_mandates(tables: &Tables, judge: &Judge) -> anyhow::Result<Check> {
     let mut versions = 0_usize;
     let mut without_mandate = Vec::new();
-    let add = |[model, version, actor, mandate]: [Option<&str>; 4]| {
+    let add = |[model, version, actor, seq, mandate]: [Option<&str>; 5]| {
         versions += 1;
-        let is_accepted = judge
-            .approvers
-            .iter()
-            .any(|approver| Some(approver.as_str()) == actor);
+        let is_accepted = match actor.zip(seq) {
+            Some((actor, seq)) => judge.accepts(actor, Seq(seq.parse()?)),
+            None => false,
+        };
         let mandate = mandate.and_then(|text| serde_json::from_str(text).ok());
         if !is_accepted || mandate.is_none_or(|json| Mandate::parse(&json).is_err()) {
             let name = [model.or(Some("(no model named)")), version]

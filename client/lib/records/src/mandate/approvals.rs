@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
 
 use super::documents::Document;
@@ -15,6 +16,12 @@ use crate::json;
 use crate::schema::{ModelEvent, RecordKind, field};
 use crate::view::{Record, Revision};
 
+pub(super) mod duties;
+mod evaluations;
+
+use duties::{Author, Standing, deciders};
+use evaluations::Evaluations;
+
 impl ModelEvent {
     /// Returns whether the event ends an approval.
     pub fn is_withdrawal(self) -> bool {
@@ -22,11 +29,13 @@ impl ModelEvent {
     }
 }
 
-/// The lifecycle events of one tenant's models.
+/// The lifecycle events of one tenant's models, and its roles.
 #[derive(Clone, Debug, Default)]
 pub struct Approvals {
     /// The events by model name and version, in the order in which they occurred.
     models: BTreeMap<String, BTreeMap<String, Vec<Event>>>,
+    roles: Roles,
+    prefers_roles: bool,
     is_partial: bool,
     revision: Revision,
 }
@@ -42,11 +51,14 @@ pub(super) struct Event {
     /// The time at which it occurred, as stated.
     time: Micros,
     /// `None` for an event of a custom schema.
-    kind: Option<ModelEvent>,
+    pub(super) kind: Option<ModelEvent>,
     /// Each metric that states whether it passed.
-    evaluations: Vec<(String, bool)>,
+    pub(super) evaluations: Vec<(String, bool)>,
     /// The kind of the document that it adds.
     document: Option<String>,
+    /// The mandate as it was recorded, which a second approver must repeat.
+    mandate_text: Option<String>,
+    is_ingested: bool,
 }
 
 /// A reason why a use of a model was not approved, or is not known to be.
@@ -54,6 +66,8 @@ pub(super) struct Objection {
     pub(super) answer: Answer,
     pub(super) cites: Vec<Seq>,
     pub(super) reason: String,
+    /// Whether the answer would be "yes" on the word of the decider or an ingester.
+    pub(super) is_stated: bool,
 }
 
 impl Approvals {
@@ -65,8 +79,12 @@ impl Approvals {
         }
     }
 
-    /// Adds an entry, in any order. Entries that are not model events are ignored.
+    /// Adds an entry, in any order. Entries other than model events and roles are ignored.
     pub fn add(&mut self, entry: &Entry) {
+        if self.revision >= Revision::V3 {
+            self.roles.add(entry);
+        }
+
         let event = Event::from_entry(entry, self.revision);
         let (Subject::Model(model), Some(event)) = (&entry.subject, event) else {
             return;
@@ -83,6 +101,17 @@ impl Approvals {
     /// Declares that early entries are missing, so that the lack of an approval proves nothing.
     pub fn set_partial(&mut self) {
         self.is_partial = true;
+    }
+
+    /// Makes the verifier's list of approvers apply only to the approvals from before the first grant
+    /// of the role `approve`. Otherwise an approver needs both the role and a place in the list.
+    pub fn prefer_roles(&mut self) {
+        self.prefers_roles = true;
+    }
+
+    /// Returns the tenant's roles.
+    pub fn roles(&self) -> &Roles {
+        &self.roles
     }
 
     /// Returns whether any approval has a mandate.
@@ -166,7 +195,8 @@ impl Approvals {
         reading: Reading,
     ) -> Vec<Objection> {
         let mut objections = Vec::new();
-        let mut latest_results = BTreeMap::new();
+        let mut evaluations = Evaluations::default();
+        let deciders = deciders(record);
 
         let by_ledger = reading == Reading::Recorded;
         let time = if by_ledger {
@@ -200,21 +230,10 @@ impl Approvals {
                 objections.push(event.objection(Answer::No, reason));
             }
 
-            let can_pass = event.can_count_for(record, reading);
-            for (metric, passed) in &event.evaluations {
-                if can_pass || !passed {
-                    latest_results.insert(metric, (*passed, event));
-                }
-            }
+            let standing = self.standing(event.author(), Role::Evaluate, &deciders);
+            evaluations.add(event, standing, event.can_count_for(record, reading));
         }
-
-        for (metric, (_, event)) in latest_results
-            .into_iter()
-            .filter(|(_, (passed, _))| !passed)
-        {
-            let reason = format!("the latest evaluation of `{metric}` had failed");
-            objections.push(event.objection(Answer::No, reason));
-        }
+        objections.extend(evaluations.objections());
 
         if let Some(mandate) = approval.terms() {
             for kind in mandate.required_documents() {
@@ -241,8 +260,20 @@ impl Approvals {
             Reading::Recorded => event.seq < record.entry.seq,
             _ => event.is_recorded_before(record),
         };
-        if documents.clone().any(is_in_time) {
-            return None;
+        let deciders = deciders(record);
+        let best = documents
+            .clone()
+            .filter(|event| is_in_time(event))
+            .map(|event| (event, self.document_standing(event, &deciders)))
+            .min_by_key(|(_, standing)| *standing);
+        if let Some((document, standing)) = best {
+            let what = format!("the required document `{kind}`");
+            let reason = standing.explain(&what, &document.actor);
+            return match standing {
+                Standing::Independent => None,
+                Standing::Unentitled => Some(document.objection(Answer::No, reason)),
+                _ => Some(document.statement(reason)),
+            };
         }
 
         let later = documents.next();
@@ -292,11 +323,12 @@ impl Approvals {
             answer,
             cites: Vec::new(),
             reason,
+            is_stated: false,
         }
     }
 
     /// Returns the answer for an event that is not found: "no" only if no entries are missing.
-    fn answer_if_absent(&self) -> Answer {
+    pub(super) fn answer_if_absent(&self) -> Answer {
         if self.is_partial {
             Answer::NotEvidenced
         } else {
@@ -311,18 +343,16 @@ impl Approvals {
         let mut events = Vec::new();
         let mut is_approved = false;
         for (name, version) in record.model_spellings(self.revision) {
-            let Some(lifecycle) = self
-                .models
-                .get(name)
-                .and_then(|versions| versions.get(version?))
-            else {
+            let Some(version) = version else {
                 continue;
             };
 
+            let lifecycle = self.lifecycle(name, version);
             events.extend(
                 lifecycle
                     .iter()
-                    .filter(|event| !is_approved || !event.is_approval()),
+                    .filter(|event| !is_approved || !event.is_approval())
+                    .filter(|event| !self.is_void_in(lifecycle, event)),
             );
             is_approved |= lifecycle
                 .iter()
@@ -350,6 +380,33 @@ impl Approvals {
             .collect()
     }
 
+    /// Returns the events under one spelling of a model version, in the order in which they occurred.
+    pub(super) fn lifecycle(&self, name: &str, version: &str) -> &[Event] {
+        self.models
+            .get(name)
+            .and_then(|versions| versions.get(version))
+            .map(Vec::as_slice)
+            .unwrap_or_default()
+    }
+
+    /// Returns the lifecycle in which the approval of a use is recorded.
+    pub(super) fn lifecycle_with(&self, record: Record<'_>, approval: &Event) -> &[Event] {
+        record
+            .model_spellings(self.revision)
+            .into_iter()
+            .filter_map(|(name, version)| Some(self.lifecycle(name, version?)))
+            .find(|lifecycle| lifecycle.iter().any(|event| event.seq == approval.seq))
+            .unwrap_or_default()
+    }
+
+    pub(super) fn is_partial(&self) -> bool {
+        self.is_partial
+    }
+
+    pub(super) fn prefers_roles(&self) -> bool {
+        self.prefers_roles
+    }
+
     pub(super) fn revision(&self) -> Revision {
         self.revision
     }
@@ -374,6 +431,8 @@ impl Event {
             kind: ModelEvent::parse(record.get(field::MODEL_EVENT.text())?),
             evaluations: evaluations.collect(),
             document: Document::of(entry).map(|document| document.kind.to_owned()),
+            mandate_text: record.get(field::MANDATE).map(Value::to_text),
+            is_ingested: Author::of(record).is_ingested,
         })
     }
 
@@ -382,7 +441,23 @@ impl Event {
         self.mandate.as_ref()?.as_ref().ok()
     }
 
-    fn is_approval(&self) -> bool {
+    pub(super) fn author(&self) -> Author<'_> {
+        Author {
+            actor: &self.actor,
+            seq: self.seq,
+            is_ingested: self.is_ingested,
+        }
+    }
+
+    pub(super) fn required_approvers(&self) -> usize {
+        self.terms().map_or(1, Mandate::required_approvers)
+    }
+
+    pub(super) fn has_terms_of(&self, other: &Self) -> bool {
+        self.mandate_text == other.mandate_text && self.artifact == other.artifact
+    }
+
+    pub(super) fn is_approval(&self) -> bool {
         self.kind == Some(ModelEvent::DeploymentApproved)
     }
 
@@ -411,11 +486,20 @@ impl Event {
         self.time < time || (is_not_after(self.time, time) && self.seq < record.entry.seq)
     }
 
-    fn objection(&self, answer: Answer, reason: String) -> Objection {
+    pub(super) fn objection(&self, answer: Answer, reason: String) -> Objection {
         Objection {
             answer,
             cites: vec![self.seq],
             reason,
+            is_stated: false,
+        }
+    }
+
+    /// Objects that this event would give a "yes", but is only a statement.
+    pub(super) fn statement(&self, reason: String) -> Objection {
+        Objection {
+            is_stated: true,
+            ..self.objection(Answer::NotEvidenced, reason)
         }
     }
 }

@@ -6,20 +6,26 @@ use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
+use super::approvals::duties::deciders;
 use super::approvals::{Approvals, describe_model};
-use super::due::{DueRecord, is_in_order};
+use super::due::DueRecord;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, WithinBounds};
 use super::judgement::{Answer, Finding, Judgement, Question, Rating};
 use super::reading::Reading;
 use super::uses::{ModelUse, guardrails, mandates, uses};
-use super::{Bound, Mandate, seconds, tools};
+use super::{Bound, Mandate, interventions, seconds, tools};
 use crate::case::Case;
 use crate::privacy::ERASABLE_FIELDS_ROLE;
-use crate::review::{self, Review};
 use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision, value_text};
 use crate::{fields, retraction};
+
+mod retractions;
+mod reviews;
+
+use retractions::own_retraction;
+pub use retractions::rests_on_retraction;
 
 /// The guardrail verdicts and policy outcomes that need no mandate to count as a pass.
 const PASSED: [&str; 10] = [
@@ -63,7 +69,7 @@ impl Case<'_> {
 /// Judges every decision and model call of a case.
 ///
 /// `case` has the entries about one decision id, and `approvers` lists the actors whose approvals
-/// the verifier accepts. Deadlines are compared with `as_of`, the time up to which the entries are
+/// the verifier accepts, beside the tenant's roles. Deadlines are compared with `as_of`, the time up to which the entries are
 /// known. Retracted records are not judged. But if the case goes on without a record that was a
 /// violation, it is at best governed as stated afterwards.
 pub fn judge(
@@ -99,6 +105,11 @@ pub fn judge_under(
             finding.reason.insert_str(0, "with the retracted records, ");
             finding.cites.extend(retractions.get(&finding.entry));
             finding.set_as_stated();
+        }
+
+        let is_yes = |finding: &Finding| finding.answer == Yes || !finding.question.is_binding();
+        if retracted.is_empty() && findings.iter().all(is_yes) {
+            retracted.extend(own_retraction(revision, case, approvals, approvers));
         }
 
         findings.append(&mut retracted);
@@ -161,13 +172,14 @@ fn judge_all(
         let judge = Judge {
             case,
             records: &records,
+            approvals,
             as_of,
             revision,
             reading,
             findings: Vec::new(),
             answered: BTreeSet::new(),
         };
-        judge.run(approvals, approvers)
+        judge.run(approvers)
     };
 
     let mut findings = match revision {
@@ -233,6 +245,7 @@ fn sort_key(finding: &Finding) -> (Question, Seq, &str) {
 struct Judge<'a> {
     case: &'a [&'a Entry],
     records: &'a [Record<'a>],
+    approvals: &'a Approvals,
     as_of: Micros,
     revision: Revision,
     reading: Reading,
@@ -241,7 +254,8 @@ struct Judge<'a> {
 }
 
 impl<'a> Judge<'a> {
-    fn run(mut self, approvals: &'a Approvals, approvers: &[String]) -> Vec<Finding> {
+    fn run(mut self, approvers: &[String]) -> Vec<Finding> {
+        let approvals = self.approvals;
         let uses = uses(self.records, approvals, self.reading);
         let mandates = mandates(&uses);
         let judged: BTreeMap<_, _> = uses
@@ -272,6 +286,11 @@ impl<'a> Judge<'a> {
 
         for finding in tools::objections(self.records, &uses, approvals, self.revision) {
             self.push(finding);
+        }
+        if self.revision >= Revision::V3 {
+            for finding in interventions::objections(self.records, &uses, approvals) {
+                self.push(finding);
+            }
         }
         for model_use in &uses {
             self.check_approved(model_use, approvals);
@@ -368,13 +387,13 @@ impl<'a> Judge<'a> {
             Err(objection) => vec![objection],
         };
         for objection in objections {
-            self.add(
-                Approved,
-                objection.answer,
-                record,
-                &objection.cites,
-                objection.reason,
-            );
+            let cites = &objection.cites;
+            let mut finding =
+                Finding::new(Approved, objection.answer, record, cites, objection.reason);
+            if objection.is_stated {
+                finding.set_as_stated();
+            }
+            self.push(finding);
         }
 
         let Some(approval) = model_use.approval else {
@@ -412,15 +431,22 @@ impl<'a> Judge<'a> {
 
         let cites = &[approval.seq];
         let approver = &approval.actor;
-        if approvers.is_empty() {
-            let reason = "no list of approvers was given";
-            self.add(Authorised, NotEvidenced, record, cites, reason);
-        } else if !approvers.contains(approver) {
-            let reason = format!("`{approver}` recorded the approval, and is not an approver");
-            self.add(Authorised, No, record, cites, reason);
+        let approvals = self.approvals;
+        let objection = approvals.approver_objection(approver, approval.seq, approvers);
+        if let Some((answer, reason)) = objection {
+            self.add(Authorised, answer, record, cites, reason);
         }
 
-        if *approver == record.entry.actor {
+        let mut is_own = *approver == record.entry.actor;
+        if self.revision >= Revision::V3 {
+            is_own = deciders(record).contains(&approver.as_str());
+            self.check_review_roles(record, cites);
+            if let Some(finding) = approvals.signature_objection(record, approval, approvers) {
+                self.push(finding);
+            }
+        }
+
+        if is_own {
             // One importer records a whole history, which says nothing about who approved it.
             let answer = if approval.terms().is_some() {
                 No
@@ -468,47 +494,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Judges a decision that says of itself that it needs a review.
-    fn check_own_review(&mut self, record: Record<'a>) {
-        let mut is_requested = review::is_requested(record);
-        let mut is_stated = Review::stated_in(record).is_some();
-        if self.revision < Revision::V3 {
-            is_requested = record.get(field::REVIEW_REQUIRED) == Some(true);
-            is_stated = record.get(field::REVIEWED) == Some(true);
-        }
-        if !is_requested {
-            return;
-        }
-
-        let is_valid = |review| is_in_order(review, record, self.reading);
-        if self.reviews_after(record).any(is_valid) {
-            self.check_readable_review(WithinBounds, record);
-        } else if !is_stated {
-            let reason = "the decision awaits human review";
-            self.add(WithinBounds, NotEvidenced, record, &[], reason);
-        } else if self.reading != Reading::V1 {
-            let reason = "the decision says that it was reviewed, but no review is recorded";
-            let mut finding = Finding::new(WithinBounds, Yes, record, &[], reason.to_owned());
-            finding.set_as_stated();
-            self.push(finding);
-        }
-    }
-
-    /// Withholds the "yes" for a required review if its action, such as `skipped` under a custom
-    /// schema, may mean that nobody looked.
-    fn check_readable_review(&mut self, question: Question, record: Record<'a>) {
-        let is_unreadable = |review: Record<'_>| {
-            review.has(field::REVIEW_ACTION) && review.get(field::REVIEW_ACTION).is_none()
-        };
-        if self.revision >= Revision::V3 && self.reviews_after(record).all(is_unreadable) {
-            let reason = "the review states an unknown action";
-            self.add(question, NotEvidenced, record, &[], reason);
-        }
-    }
-
     fn check_against_mandate(&mut self, model_use: &ModelUse<'a>) {
         let record = model_use.record;
-        self.check_own_review(record);
+        self.check_own_review(model_use);
         let Some((approval, mandate)) = model_use.terms() else {
             for question in [Reconstructable, WithinBounds, Usual] {
                 self.add(question, NotEvidenced, record, &[], "no mandate applies");
@@ -694,6 +682,14 @@ impl<'a> Judge<'a> {
                 .any(|record| record.is_a(RecordKind::Review))
             {
                 self.check_readable_review(question, due.model_use);
+
+                let reading = self.reading;
+                let as_of = self.as_of;
+                let suffices = |found| {
+                    let independent = DueRecord { found, ..*due };
+                    independent.shortfall(reading, as_of).is_none()
+                };
+                self.check_independent_review(question, due.model_use, suffices);
             }
             return;
         };

@@ -16,6 +16,7 @@ use crate::{names, typed};
 mod approvals;
 mod documents;
 mod due;
+mod interventions;
 mod judge;
 mod judgement;
 mod phrases;
@@ -30,14 +31,20 @@ mod words;
 
 pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
+pub use approvals::duties::Signatures;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
-pub use judge::{judge, judge_under, retracted_violations, retracted_violations_under};
+pub use judge::{
+    judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
+};
 pub use judgement::{Answer, Finding, Judgement, Question, Rating};
 pub use reference::{Histogram, Limit, Reference, Tail};
 pub use requirements::{Requirement, ReviewState};
 use tools::Tools;
 pub use tools::is_alias_of;
 pub use words::Term;
+
+/// The most approvers that a mandate can require. Later approvals of the version need as many.
+const APPROVERS_MAX: usize = 5;
 
 /// The terms on which a model version is approved for one category of decisions.
 #[derive(Clone, Debug, Deserialize)]
@@ -76,6 +83,9 @@ struct Requirements {
     /// The kinds of documents that the model version needs before a use. Read like `tools`.
     #[serde(skip)]
     documents: Vec<String>,
+    /// The number of different actors who must record the approval. Read like `tools`.
+    #[serde(skip)]
+    approvers: Option<usize>,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -123,16 +133,21 @@ impl Mandate {
         Self::parse_under(Revision::default(), json)
     }
 
-    /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members.
+    /// Like [`Mandate::parse`]. Under revision 1, `tools` and `documents` are unknown members, and
+    /// before revision 3 `approvers` is.
     #[doc(hidden)]
     pub fn parse_under(revision: Revision, json: &Value) -> Result<Self, String> {
         let mut members = json.as_object().ok_or("expected a JSON object")?.clone();
         let mut tools = None;
         let mut documents = None;
+        let mut approvers = None;
         if revision != Revision::V1 {
             tools = members.remove("tools");
             if let Some(Value::Object(requires)) = members.get_mut("requires") {
                 documents = requires.remove("documents");
+                if revision >= Revision::V3 {
+                    approvers = requires.remove("approvers");
+                }
             }
         }
 
@@ -144,6 +159,7 @@ impl Mandate {
         let documents = documents.as_ref().map(Vec::deserialize).transpose();
         let documents = documents.map_err(|_| "`documents` must be a list of names")?;
         mandate.requires.documents = documents.unwrap_or_default();
+        mandate.requires.approvers = approvers.as_ref().map(parse_approvers).transpose()?;
 
         for (number, bound) in (1..).zip(&mandate.bounds) {
             let checked = bound.check();
@@ -156,6 +172,53 @@ impl Mandate {
     /// Returns the kinds of [`Document`]s that the model version needs before it is used.
     pub fn required_documents(&self) -> &[String] {
         &self.requires.documents
+    }
+
+    /// Returns the number of different actors who must record the approval.
+    pub fn required_approvers(&self) -> usize {
+        self.requires.approvers.unwrap_or(1)
+    }
+
+    /// Returns the actors who may decide, under any authority.
+    pub fn deciders(&self) -> impl Iterator<Item = &str> {
+        self.authorities
+            .iter()
+            .flat_map(|authority| &authority.decide)
+            .map(String::as_str)
+    }
+
+    /// Returns the actors who may both decide and review. Their review of their own decision gives
+    /// no "yes".
+    pub fn self_reviewers(&self) -> Vec<&str> {
+        let mut actors = Vec::new();
+        for authority in &self.authorities {
+            let reviewers = authority.review.iter();
+            let both = reviewers.filter(|actor| authority.decide.contains(actor));
+            actors.extend(both.map(String::as_str));
+        }
+        actors.sort_unstable();
+        actors.dedup();
+        actors
+    }
+
+    /// Returns the results that a reviewer may give, if the mandate lists them.
+    pub fn allowed_results(&self) -> Option<Vec<String>> {
+        let listed = self
+            .result_bounds()
+            .find_map(|bound| bound.one_of.as_ref())?;
+        let is_allowed = |result: &String| {
+            self.result_bounds()
+                .all(|bound| bound.allows(result, self.revision))
+        };
+        Some(listed.iter().map(json_text).filter(is_allowed).collect())
+    }
+
+    /// Returns the bounds on the prediction that no review lifts.
+    fn result_bounds(&self) -> impl Iterator<Item = &Bound> {
+        self.bounds.iter().filter(|bound| {
+            bound.field.as_deref() == Some(field::PREDICTION.name())
+                && bound.review_within_hours.is_none()
+        })
     }
 
     /// Returns the authority that a record states, or all of them if it states none.
@@ -228,6 +291,13 @@ impl<'de> Deserialize<'de> for Decimal {
         let invalid = || D::Error::custom(format!("`{text}` is not a number"));
         number(&text).map(Self).ok_or_else(invalid)
     }
+}
+
+fn parse_approvers(value: &Value) -> Result<usize, String> {
+    usize::deserialize(value)
+        .ok()
+        .filter(|count| (1..=APPROVERS_MAX).contains(count))
+        .ok_or_else(|| format!("`approvers` must be a number from 1 to {APPROVERS_MAX}"))
 }
 
 fn end_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Micros>, D::Error> {

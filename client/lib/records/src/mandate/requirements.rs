@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::Role;
 use candor_ledger::time::Micros;
 
 use super::approvals::Approvals;
@@ -111,7 +112,10 @@ impl<'e> Case<'e> {
 
             for mut required in required_for(*record, model_use) {
                 let found = by_kind.get(required.kind.as_str()).into_iter().flatten();
-                if found.rev().any(|candidate| closes(*candidate, model_use)) {
+                if found
+                    .rev()
+                    .any(|candidate| closes(*candidate, model_use, approvals))
+                {
                     required.is_open = false;
                 }
                 requirements.push(required);
@@ -145,9 +149,17 @@ impl<'e> Case<'e> {
     }
 }
 
-/// Returns whether a record of the required kind ends the wait. Where the mandate names reviewers,
-/// nobody else can take a decision out of their queue.
-fn closes(record: Record<'_>, model_use: &ModelUse<'_>) -> bool {
+/// Returns whether a record of the required kind ends the wait. Where the mandate or the roles name
+/// reviewers, nobody else can take a decision out of their queue.
+fn closes(record: Record<'_>, model_use: &ModelUse<'_>, approvals: &Approvals) -> bool {
+    let entry = record.entry;
+    let has_role = approvals
+        .roles()
+        .permits(&entry.actor, Role::Review, entry.seq);
+    if record.is_a(RecordKind::Review) && !has_role {
+        return false;
+    }
+
     if record.is_a(RecordKind::Review)
         && let Some((_, mandate)) = model_use.terms()
     {

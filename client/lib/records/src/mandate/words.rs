@@ -28,7 +28,10 @@ impl Mandate {
         let category =
             category.map(|category| format!("Decisions of the category \"{category}\"."));
         let until = self.until.iter().map(|end| format!("{}.", seconds(*end)));
-        let authorities = self.authorities.iter().map(Authority::in_words).collect();
+        let mut authorities: Vec<_> = self.authorities.iter().map(Authority::in_words).collect();
+        if let approvers @ 2.. = self.required_approvers() {
+            authorities.push(format!("{approvers} approvers must approve these terms."));
+        }
         let bounds = self.limits_in_words();
         let tools = self
             .tools

@@ -29,6 +29,7 @@ pub use crate::view::seconds;
 pub use capture::{Capture, capture};
 use headline::{Headline, describe_stated_review, format_value};
 pub use model_events::irregular_model_events;
+use model_events::irregular_under;
 
 /// The heading of the records of a tenant's register, which is no case.
 const REGISTER: &str = "The tenant's keys and settings";
@@ -235,8 +236,8 @@ impl Timeline<'_> {
 
     /// Adds a warning to each model event that is out of order.
     fn flag_model_events(&self, chapters: &mut [Chapter]) {
-        let mut irregular = irregular_model_events(self.models.iter().copied());
-        irregular.extend(irregular_model_events(self.entries.iter().copied()));
+        let mut irregular = irregular_under(self.revision, self.models.iter().copied());
+        irregular.extend(irregular_under(self.revision, self.entries.iter().copied()));
         irregular.sort();
         irregular.dedup();
 

@@ -5,11 +5,19 @@ use std::collections::BTreeMap;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 
-use crate::check_model_event;
+use crate::lifecycle::check_model_event_under;
 use crate::schema::{RecordKind, field};
+use crate::view::Revision;
 
 /// Checks each model's events in the order in which they occurred. Entries are in ledger order.
 pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<(Seq, String)> {
+    irregular_under(Revision::default(), entries)
+}
+
+pub(super) fn irregular_under<'e>(
+    revision: Revision,
+    entries: impl Iterator<Item = &'e Entry>,
+) -> Vec<(Seq, String)> {
     let mut models: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut irregular = Vec::new();
     for entry in entries {
@@ -39,7 +47,7 @@ pub fn irregular_model_events<'e>(entries: impl Iterator<Item = &'e Entry>) -> V
     for events in models.values() {
         let mut earlier: Vec<&str> = Vec::new();
         for (_, seq, event) in events {
-            if let Err(error) = check_model_event(earlier.iter().copied(), event) {
+            if let Err(error) = check_model_event_under(revision, earlier.iter().copied(), event) {
                 irregular.push((*seq, error));
             }
 

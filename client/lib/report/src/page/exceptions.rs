@@ -34,17 +34,27 @@ impl<'s> Violation<'s> {
 
     pub(super) fn from_case(case: &'s Case<'_>) -> Option<Self> {
         let judgement = case.judgement.as_ref()?;
-        let basis = basis_of(judgement)?;
-        let steps: Vec<_> = case
-            .entries
-            .iter()
-            .filter_map(|entry| Step::of(entry))
+        let own_steps = case.entries.iter().filter_map(|entry| Step::of(entry));
+        let (steps, basis) = match &case.shared_finding {
+            Some(shared) => shared.clone(),
+            None => (own_steps.collect(), basis_of(judgement)?),
+        };
+        let (void, steps): (Vec<_>, Vec<_>) = steps
+            .into_iter()
             .filter(|step| step.kind == Kind::Violation)
-            .collect();
+            .partition(|step| case.void_resolutions.contains(&step.seq));
+
+        let mut response = Response::from_state(&FindingState::of(&steps, &basis));
+        if let (None, Some(step)) = (response.closed_by, void.last()) {
+            response.text = format!(
+                "Still open. On {}, {step}, but made the decision or lacked the role.",
+                day(step.time)
+            );
+        }
         Some(Self {
             case,
             findings: violations(judgement).collect(),
-            response: Response::from_state(&FindingState::of(&steps, &basis)),
+            response,
         })
     }
 }

@@ -1,6 +1,7 @@
 //! Lists, in plain words, what a report's records do not show.
 
 use candor_records::mandate::{Question, Rating};
+use candor_records::view::Revision;
 
 use super::words::{claim, count_by_frequency, counted, readable, reason, truncate};
 use crate::bundle::{Completeness, Topic};
@@ -65,10 +66,16 @@ pub(super) fn in_cases(selection: &Selection<'_>) -> Vec<String> {
     }
 
     if let stated @ 1.. = selection.count(Rating::AsStated) {
+        let cause = if selection.bundle.revision() < Revision::V3 {
+            "Their records or approvals were logged later than the events, so the dates and the \
+             order rest on the operator's word."
+        } else {
+            "Their records were logged later than the events, or nobody independent supplied a \
+             review, an evaluation or a document. They rest on the operator's word."
+        };
+        let cases = counted(stated, "case");
         gaps.push(format!(
-            "{} kept to the terms only as stated afterwards. Their records or approvals were \
-             logged later than the events, so the dates and the order rest on the operator's word.",
-            counted(stated, "case")
+            "{cases} kept to the terms only as stated afterwards. {cause}"
         ));
     }
 

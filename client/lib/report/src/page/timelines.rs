@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::{NOW, Role, RoleEntry, Roles};
 use candor_ledger::text::base64;
 use candor_records::mandate::{Judgement, Question};
 use candor_records::timeline::{Step, Timeline, describe_content_under, missing_chapters, seconds};
@@ -372,10 +373,17 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
             actors.join(", ")
         ),
     };
-    page.text("p class=\"quiet\"", &remark);
+    let roles = Roles::of(selection.roles.iter().copied());
+    if !roles.is_reserved(Role::Approve, NOW) {
+        page.text("p class=\"quiet\"", &remark);
+    } else if approvers.is_some() {
+        let remark = format!("{remark} That applies until the role \"approve\" was first granted.");
+        page.text("p class=\"quiet\"", &remark);
+    }
     if !selection.bundle.scope.is_period() {
         page.line("<p class=\"quiet\">This file cannot rule out later events of these models.</p>");
     }
+    write_roles(page, selection, &roles);
 
     let is_folded = selection.bundle.revision() != Revision::V1;
     page.folded(
@@ -387,6 +395,28 @@ pub(super) fn write_approvals(page: &mut Html, selection: &Selection<'_>) {
         },
     );
     page.line("</section>");
+}
+
+/// Lists who held each role, and who granted it.
+fn write_roles(page: &mut Html, selection: &Selection<'_>, roles: &Roles) {
+    if roles.is_empty() {
+        return;
+    }
+
+    let describe = |entry: &RoleEntry| cell(&format!("{} by {}", seconds(entry.time), entry.actor));
+    let rows = roles.tenures().into_iter().map(|tenure| {
+        vec![
+            tenure.role.to_string(),
+            cell(tenure.holder),
+            describe(tenure.granted),
+            tenure.revoked.map_or_else(|| "no".to_owned(), describe),
+        ]
+    });
+    page.text("h3", "Roles");
+    page.table("Roles", &["Role", "Holder", "Granted", "Revoked"], rows);
+    if !selection.bundle.scope.is_period() {
+        page.line("<p class=\"quiet\">This file cannot rule out later changes of roles.</p>");
+    }
 }
 
 /// Lists the entries that name the person and belong to no case, such as cached responses.

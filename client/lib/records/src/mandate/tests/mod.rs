@@ -18,6 +18,7 @@ mod answering_model;
 mod cases;
 mod copies;
 mod documents;
+mod duties;
 mod retractions;
 mod tools;
 
