@@ -94,7 +94,7 @@ pub(in crate::web) async fn record(
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
         let actor = &entry.entry.actor;
-        let text = format!("The review is recorded in entry {seq}, under the actor {actor}.");
+        let text = format!("The review is recorded in entry {seq}, under the name {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
 

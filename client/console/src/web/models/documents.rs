@@ -120,7 +120,7 @@ pub(super) async fn add(
         let entry = client.add_record(record, ChangeOptions::default()).await?;
         let seq = entry.seq();
         let actor = &entry.entry.actor;
-        let text = format!("The document is recorded in entry {seq}, under the actor {actor}.");
+        let text = format!("The document is recorded in entry {seq}, under the name {actor}.");
         Ok(Outcome::new(Status::Ok, text))
     };
     submission.once(&console, &page, change).await

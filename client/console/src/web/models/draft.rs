@@ -142,7 +142,7 @@ pub(super) async fn approve(
 
         let seq = entry.seq();
         let actor = &entry.entry.actor;
-        let text = format!("The mandate is approved in entry {seq}, under the actor {actor}.");
+        let text = format!("The mandate is approved in entry {seq}, under the name {actor}.");
         Ok(match std::fs::remove_file(draft_path(folder, &subject)) {
             Ok(()) => Outcome::new(Status::Ok, text),
             Err(error) => {
