@@ -112,15 +112,9 @@ class Tenant(BrowserTest):
         options = ["--tenant", cls.tenant, "--actor", actor, "--rights", rights]
         tokens = str(cls.cluster / "tokens")
         run(CANDOR, "keys", "token", "--file", tokens, *options, "--out", str(token))
-        config = (
-            (cls.cluster / "client.toml")
-            .read_text()
-            .replace('"acme"', f'"{cls.tenant}"')
-        )
+        config = (cls.cluster / "client.toml").read_text().replace('"acme"', f'"{cls.tenant}"')
         config = re.sub("token_file.*", f'token_file = "{token}"', config)
-        config = re.sub(
-            "(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config
-        )
+        config = re.sub("(checkpoint_file|misbehaviour_dir|tenant_key_file).*", "", config)
         path = cls.folder / f"{actor}.toml"
         path.write_text(config.replace('"policy"', f'"{cls.cluster}/policy"'))
         return ["--config", str(path)]
@@ -129,12 +123,8 @@ class Tenant(BrowserTest):
     def await_token(cls, config: str) -> None:
         """Waits until every node has loaded a configuration's token."""
         until, single = time.monotonic() + TIMEOUT_S, cls.folder / "one.toml"
-        for endpoint in re.findall(
-            r'"http://[^"]*"', re.search("endpoints = .*", config)[0]
-        ):
-            single.write_text(
-                re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config)
-            )
+        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", config)[0]):
+            single.write_text(re.sub("endpoints = .*", f"endpoints = [{endpoint}]", config))
             find = [
                 CANDOR,
                 "record",
@@ -144,9 +134,7 @@ class Tenant(BrowserTest):
                 "--config",
                 str(single),
             ]
-            while (
-                done := subprocess.run(find, capture_output=True, check=False)
-            ).returncode:
+            while (done := subprocess.run(find, capture_output=True, check=False)).returncode:
                 assert time.monotonic() < until, done.stderr
                 time.sleep(0.2)
 
@@ -159,9 +147,7 @@ class Tenant(BrowserTest):
             "person=Ada Byron",
         ]
         options = [part for field in fields for part in ("--field", field)]
-        run(
-            CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service
-        )
+        run(CANDOR, "record", "add", case, "--kind", "decision", *options, *self.service)
 
     def start(self, replica: Path) -> tuple[subprocess.Popen[bytes], str]:
         """Starts a console, and returns it with its URL."""
@@ -251,9 +237,7 @@ class Findings(Tenant):
         self.addCleanup(page.close)
         expect.set_options(timeout=60_000)
         page.goto(link)
-        page.locator("[name=token]").fill(
-            (self.folder / "olga@example.com.token").read_text()
-        )
+        page.locator("[name=token]").fill((self.folder / "olga@example.com.token").read_text())
         page.get_by_role("button", name="Sign in").click()
         expect(page.locator("h1")).to_have_text("Violation Open")
         page.get_by_role("link", name="Open the case").click()
@@ -275,9 +259,7 @@ class Findings(Tenant):
 
         page.goto(url)
         expect(page.locator(".attention")).to_contain_text("Violation: 1")
-        expect(page.locator(".verdicts .card").last).to_contain_text(
-            "2 broke the rules"
-        )
+        expect(page.locator(".verdicts .card").last).to_contain_text("2 broke the rules")
         for scope in ("case=loan-2", "model=credit"):
             report = page.request.get(f"{url}/report?{scope}").text()
             paper = page.context.new_page()
@@ -309,9 +291,7 @@ class SharedFindings(Tenant):
         page = self.context().new_page()
         self.addCleanup(page.close)
         page.goto(url)
-        page.locator("[name=token]").fill(
-            (self.folder / "olga@example.com.token").read_text()
-        )
+        page.locator("[name=token]").fill((self.folder / "olga@example.com.token").read_text())
         press(page, "Sign in")
         self.assertIn("Write your first approval", text(page))
         self.assertEqual(page.locator("main .bad").count(), 0)
@@ -320,9 +300,7 @@ class SharedFindings(Tenant):
         expect(page.locator("h1")).to_contain_text("scorer")
 
         page.goto(f"{url}/case?id=loan-7")
-        page.get_by_role(
-            "link", name="120 cases used a model that was not approved"
-        ).click()
+        page.get_by_role("link", name="120 cases used a model that was not approved").click()
         self.assertIn("Page 1 of 3", text(page))
         self.assert_accessible(page, "shared-finding")
         page.get_by_label("What was done").select_option("cause_fixed")
@@ -335,9 +313,7 @@ class SharedFindings(Tenant):
 
         for path in PLAIN_PAGES:
             page.goto(url + path)
-            self.assertNotRegex(
-                text(page), r"\b([Aa]ctors?|[Rr]eplica|[A-Z]+_[A-Z]+)\b", path
-            )
+            self.assertNotRegex(text(page), r"\b([Aa]ctors?|[Rr]eplica|[A-Z]+_[A-Z]+)\b", path)
 
         officer = ["--config", str(self.folder / "olga@example.com.toml")]
         console = [CONSOLE, "--folder", str(self.folder / "officer"), *officer]
@@ -357,9 +333,7 @@ class SharedFindings(Tenant):
 
         def listed() -> list[dict[str, Any]]:
             rows = stdout_of(*console, "alerts", "list", "--format", "json")
-            return sorted(
-                map(json.loads, rows.splitlines()), key=lambda row: row["cases"]
-            )
+            return sorted(map(json.loads, rows.splitlines()), key=lambda row: row["cases"])
 
         self.assertRegex(headline(), "^124 of 124 cases .* Still open: 4[.]")
         self.assertEqual([row["cases"] for row in listed()], [3, 121])

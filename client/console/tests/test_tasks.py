@@ -591,7 +591,9 @@ class Tasks(BrowserTest):
         review = ["--kind", "review", "--field", "action=confirm", "--field", "reviewer=anna"]
         self.candor("record", "add", "unreviewed", *review)
         page = self.open("/readiness", "Waiting for review: 0")
-        self.assertRegex(item(page, "No review is overdue"), "^Unknown .*For 1 decision, only the decider")
+        self.assertRegex(
+            item(page, "No review is overdue"), "^Unknown .*For 1 decision, only the decider"
+        )
 
     @task("Check witnesses, time stamps and anchors")
     def test_witnesses_time_stamps_and_anchors_are_verified(self) -> None:
