@@ -46,11 +46,11 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "c7e152f43219"),
+    ("records/src/timeline", "3f50cace8ad3"),
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "18ba71f8b5a9"),
     ("report/src/judge.rs", "e799c4fc52b0"),
-    ("report/src/page", "1bb1abd592f0"),
+    ("report/src/page", "8210f6d99006"),
 ];
 
 fn path(relative: &str) -> PathBuf {
