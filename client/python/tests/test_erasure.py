@@ -15,7 +15,7 @@ ERASURE = {"reason": "gdpr-17", "approver": "dpo"}
 
 
 class Erasures(ClusterTest):
-    def decide(self, logger: candor.AIAuditLogger) -> None:
+    def decide(self, logger: candor.AIAuditLogger, pause=lambda: None) -> None:
         """Makes nested decisions, each with its role as its prediction. The person comes last."""
 
         def step(role: str, **options: str) -> candor.Decision:
@@ -32,6 +32,7 @@ class Erasures(ClusterTest):
                     with step("guarantors-inner"):
                         pass
                     guarantor.fields["person"] = f"other-{self.name}"
+                pause()
                 outer.person = self.name
             with step("sibling"):
                 pass
@@ -57,7 +58,10 @@ class Erasures(ClusterTest):
         client = candor.Client(config=proxy.config)
         spool = self.directory / "spool"
         with candor.AIAuditLogger(self.name, "1", client=client, spool=spool) as logger:
-            self.decide(logger)
+            # The failed flush sets the inner decisions apart from the records that name the person.
+            self.decide(
+                logger, pause=lambda: self.assertRaises(candor.Unavailable, logger.flush, 1)
+            )
             self.assertEqual(self.client.erase_person(self.name, **ERASURE).status, "not_found")
             proxy.restore()
             logger.flush(None)

@@ -212,6 +212,27 @@ impl ErasureGuard {
         Ok(())
     }
 
+    /// Like [`settle`](Self::settle), but does not leave for later what a known request covers. A
+    /// record can name the person of earlier ones, and its program may end right after it.
+    ///
+    /// # Errors
+    /// See [`settle`](Self::settle).
+    #[doc(hidden)]
+    pub async fn settle_covered(&mut self) -> Result<(), Error> {
+        let added = std::mem::take(&mut self.added);
+        let is_covered = added
+            .iter()
+            .any(|(record, _)| !self.covering(record).is_empty());
+        self.added = added;
+        if !is_covered {
+            return Ok(());
+        }
+
+        Box::pin(self.client.read_barrier()).await?;
+        self.next_refresh = Instant::now();
+        self.settle().await
+    }
+
     /// Returns the requests that cover a record.
     fn covering(&mut self, record: &WaitingRecord) -> Vec<ErasureRequest> {
         if self.requests.is_empty() {

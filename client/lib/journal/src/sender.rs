@@ -123,13 +123,8 @@ impl Sender {
             packer.sweep();
         }
 
-        match self.erasures.settle().await {
-            Err(error) if error.error_code() == Some(ErrorCode::PermissionDenied) => {
-                tracing::error!(problem = %error, "failed to complete an erasure for a record that arrived after it; run `candor erase` again");
-            }
-            // The next call repeats it.
-            Err(error) => tracing::debug!(problem = %error, "failed to check for erasures"),
-            Ok(()) => {}
+        if let Err(error) = self.erasures.settle().await {
+            log_unsettled(&error);
         }
 
         if self.erasures.is_denied() && !self.has_warned {
@@ -137,6 +132,13 @@ impl Sender {
             tracing::warn!(
                 "the token lacks the right `read`, so erasures do not reach records that wait here"
             );
+        }
+    }
+
+    /// Completes the known erasures for the records that were just sent.
+    pub(crate) async fn settle_covered(&mut self) {
+        if let Err(error) = self.erasures.settle_covered().await {
+            log_unsettled(&error);
         }
     }
 
@@ -535,6 +537,15 @@ impl<'a> OutgoingRecord<'a> {
             letter.subject.clone_from(id);
         }
         (self.batch.number, letter)
+    }
+}
+
+fn log_unsettled(error: &Error) {
+    if error.error_code() == Some(ErrorCode::PermissionDenied) {
+        tracing::error!(problem = %error, "failed to complete an erasure for a record that arrived after it; run `candor erase` again");
+    } else {
+        // The next call of `settle` repeats it.
+        tracing::debug!(problem = %error, "failed to check for erasures");
     }
 }
 

@@ -254,6 +254,8 @@ impl SpoolState {
         }
 
         if attempt.error.is_none() {
+            // A flush returns once the segment is gone, and the program may then end.
+            Box::pin(sender.settle_covered()).await;
             remove_segment(&segment.path)?;
         } else if attempt.needs_compaction() {
             segment.len = compact(&segment.path, &attempt.recorded)?.bytes;
