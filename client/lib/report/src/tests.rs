@@ -50,7 +50,7 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "18ba71f8b5a9"),
     ("report/src/judge.rs", "e799c4fc52b0"),
-    ("report/src/page", "8210f6d99006"),
+    ("report/src/page", "fd0286a46aff"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -45,7 +45,9 @@ impl<'s> Violation<'s> {
             .partition(|step| case.void_resolutions.contains(&step.seq));
 
         let mut response = Response::from_state(&FindingState::of(&steps, &basis));
-        if let (None, Some(step)) = (response.closed_by, void.last()) {
+        if response.closed_by.is_none()
+            && let Some(step) = void.last()
+        {
             response.text = format!(
                 "Still open. On {}, {step}, but made the decision or lacked the role.",
                 day(step.time)
