@@ -22,7 +22,7 @@ pub const CALLS: [(&str, &[Right]); 60] = [
         "/candor.record.v1.RecordService/read_content",
         &[Read, Audit, AuditAll, Anchor, Entries],
     ),
-    ("/candor.record.v1.RecordService/erase", &[Write]),
+    (ERASE, &[Write]),
     ("/candor.record.v1.SearchService/batch_find", SEARCH),
     (
         "/candor.record.v1.TenantService/get_register",
@@ -132,6 +132,10 @@ const SEARCH: &[Right] = &[Read, Audit, AuditAll, Anchor, Entries];
 
 /// The call that adds records.
 pub(crate) const BATCH_ADD: &str = "/candor.record.v1.RecordService/batch_add";
+/// The call that erases a value.
+const ERASE: &str = "/candor.record.v1.RecordService/erase";
+/// The call that erases several. It has the rights of [`ERASE`].
+const BATCH_ERASE: &str = "/candor.record.v1.ErasureService/batch_erase";
 /// The route for entry bundles, which contain the entries of every tenant.
 pub const ENTRY_TILES: &str = "GET /tile/entries/";
 /// The metrics route. Without TLS, which means on loopback, it needs no credentials.
@@ -139,6 +143,7 @@ pub const METRICS: &str = "GET /metrics";
 
 /// Returns the rights that permit a call. An unknown call has none, so nobody may make it.
 pub fn rights_for(call: &str) -> &'static [Right] {
+    let call = if call == BATCH_ERASE { ERASE } else { call };
     let entry = CALLS.iter().find(|(name, _)| *name == call);
     entry.map_or(&[], |(_, rights)| rights)
 }

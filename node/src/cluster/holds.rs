@@ -44,13 +44,10 @@ impl<E: Env> Cluster<E> {
     }
 
     /// Loads a tenant's holds before an erasure is queued, so that the proposer need not.
-    pub(crate) async fn prepare_erasure(
-        &self,
-        tenant: &str,
-        digest: &[u8; 32],
-    ) -> Result<(), ApiError> {
+    pub(crate) async fn prepare_erasure(&self, tenant: &str) -> Result<(), ApiError> {
         if self.require_leader().is_ok() {
-            self.legal_hold(tenant, digest).await?;
+            // A lookup of any value loads all of them.
+            self.legal_hold(tenant, &[0; 32]).await?;
         }
         Ok(())
     }

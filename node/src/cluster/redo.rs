@@ -154,8 +154,8 @@ async fn submit<E: Env>(
     tenant: &str,
     operation: Operation,
 ) -> Result<bool, ApiError> {
-    if let Operation::Erase(erase) = &operation {
-        cluster.prepare_erasure(tenant, &erase.digest).await?;
+    if matches!(operation, Operation::Erase(_)) {
+        cluster.prepare_erasure(tenant).await?;
     }
 
     let request = Request {

@@ -19,6 +19,7 @@ mod cache;
 pub mod call;
 mod cluster;
 mod convert;
+mod erasure;
 mod health;
 mod keys;
 mod lag;
@@ -239,6 +240,9 @@ impl<E: Env> Api<E> {
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_search(method, &call, message.clone())).await;
+            }
+            if result.is_none() {
+                result = Box::pin(self.forwarded_erasure(method, &call, message.clone())).await;
             }
             if result.is_none() {
                 result = Box::pin(self.forwarded_tenant(method, &call, message.clone())).await;

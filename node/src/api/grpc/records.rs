@@ -1,4 +1,4 @@
-//! `candor.record.v1`: adding and finding records, and reading and erasing their contents.
+//! `candor.record.v1`: adding and finding records, and reading their contents.
 
 use std::collections::BTreeMap;
 
@@ -8,9 +8,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::roles::Roles;
-use candor_ledger::rules::{
-    AddRecord, EraseValue, Operation, ReadContent, StateView as _, privileged,
-};
+use candor_ledger::rules::{AddRecord, Operation, ReadContent, StateView as _, privileged};
 use candor_proto::audit_v1::Acknowledgement;
 use candor_proto::error_metadata;
 use candor_proto::record_v1::record_service_server::RecordService;
@@ -261,43 +259,6 @@ impl<E: Env> Api<E> {
             Ok(true) => error.with(error_metadata::ERASED, true),
             Ok(false) | Err(_) => error,
         }
-    }
-
-    pub(super) async fn erase(
-        &self,
-        call: &Call,
-        request: EraseRequest,
-    ) -> Result<EraseResponse, ApiError> {
-        let digest = convert::sha3(&request.digest, "digest")?;
-        let tenant = &call.principal.tenant;
-        let prepared = self.cluster.prepare_erasure(tenant, &digest);
-        match tokio::time::timeout_at(call.deadline, prepared).await {
-            Ok(prepared) => prepared?,
-            Err(_) if self.ledger.reader.archived_size().0 > 0 => {
-                return Err(self.archive_timeout());
-            }
-            // Submitting reports the passed deadline.
-            Err(_) => {}
-        }
-
-        let operation = Operation::Erase(Box::new(EraseValue {
-            subject: convert::subject(&request.subject, "subject")?,
-            digest,
-            reason: request.reason,
-            approver: request.approver,
-        }));
-        let options = ProofOptions::new(
-            request.wait_for,
-            request.known_size,
-            Acknowledgement::Sealed,
-        );
-        let (recorded, _, checkpoint) = self
-            .submit_change(call, &request.request_id, operation, &options)
-            .await?;
-        Ok(EraseResponse {
-            recorded: Some(recorded),
-            checkpoint,
-        })
     }
 }
 
