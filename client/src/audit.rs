@@ -11,7 +11,6 @@ use candor_ledger::time::Micros;
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::{ErrorCode, timestamp};
-use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
@@ -33,9 +32,6 @@ const PAGE_SIZE: u32 = 500;
 
 /// The size of the first page if only the newest entries are wanted.
 const SHORT_PAGE_SIZE: u32 = 4;
-
-/// Maximum pages in one lifecycle: half a million events, a few hundred megabytes.
-const PAGES_MAX: usize = 1_000;
 
 /// A signer of an auditor's findings.
 pub trait AttestSigner {
@@ -71,7 +67,6 @@ impl Client {
     }
 
     pub(crate) async fn lifecycle(&self, subject: Subject) -> Result<AuditTrail, Error> {
-        let deadline = self.inner.deadline(None);
         // The ledger's own entries belong to no tenant.
         let tenant = match subject {
             Subject::Ledger => "",
@@ -80,9 +75,9 @@ impl Client {
 
         let mut reader = LifecycleReader::new(tenant, subject.clone());
         let mut page_token = String::new();
-        for _ in 0..PAGES_MAX {
-            (reader, page_token) = self
-                .page(reader, page_token, PAGE_SIZE, &subject, deadline)
+        loop {
+            page_token = self
+                .page(&mut reader, &page_token, PAGE_SIZE, &subject)
                 .await?;
             if page_token.is_empty() {
                 break;
@@ -113,17 +108,42 @@ impl Client {
         subject: &Subject,
         oldest: Seq,
     ) -> Result<Vec<Entry>, Error> {
-        let deadline = self.inner.deadline(None);
+        let reader = self.read_back_to(subject, oldest).await?;
+        let events = reader.into_entries_since(oldest).into_iter();
+        Ok(events.map(|event| event.entry).collect())
+    }
+
+    /// Adds to a trail the entries after its last, which must be sealed.
+    pub(crate) async fn extend_trail(&self, mut trail: AuditTrail) -> Result<AuditTrail, Error> {
+        let Some(last) = trail.entries.pop() else {
+            return self.lifecycle(trail.subject).await;
+        };
+
+        let reader = self.read_back_to(&trail.subject, last.entry.seq).await?;
+        let checkpoint = reader.checkpoint().cloned();
+        let newer = reader.into_entries_since(last.entry.seq);
+
+        // Through the hash chain, the proof of that entry covers the earlier ones too.
+        let oldest = newer.last();
+        if !oldest.is_some_and(|event| event.path.is_some() && event.line == last.line) {
+            return self.lifecycle(trail.subject).await;
+        }
+
+        trail.entries.extend(newer.into_iter().rev());
+        trail.checkpoint = checkpoint;
+        Ok(trail)
+    }
+
+    async fn read_back_to(&self, subject: &Subject, oldest: Seq) -> Result<LifecycleReader, Error> {
         let mut reader = LifecycleReader::new(self.tenant(), subject.clone());
         let mut page_token = String::new();
         let mut page_size = SHORT_PAGE_SIZE;
         loop {
-            (reader, page_token) = self
-                .page(reader, page_token, page_size, subject, deadline)
+            page_token = self
+                .page(&mut reader, &page_token, page_size, subject)
                 .await?;
-            if page_token.is_empty() || reader.entries().any(|entry| entry.seq <= oldest) {
-                let entries = reader.entries().take_while(|entry| entry.seq >= oldest);
-                return Ok(entries.cloned().collect());
+            if page_token.is_empty() || reader.has_reached(oldest) {
+                return Ok(reader);
             }
             page_size = PAGE_SIZE.min(page_size * 4);
         }
@@ -480,25 +500,24 @@ impl Client {
         Ok(recorded)
     }
 
-    /// Reads one more page of a lifecycle. A response that fails verification adds nothing.
+    /// Reads one more page of a lifecycle, and returns the token of the next. Each page has the
+    /// client's timeout. A response that fails verification adds nothing.
     async fn page(
         &self,
-        reader: LifecycleReader,
-        page_token: String,
+        lifecycle: &mut LifecycleReader,
+        page_token: &str,
         page_size: u32,
         subject: &Subject,
-        deadline: Instant,
-    ) -> Result<(LifecycleReader, String), Error> {
+    ) -> Result<String, Error> {
         let inner = &*self.inner;
-        let reader = &reader;
-        let page_token = &page_token;
+        let reader = &*lifecycle;
         let send = |channel: NodeChannel, _| {
             // Later pages are verified against the first page's checkpoint.
             let channel = channel.announcing(reader.checkpoint());
             let request = channel.request(wire::ListLifecycleRequest {
                 subject: subject.to_string(),
                 page_size,
-                page_token: page_token.clone(),
+                page_token: page_token.to_owned(),
                 known_size: channel.known_size(),
             });
             async move { channel.audit().list_lifecycle(request).await }
@@ -517,10 +536,13 @@ impl Client {
                     .await;
             }
 
-            let reader = reader.clone().page(&response, checkpoint)?;
-            Ok((reader, response.next_page_token))
+            let page = reader.verify(&response, checkpoint)?;
+            Ok((page, response.next_page_token))
         };
-        inner.read(Some(deadline), send, verify).await
+
+        let (page, next_token) = inner.read(None, send, verify).await?;
+        lifecycle.push(page);
+        Ok(next_token)
     }
 }
 

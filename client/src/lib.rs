@@ -125,6 +125,8 @@ pub use record::erase::ErasureTarget;
 pub use record::erase::outcome::{
     ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
 };
+#[doc(hidden)]
+pub use record::erase::values::ValueToErase;
 pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
 pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};

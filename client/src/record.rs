@@ -7,7 +7,7 @@ use bytes::Bytes;
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
-use candor_ledger::entry::{Body, Content, Entry, Op, Subject};
+use candor_ledger::entry::{Body, Content, Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::time::Micros;
@@ -26,9 +26,9 @@ use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
 use crate::response::recorded::{RecordContent, Recorded};
 use crate::response::story::Story;
+use crate::response::trail::AuditTrail;
 use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
-use crate::transport::change::ChangeResponse;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::register::{TenantState, WriteRequirements};
 use crate::verify::entry::verify_sealed_entry;
@@ -533,6 +533,22 @@ impl Client {
     /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
     pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
         let trail = self.case_trail(subject).await?;
+        self.story_of(trail, with_contents).await
+    }
+
+    /// Like [`Client::story`] without contents, but fetches only the entries that are newer than
+    /// those of an earlier trail. That may lack entries, but must have only sealed ones. Their
+    /// paths stay those of the earlier checkpoint, so the story gives no evidence.
+    ///
+    /// # Errors
+    /// See [`Client::story`].
+    #[doc(hidden)]
+    pub async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
+        let trail = self.extend_trail(earlier).await?;
+        self.story_of(trail, false).await
+    }
+
+    async fn story_of(&self, trail: AuditTrail, with_contents: bool) -> Result<Story, Error> {
         let mut models = Vec::new();
         for (model, model_version) in Story::referenced_models(&trail) {
             let search = Search {
@@ -632,56 +648,6 @@ impl Client {
         };
         inner.read(None, send, verify).await
     }
-
-    /// Erases an output or a content, identified by its SHA3-256, on all nodes and for every
-    /// subject of the tenant that refers to it. Entries and proofs are unchanged. Later turns that
-    /// are rebuilt from the content become unreadable too, and the timeline names them.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn erase(
-        &self,
-        subject: &Subject,
-        digest: [u8; 32],
-        reason: &str,
-        approver: &str,
-        options: ChangeOptions,
-    ) -> Result<Recorded, Error> {
-        // The nodes refuse a text that has no stored form, and say why.
-        let stored = |text: &str| match candor_records::names::check(text) {
-            Ok(()) => candor_records::names::name(text),
-            Err(_) => text.to_owned(),
-        };
-        let reason = &stored(reason);
-        let approver = &stored(approver);
-
-        let send = |channel: NodeChannel, id: RequestId| {
-            let request = channel.request(wire::EraseRequest {
-                request_id: id.to_string(),
-                subject: subject.to_string(),
-                digest: tagged(&digest),
-                reason: reason.clone(),
-                approver: approver.clone(),
-                wait_for: acknowledgement(options.wait_for),
-                known_size: channel.known_size(),
-            });
-            async move { channel.records().erase(request).await }
-        };
-        let check = |entry: &Entry| {
-            let Body::Erase(erase) = &entry.body else {
-                return Err(unexpected_operation("value.erase", entry));
-            };
-            check_equal("the digest", tagged(&digest), tagged(&erase.digest))?;
-            check_equal("the reason", reason, &erase.reason)?;
-            check_equal("the approver", approver, &erase.approver)
-        };
-
-        let (recorded, ()) = self
-            .inner
-            .change(Op::ValueErase, subject, options, send, check)
-            .await?;
-        Ok(recorded)
-    }
 }
 
 impl PreparedRecord {
@@ -734,14 +700,4 @@ fn find_content<'e>(entry: &'e Entry, role: &str) -> Result<&'e Content, Unprove
         .content
         .get(role)
         .ok_or(Unproven::Missing("the content in its record"))
-}
-
-impl From<wire::EraseResponse> for ChangeResponse {
-    fn from(response: wire::EraseResponse) -> Self {
-        Self {
-            recorded: response.recorded,
-            checkpoint: response.checkpoint,
-            refused: None,
-        }
-    }
 }

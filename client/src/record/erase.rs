@@ -28,6 +28,7 @@ mod nested;
 pub(crate) mod outcome;
 mod roles;
 mod unattributed;
+pub(crate) mod values;
 
 /// The scope of an erasure.
 #[derive(Clone, Copy, Debug)]
@@ -266,18 +267,25 @@ impl Client {
                     eraser.count_unattributed(BTreeSet::new()).await?;
                 }
             }
-
-            // The caller's next search must show the erasure.
-            if let Some(last) = eraser.result.erased.last() {
-                let deadline = self.inner.deadline(None);
-                self.inner
-                    .wait_for_seal(last.recorded.clone(), None, deadline)
-                    .await?;
-            }
-            Ok(())
+            Ok::<_, Error>(())
         };
-        eraser.result.interruption = work.await.err();
-        eraser.result
+        let found = work.await;
+
+        // What was found before a failure is still erased.
+        let flushed = eraser.flush().await;
+        let mut result = eraser.result;
+        result.interruption = found.and(flushed).err();
+
+        // The caller's next search must show the erasure.
+        let entries = result.erased.iter().map(|value| &value.recorded);
+        let last = entries.max_by_key(|recorded| recorded.seq()).cloned();
+        if let Some(last) = last
+            && result.interruption.is_none()
+        {
+            let deadline = self.inner.deadline(None);
+            result.interruption = self.inner.wait_for_seal(last, None, deadline).await.err();
+        }
+        result
     }
 
     /// Applies an earlier request to one record that reached the ledger after it.
@@ -309,7 +317,9 @@ impl Client {
         });
 
         let mut eraser = Eraser::new(self, &request.reason, &request.approver, WaitFor::Committed);
-        eraser.erase_records(&trail, &records, &request.roles).await
+        let found = eraser.erase_records(&trail, &records, &request.roles).await;
+        let flushed = eraser.flush().await;
+        found.and(flushed)
     }
 
     /// Returns a subject's lifecycle. That of a decision is empty while all its records wait in a

@@ -11,6 +11,7 @@ use candor_proto::audit_v1::backup_service_client::BackupServiceClient;
 use candor_proto::cache_v1::cache_service_client::CacheServiceClient;
 use candor_proto::cluster_v1::cluster_service_client::ClusterServiceClient;
 use candor_proto::cluster_v1::key_service_client::KeyServiceClient;
+use candor_proto::record_v1::erasure_service_client::ErasureServiceClient;
 use candor_proto::record_v1::record_service_client::RecordServiceClient;
 use candor_proto::record_v1::search_service_client::SearchServiceClient;
 use candor_proto::record_v1::tenant_service_client::TenantServiceClient;
@@ -211,6 +212,11 @@ impl NodeChannel {
         RecordServiceClient::new(UnaryChannel(self.channel.clone()))
             .max_decoding_message_size(RESPONSE_LEN_MAX)
             .max_encoding_message_size(RESPONSE_LEN_MAX)
+    }
+
+    pub(crate) fn erasure(&self) -> ErasureServiceClient<UnaryChannel> {
+        ErasureServiceClient::new(UnaryChannel(self.channel.clone()))
+            .max_decoding_message_size(RESPONSE_LEN_MAX)
     }
 
     pub(crate) fn search(&self) -> SearchServiceClient<UnaryChannel> {

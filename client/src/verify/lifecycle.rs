@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
 use candor_proto::audit_v1::{ListLifecycleResponse, Proof};
 
 use super::entry::verify_entry;
@@ -12,8 +13,17 @@ use crate::proof::unproven::{Unproven, check_equal};
 use crate::response::recorded::Recorded;
 use crate::response::trail::TrailEntry;
 
+/// The most entries that are accepted on a node's word alone. It could invent them without end.
+const UNSEALED_MAX: usize = 500_000;
+
+/// A verified page, newest first.
+pub(crate) struct Page {
+    entries: Vec<TrailEntry>,
+    checkpoint: Option<Arc<VerifiedCheckpoint>>,
+}
+
 /// The part of a lifecycle that has been read so far.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct LifecycleReader {
     tenant: String,
     subject: Subject,
@@ -38,30 +48,54 @@ impl LifecycleReader {
         self.checkpoint.as_ref()
     }
 
-    /// The entries read so far, newest first.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().map(|event| &event.entry)
+    /// Returns whether the entries read so far reach back to this one.
+    pub(crate) fn has_reached(&self, seq: Seq) -> bool {
+        let oldest = self.entries.last();
+        oldest.is_some_and(|event| event.entry.seq <= seq)
     }
 
-    /// Verifies and adds a page, given the page's verified checkpoint.
-    pub(crate) fn page(
-        mut self,
+    /// Verifies the next page, given its verified checkpoint.
+    pub(crate) fn verify(
+        &self,
         page: &ListLifecycleResponse,
         checkpoint: Option<Arc<VerifiedCheckpoint>>,
-    ) -> Result<Self, VerificationError> {
+    ) -> Result<Page, VerificationError> {
         check_equal("the subject", &self.subject.to_string(), &page.subject)?;
         if !self.entries.is_empty()
             && checkpoint.as_ref().map(|checkpoint| checkpoint.size()) != self.size()
         {
             return Err(Unproven::Missing("one checkpoint for all pages").into());
         }
-
-        self.checkpoint = checkpoint;
-        for proof in &page.entries {
-            let entry = self.entry(proof)?;
-            self.entries.push(entry);
+        if page.entries.is_empty() && !page.next_page_token.is_empty() {
+            return Err(Unproven::Missing("an entry on each page").into());
         }
-        Ok(self)
+
+        let mut entries: Vec<TrailEntry> = Vec::with_capacity(page.entries.len());
+        for proof in &page.entries {
+            let event = self.entry(proof, checkpoint.as_ref())?;
+            if let Some(newer) = entries.last().or(self.entries.last()) {
+                check_adjacent(&newer.entry, &event.entry)?;
+            }
+            if event.path.is_none() && self.entries.len() >= UNSEALED_MAX {
+                return Err(Unproven::Missing("a checkpoint for so many entries").into());
+            }
+            entries.push(event);
+        }
+        Ok(Page {
+            entries,
+            checkpoint,
+        })
+    }
+
+    pub(crate) fn push(&mut self, page: Page) {
+        self.entries.extend(page.entries);
+        self.checkpoint = page.checkpoint;
+    }
+
+    /// Returns the entries from `oldest` on, newest first.
+    pub(crate) fn into_entries_since(mut self, oldest: Seq) -> Vec<TrailEntry> {
+        self.entries.retain(|event| event.entry.seq >= oldest);
+        self.entries
     }
 
     /// Returns all entries, oldest first, and the checkpoint that they were verified against.
@@ -87,23 +121,24 @@ impl LifecycleReader {
         self.checkpoint.as_ref().map(|checkpoint| checkpoint.size())
     }
 
-    fn entry(&self, proof: &Proof) -> Result<TrailEntry, VerificationError> {
+    fn entry(
+        &self,
+        proof: &Proof,
+        checkpoint: Option<&Arc<VerifiedCheckpoint>>,
+    ) -> Result<TrailEntry, VerificationError> {
         let Recorded {
             entry,
             line,
             sealed,
             ..
-        } = verify_entry(Some(proof), self.checkpoint.as_ref())?;
+        } = verify_entry(Some(proof), checkpoint)?;
         let covers = |checkpoint: &Arc<VerifiedCheckpoint>| checkpoint.size().covers(entry.seq);
-        if sealed.is_none() && self.checkpoint.as_ref().is_some_and(covers) {
+        if sealed.is_none() && checkpoint.is_some_and(covers) {
             return Err(Unproven::Missing("the path of a sealed entry").into());
         }
 
         check_equal("the entry's tenant", &self.tenant, &entry.tenant)?;
         check_equal("the entry's subject", &self.subject, &entry.subject)?;
-        if let Some(newer) = self.entries.last() {
-            check_adjacent(&newer.entry, &entry)?;
-        }
 
         let path = sealed.map(|sealed| sealed.path);
         Ok(TrailEntry { entry, line, path })

@@ -10,7 +10,7 @@ use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
 use candor_records::packing::Dependencies;
 use candor_records::privacy::{PrivacyPolicy, Storage};
-use candor_records::retraction::Retraction;
+use candor_records::retraction;
 use candor_records::schema::field;
 use candor_records::view::Record;
 
@@ -19,6 +19,7 @@ use super::copies::{Copies, RelatedCase};
 use super::nested::{self, Nesting};
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
 use super::unattributed;
+use super::values::{IN_FLIGHT_MAX, ValueToErase};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::erasure_request::{ErasureRequest, decision_target};
@@ -41,9 +42,18 @@ pub(super) struct Eraser<'e> {
     covered: BTreeSet<Subject>,
     /// The other cases that their calls and traces lead to.
     related: BTreeSet<Subject>,
+    /// The values that wait for [`Self::flush`].
+    queue: Vec<QueuedValue>,
     /// If set, values are listed here instead of being erased.
     pub(super) dry_run: Option<Vec<(Subject, String)>>,
     pub(super) result: Erasure,
+}
+
+struct QueuedValue {
+    value: ValueToErase,
+    description: String,
+    /// What is added to the description once it is erased.
+    consequence: String,
 }
 
 /// The records of a case, by whom they are about.
@@ -76,6 +86,7 @@ impl<'e> Eraser<'e> {
             seen_records: BTreeSet::new(),
             covered: BTreeSet::new(),
             related: BTreeSet::new(),
+            queue: Vec::new(),
             dry_run: None,
             result: Erasure::default(),
         }
@@ -122,7 +133,7 @@ impl<'e> Eraser<'e> {
         cases.retain(|subject| !self.covered.contains(subject));
 
         for subject in cases {
-            let trail = self.client.trail_or_empty(&subject).await?;
+            let trail = self.trail(&subject).await?;
             let mut records = records_of(&trail);
             let is_related = self.related.contains(&subject);
             if !is_related && records.iter().any(|record| !persons(*record).is_empty()) {
@@ -151,7 +162,7 @@ impl<'e> Eraser<'e> {
     async fn erase_nested(&mut self, cases: Vec<(Subject, Nesting)>) -> Result<(), Error> {
         let mut covered = Vec::new();
         for (subject, nesting) in cases {
-            let trail = self.client.trail_or_empty(&subject).await?;
+            let trail = self.trail(&subject).await?;
             let names_another = !self.partition(&trail).others.is_empty();
 
             match (nesting, names_another) {
@@ -227,7 +238,7 @@ impl<'e> Eraser<'e> {
         subject: &Subject,
         roles: &[String],
     ) -> Result<(), Error> {
-        let trail = self.client.trail_or_empty(subject).await?;
+        let trail = self.trail(subject).await?;
         self.result.is_found |= !trail.entries.is_empty();
         self.covered.insert(subject.clone());
         if self.note_hold(&trail) {
@@ -244,9 +255,13 @@ impl<'e> Eraser<'e> {
         }
 
         let entries = trail.entries.iter().map(|event| &event.entry);
-        let retractions: Vec<_> = entries.filter_map(Retraction::of).collect();
+        let retracted = retraction::retracted(&entries.collect::<Vec<_>>());
+        let erased = erased_digests(&trail);
         for record in others {
-            let description = self.describe_other(record.entry, &trail, &retractions);
+            let mut contents = record.body.content.values();
+            let is_doubtful = retracted.contains_key(&record.entry.seq)
+                && contents.any(|content| !erased.contains(&content.digest));
+            let description = self.describe_other(record.entry, is_doubtful);
             self.add_remaining(subject, RemainingReason::OtherPerson, description);
         }
 
@@ -293,23 +308,15 @@ impl<'e> Eraser<'e> {
         }
     }
 
-    fn describe_other(
-        &self,
-        entry: &Entry,
-        trail: &AuditTrail,
-        retractions: &[Retraction<'_>],
-    ) -> String {
+    /// `is_doubtful` means that the record is retracted, and still has contents.
+    fn describe_other(&self, entry: &Entry, is_doubtful: bool) -> String {
         let ring = self.client.key_ring();
         let seq = entry.seq;
 
         match tenant::key_id(entry).filter(|id| ring.is_none_or(|ring| ring.check(id).is_none())) {
             Some(id) => format!("entry {seq} names its person under the missing key `{id}`"),
             // A wrong column for the person is a likely reason for the retraction.
-            None if retractions
-                .iter()
-                .any(|retraction| retraction.covers(entry))
-                && !trail.remaining_contents(seq).is_empty() =>
-            {
+            None if is_doubtful => {
                 format!(
                     "entry {seq} is retracted and names another person, but its contents may be \
                      about this one: if so, erase the case by its ID"
@@ -351,7 +358,7 @@ impl<'e> Eraser<'e> {
         names: &BTreeSet<&str>,
     ) -> Result<(), Error> {
         self.related.insert(subject.clone());
-        let trail = self.client.trail_or_empty(subject).await?;
+        let trail = self.trail(subject).await?;
         let mut records = records_of(&trail);
         let is_covered = case.is_covered(&records, names);
         records.retain(|record| is_covered || case.has_copy(*record));
@@ -375,7 +382,7 @@ impl<'e> Eraser<'e> {
         roles: &[String],
     ) -> Result<(), Error> {
         let erased = erased_digests(trail);
-        let first_erased = self.result.erased.len();
+        let first_queued = self.queue.len();
         for record in records {
             if !self.seen_records.insert(record.entry.seq) {
                 continue;
@@ -389,15 +396,14 @@ impl<'e> Eraser<'e> {
                 let is_selected = roles.is_empty() || roles.contains(role);
                 if is_selected && !erased.contains(&content.digest) {
                     let description = format!("{} of entry {}", escaped(role), record.entry.seq);
-                    self.erase(&trail.subject, content.digest, description)
-                        .await?;
+                    self.enqueue(&trail.subject, content.digest, description);
                 }
             }
         }
 
-        let (_, newly_erased) = self.result.erased.split_at_mut(first_erased);
-        name_affected_turns(trail, newly_erased);
-        Ok(())
+        let (_, newly_queued) = self.queue.split_at_mut(first_queued);
+        name_affected_turns(trail, newly_queued);
+        self.flush_if_full().await
     }
 
     /// Erases what was cached for a decision, what was served to it, or a fingerprint's own output.
@@ -451,45 +457,72 @@ impl<'e> Eraser<'e> {
             return Ok(());
         }
 
-        self.erase(
-            &entry.subject,
-            digest,
-            format!("the output of entry {}", entry.seq),
-        )
-        .await
+        let description = format!("the output of entry {}", entry.seq);
+        self.enqueue(&entry.subject, digest, description);
+        self.flush_if_full().await
     }
 
-    async fn erase(
-        &mut self,
-        subject: &Subject,
-        digest: [u8; 32],
-        description: String,
-    ) -> Result<(), Error> {
+    /// Reads a subject's lifecycle, with the erasures that were queued for it.
+    async fn trail(&mut self, subject: &Subject) -> Result<AuditTrail, Error> {
+        let mut queued = self.queue.iter();
+        if queued.any(|queued| queued.value.subject == *subject) {
+            self.flush().await?;
+        }
+        self.client.trail_or_empty(subject).await
+    }
+
+    fn enqueue(&mut self, subject: &Subject, digest: [u8; 32], description: String) {
         if let Some(erasable) = &mut self.dry_run {
             erasable.push((subject.clone(), description));
-            return Ok(());
+            return;
         }
 
-        match self
-            .client
-            .erase(subject, digest, self.reason, self.approver, self.options)
-            .await
-        {
-            Ok(recorded) => self.result.erased.push(ErasedValue {
-                description,
-                digest,
-                recorded,
-            }),
-            Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
-                self.add_remaining(
-                    subject,
-                    RemainingReason::LegalHold,
-                    format!("{description} is under a legal hold"),
-                );
-            }
-            Err(error) => return Err(error),
+        let value = ValueToErase {
+            subject: subject.clone(),
+            digest,
+            reason: self.reason.to_owned(),
+        };
+        self.queue.push(QueuedValue {
+            value,
+            description,
+            consequence: String::new(),
+        });
+    }
+
+    async fn flush_if_full(&mut self) -> Result<(), Error> {
+        if self.queue.len() >= IN_FLIGHT_MAX {
+            self.flush().await?;
         }
         Ok(())
+    }
+
+    /// Erases the queued values. It notes every outcome before it returns the first failure.
+    pub(super) async fn flush(&mut self) -> Result<(), Error> {
+        let queue = std::mem::take(&mut self.queue);
+        let values: Vec<_> = queue.iter().map(|queued| queued.value.clone()).collect();
+        let outcomes = self.client.erase_many(&values, self.approver, self.options);
+        let outcomes = Box::pin(outcomes).await;
+
+        let mut failure = None;
+        for (queued, outcome) in queue.into_iter().zip(outcomes) {
+            let description = queued.description;
+            match outcome {
+                Ok(recorded) => self.result.erased.push(ErasedValue {
+                    description: description + &queued.consequence,
+                    digest: queued.value.digest,
+                    recorded,
+                }),
+                Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
+                    self.add_remaining(
+                        &queued.value.subject,
+                        RemainingReason::LegalHold,
+                        format!("{description} is under a legal hold"),
+                    );
+                }
+                Err(error) => failure = failure.or(Some(error)),
+            }
+        }
+        failure.map_or(Ok(()), Err)
     }
 
     fn add_remaining(&mut self, subject: &Subject, reason: RemainingReason, description: String) {
@@ -506,12 +539,12 @@ pub(super) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
     entries.filter_map(Record::of).collect()
 }
 
-/// Adds to the last value's description the other contents that were rebuilt from these values.
-fn name_affected_turns(trail: &AuditTrail, erased: &mut [ErasedValue]) {
+/// Notes with the last value the other contents that are rebuilt from these values.
+fn name_affected_turns(trail: &AuditTrail, erased: &mut [QueuedValue]) {
     let dependencies = Dependencies::new(trail.entries.iter().map(|event| &event.entry));
     let broken_before = dependencies.broken();
     let broken = dependencies
-        .without(erased.iter().map(|value| value.digest))
+        .without(erased.iter().map(|queued| queued.value.digest))
         .broken();
 
     let affected: Vec<_> = broken
@@ -522,9 +555,8 @@ fn name_affected_turns(trail: &AuditTrail, erased: &mut [ErasedValue]) {
     if let Some(last) = erased.last_mut()
         && !affected.is_empty()
     {
-        last.description
-            .push_str("; and, because they repeat erased turns, ");
-        last.description.push_str(&affected.join(", "));
+        let affected = affected.join(", ");
+        last.consequence = format!("; and, because they repeat erased turns, {affected}");
     }
 }
 
