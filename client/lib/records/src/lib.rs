@@ -10,7 +10,8 @@ use candor_schemas as schemas;
 pub mod action;
 mod aliases;
 pub mod case;
-mod copies;
+#[doc(hidden)]
+pub mod copies;
 pub mod digests;
 mod fields;
 #[cfg(feature = "files")]

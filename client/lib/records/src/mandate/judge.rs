@@ -168,9 +168,10 @@ fn judge_all(
     as_of: Micros,
 ) -> Judgement {
     let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
+    let index = CaseIndex::new(case, &records);
     let findings_under = |reading| {
         let judge = Judge {
-            case,
+            index: &index,
             records: &records,
             approvals,
             as_of,
@@ -241,9 +242,40 @@ fn sort_key(finding: &Finding) -> (Question, Seq, &str) {
     (finding.question, finding.entry, &finding.reason)
 }
 
+/// What each use looks up in its case. A search for each would take quadratic time.
+struct CaseIndex<'a> {
+    by_kind: BTreeMap<&'a str, Vec<Record<'a>>>,
+    /// The first erasure of each value, after its position in the case.
+    erasures: BTreeMap<[u8; 32], (usize, Seq)>,
+}
+
+impl<'a> CaseIndex<'a> {
+    fn new(case: &[&Entry], records: &[Record<'a>]) -> Self {
+        let mut by_kind = BTreeMap::<_, Vec<_>>::new();
+        for record in records {
+            let kind = record.body.kind.as_str();
+            by_kind.entry(kind).or_default().push(*record);
+        }
+
+        let mut erasures = BTreeMap::new();
+        for (position, entry) in case.iter().enumerate() {
+            if let Body::Erase(erase) = &entry.body {
+                erasures
+                    .entry(erase.digest)
+                    .or_insert((position, entry.seq));
+            }
+        }
+        Self { by_kind, erasures }
+    }
+
+    fn records_of(&self, kind: &str) -> &[Record<'a>] {
+        self.by_kind.get(kind).map_or(&[], Vec::as_slice)
+    }
+}
+
 /// One reading of a case.
 struct Judge<'a> {
-    case: &'a [&'a Entry],
+    index: &'a CaseIndex<'a>,
     records: &'a [Record<'a>],
     approvals: &'a Approvals,
     as_of: Micros,
@@ -347,10 +379,9 @@ impl<'a> Judge<'a> {
     }
 
     fn reviews_after(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
-        let is_review = move |candidate: &Record<'a>| {
-            candidate.is_a(RecordKind::Review) && candidate.entry.seq > record.entry.seq
-        };
-        self.records.iter().copied().filter(is_review)
+        let is_later = move |review: &Record<'a>| review.entry.seq > record.entry.seq;
+        let reviews = self.index.records_of(RecordKind::Review.name());
+        reviews.iter().copied().filter(is_later)
     }
 
     /// Judges the results that a record states about itself: guardrails and the policy's outcome.
@@ -568,15 +599,11 @@ impl<'a> Judge<'a> {
         }
 
         for required in &requires.records {
-            let found = self
-                .records
-                .iter()
-                .filter(|candidate| candidate.is(&required.kind));
             let what = format!("a record of kind `{}`", required.kind);
             let due = DueRecord {
                 model_use: record,
                 hours: required.within_hours,
-                found: found.copied().collect(),
+                found: self.index.records_of(&required.kind).to_vec(),
             };
             self.check_due(Reconstructable, &what, &due, approval);
         }
@@ -593,16 +620,11 @@ impl<'a> Judge<'a> {
     /// Returns the entry that erased a content or its key.
     fn find_erasure(&self, record: Record<'_>, role: &str) -> Option<Seq> {
         let contents = [role, "key"].map(|role| record.body.content.get(role));
-        let is_own = |digest| {
-            contents
-                .iter()
-                .flatten()
-                .any(|content| content.digest == digest)
-        };
-        self.case.iter().find_map(|entry| match &entry.body {
-            Body::Erase(erase) if is_own(erase.digest) => Some(entry.seq),
-            _ => None,
-        })
+        let erasures = contents
+            .into_iter()
+            .flatten()
+            .filter_map(|content| self.index.erasures.get(&content.digest));
+        erasures.min().map(|(_, seq)| *seq)
     }
 
     fn check_within_bounds(&mut self, model_use: &ModelUse<'a>, mandate: &Mandate, approval: Seq) {

@@ -16,6 +16,7 @@ use crate::{names, typed};
 mod approvals;
 mod documents;
 mod due;
+mod growth;
 mod interventions;
 mod judge;
 mod judgement;
@@ -33,6 +34,8 @@ pub use crate::lifecycle::DOCUMENT_EVENT;
 pub use approvals::Approvals;
 pub use approvals::duties::Signatures;
 pub use documents::{DOCUMENT_KINDS, DOCUMENT_ROLE, Document, document_title};
+#[doc(hidden)]
+pub use growth::{Extension, GrowingCase};
 pub use judge::{
     judge, judge_under, rests_on_retraction, retracted_violations, retracted_violations_under,
 };

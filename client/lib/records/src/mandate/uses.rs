@@ -150,6 +150,14 @@ impl<'a> ModelUse<'a> {
         Some((approval.seq, approval.terms()?))
     }
 
+    /// Returns the same decision with only one of its calls.
+    pub(super) fn with_only(&self, call: Record<'a>) -> Self {
+        Self {
+            calls: vec![call],
+            ..*self
+        }
+    }
+
     /// Returns the record's own value of a field, or else the values that its calls have.
     pub(super) fn values(&self, path: &str) -> Vec<Cow<'a, str>> {
         if let Some(value) = self.record.field(path) {
