@@ -53,8 +53,6 @@ pub(crate) struct Summary {
     answers: AnswerSet,
     /// The case's newest judged record.
     record: Seq,
-    /// The earliest time at which an answer changes by itself.
-    deadline: Option<Micros>,
 }
 
 /// One answer to each question, as a set of bits.
@@ -81,7 +79,9 @@ pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
 
 /// Splits off the first cases that together have about [`BATCH_ENTRIES`] entries, and returns them
 /// with the sequence numbers of those entries.
-fn next_batch<'c>(cases: &mut &'c [(String, Vec<u64>)]) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
+pub(crate) fn next_batch<'c>(
+    cases: &mut &'c [(String, Vec<u64>)],
+) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
     let mut seqs = Vec::new();
     let mut len = 0;
     for (_, case_seqs) in *cases {
@@ -98,7 +98,10 @@ fn next_batch<'c>(cases: &mut &'c [(String, Vec<u64>)]) -> (&'c [(String, Vec<u6
 }
 
 /// Parses a case's entries, in the ledger's order.
-fn parse_entries(seqs: &[u64], lines: &HashMap<u64, String>) -> anyhow::Result<Vec<Entry>> {
+pub(crate) fn parse_entries(
+    seqs: &[u64],
+    lines: &HashMap<u64, String>,
+) -> anyhow::Result<Vec<Entry>> {
     let parse = |seq| {
         let line = lines
             .get(seq)
@@ -230,7 +233,6 @@ pub(crate) fn with_three_answers(rows: &RecordBatch, column: &str) -> anyhow::Re
 
 impl Summary {
     pub(crate) fn from_judgement(judgement: &Judgement) -> Self {
-        let findings = || judgement.findings.iter();
         let rating = |question: Option<Question>| match question {
             Some(question) => judgement.rating_of(question),
             None => judgement.rating(),
@@ -239,11 +241,12 @@ impl Summary {
             AnswerSet::questions().map(|question| AnswerSet::bit(question, rating(question)));
         Self {
             answers: AnswerSet(bits.sum()),
-            record: findings()
+            record: judgement
+                .findings
+                .iter()
                 .map(|finding| finding.entry)
                 .max()
                 .unwrap_or_default(),
-            deadline: findings().filter_map(|finding| finding.deadline).min(),
         }
     }
 }

@@ -28,8 +28,10 @@ mod bucket;
 mod counts;
 mod findings;
 mod governance;
+mod inventory;
 mod listener;
 mod log;
+mod long_cases;
 mod monitoring;
 mod numbering;
 mod parquet_rows;
@@ -363,12 +365,14 @@ async fn apply_rules(
         }
         RetentionCommand::Erase { approver } => {
             let progress = |done: usize, total| {
-                if done.is_multiple_of(1_000) {
+                if done < total {
                     eprintln!("processed {done} of {total} records");
                 }
             };
             let client = &replica.client;
-            let outcome = rules.erase(&tables, client, &approver, progress).await?;
+            let outcome = rules
+                .erase((replica, &tables), client, &approver, progress)
+                .await?;
             println!(
                 "records erased: {}; skipped because of a legal hold: {}",
                 outcome.records, outcome.held

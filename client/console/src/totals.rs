@@ -1,4 +1,5 @@
-//! The totals of each segment, by period and model version, from which pages draw their figures.
+//! The totals of each segment, by period, model version and environment, from which pages draw
+//! their figures.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -21,9 +22,10 @@ const EXACT_LATENCIES_MAX: usize = 1_000;
 /// The bits of a mantissa that rounding drops. The error is below 0.8 %.
 const DROPPED_BITS: u32 = 46;
 
-const COLUMNS: [&str; 10] = [
+const COLUMNS: [&str; 11] = [
     "cost",
     "cost_saved",
+    "environment",
     "kind",
     "latency_ms",
     "model",
@@ -34,11 +36,13 @@ const COLUMNS: [&str; 10] = [
     "time",
 ];
 
-/// The decisions and calls of one model version in one period.
+/// The decisions and calls of one model version in one environment and period.
 #[derive(Default, Deserialize, Serialize)]
 pub(crate) struct Total {
     /// The name and the version as they were typed, separated by a space.
     pub(crate) model: String,
+    pub(crate) stored_model: Option<String>,
+    pub(crate) environment: Option<String>,
     pub(crate) occurred: Option<Span>,
     pub(crate) decisions: u32,
     pub(crate) calls: u32,
@@ -120,6 +124,7 @@ fn compute(
     let kinds = rows.texts("kind");
     let models = rows.texts("model");
     let versions = rows.texts("model_version");
+    let environments = rows.texts("environment");
     let origins = rows.texts("served_from");
     let statuses = rows.texts("status");
     let costs = rows.floats("cost");
@@ -143,7 +148,11 @@ fn compute(
         };
 
         let model = [models.get(row), versions.get(row)];
-        let total = totals.entry((period, model)).or_insert_with(|| Total {
+        let environment = environments.get(row);
+        let key = (period, model, environment);
+        let total = totals.entry(key).or_insert_with(|| Total {
+            stored_model: models.get(row).map(str::to_owned),
+            environment: environment.map(str::to_owned),
             model: model
                 .into_iter()
                 .flatten()

@@ -11,6 +11,7 @@ use candor_records::view::SHIPPING_ALLOWANCE;
 use serde::{Deserialize, Serialize};
 
 /// The results of one case. The keys are sequence numbers.
+#[derive(Default)]
 pub(super) struct CaseResults {
     reviews: BTreeMap<u64, StoredReview>,
     required: BTreeMap<u64, RequiredReview>,
@@ -82,6 +83,19 @@ impl CaseResults {
                 .unwrap_or_default(),
             truth: case.truth().map(|truth| truth.to_string()),
         }
+    }
+
+    /// Returns the changes that some records make which leave the earlier ones' results as they are.
+    /// These are the results of a part of the case `id` that ends with them.
+    pub(super) fn changes_by(mut self, added: &Case<'_>, id: &str) -> Vec<ResultChange> {
+        let first = added.entries().next().map_or(u64::MAX, |entry| entry.seq.0);
+        let results = Self {
+            reviews: self.reviews.split_off(&first),
+            required: self.required.split_off(&first),
+            unapproved: self.unapproved.split_off(&first),
+            truth: added.truth().map(|truth| truth.to_string()),
+        };
+        results.changes_since(Self::default(), id)
     }
 
     /// Returns the changes that turn the earlier results of the case `id` into these.

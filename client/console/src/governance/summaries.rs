@@ -1,33 +1,31 @@
 //! Keeps the answers about all cases on disk, by segment.
 //!
 //! A segment's rows say what its entries have changed: they add the answers about each case that
-//! it has an entry of, and retract those that the case's earlier entries gave. So a later entry
+//! it has a record of, and retract those that the case's earlier entries gave. So a later entry
 //! never rewrites an earlier segment's file, and only a digest of each file stays in memory.
 //!
 //! Time changes no row either: a case with a deadline has a row for before it, and one for after.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::ops::Range;
 
-use candor_ledger::time::Micros;
-use candor_records::case::Case;
-use candor_records::mandate::{Judgement, Question, Rating};
-use candor_records::view::{Record, Revision};
+use candor_records::mandate::{Question, Rating};
+use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 use tokio::task::{block_in_place, yield_now};
 
-use super::results::CaseResults;
-use super::{AnswerSet, Judge, Summary, Tally, next_batch, parse_entries};
+use super::{AnswerSet, Judge, Tally};
 use crate::replica::Snapshot;
 use crate::replica::derived::segment_file_name;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
-use crate::replica::snapshot::each_judged;
 
+mod answers;
 mod changed_cases;
+mod judging;
 mod result_log;
 
 pub(crate) use changed_cases::{ChangedCases, ScanCursor};
+use judging::GrowingCases;
 use result_log::ResultBatch;
 
 /// The state of each segment's answers, by its first entry.
@@ -37,6 +35,7 @@ pub(crate) struct Summaries {
     headers: BTreeMap<u64, SegmentHeader>,
     /// The ID and the rows of the header that was extended last. That is usually the tail's.
     latest: Option<(u64, SegmentRows)>,
+    growing: GrowingCases,
 }
 
 /// The changes that a segment's entries make to their cases.
@@ -94,6 +93,8 @@ struct VerdictRow {
     deadline: Option<u64>,
     /// When the case's decisions and calls occurred. Without any, it is in every period.
     occurred: Option<Span>,
+    /// The time before which the row is no reason to update the case's findings.
+    scan_from: u64,
 }
 
 const ALL_TIME: Span = Span {
@@ -179,7 +180,7 @@ impl Summaries {
                 SegmentRows::default()
             };
 
-            let added = header.extend(judge, snapshot, part, end)?;
+            let added = header.extend_with(judge, snapshot, part, end, &mut self.growing)?;
             rows.verdicts.extend(added.verdicts);
             rows.results.extend(added.results);
             header.id = rand::random();
@@ -263,109 +264,6 @@ impl SegmentHeader {
             })
     }
 
-    /// Judges the cases of the segment's next entries, and returns the new rows.
-    fn extend(
-        &mut self,
-        judge: &Judge,
-        snapshot: &Snapshot,
-        part: &Segment,
-        end: u64,
-    ) -> anyhow::Result<SegmentRows> {
-        let new = self.end..end;
-        let approvals = &judge.models.approvals;
-        let cases = Vec::from_iter(snapshot.cases(cases_in(part, &new)?, end)?);
-
-        let mut verdicts = Vec::new();
-        let mut changes = Vec::new();
-        let mut remaining = cases.as_slice();
-        while !remaining.is_empty() {
-            let (batch, seqs) = next_batch(&mut remaining);
-            let lines = snapshot.lines_at(seqs)?;
-            for (id, seqs) in batch {
-                let entries = parse_entries(seqs, &lines)?;
-                let (earlier, added) =
-                    entries.split_at(seqs.partition_point(|seq| *seq < new.start));
-
-                // Retract the answers that the case had before these entries.
-                let mut case = Case::new(earlier);
-                let judgement = self.add_case_rows(judge, &case, true, &mut verdicts);
-                let earlier_results = CaseResults::new(&case, approvals, judgement.as_ref());
-
-                for entry in added {
-                    case.push(entry);
-                }
-                let judgement = self.add_case_rows(judge, &case, false, &mut verdicts);
-                let results = CaseResults::new(&case, approvals, judgement.as_ref());
-                changes.extend(results.changes_since(earlier_results, id));
-            }
-        }
-
-        self.end = end;
-        let events = judge.models.events.len();
-        let results = vec![ResultBatch {
-            end,
-            events,
-            changes,
-        }];
-        Ok(SegmentRows { verdicts, results })
-    }
-
-    /// Adds the rows of a case: one for the time before each deadline, and one for ever after. With
-    /// `is_retracted`, they take these answers back. Returns the judgement of the last row.
-    fn add_case_rows(
-        &mut self,
-        judge: &Judge,
-        case: &Case<'_>,
-        is_retracted: bool,
-        rows: &mut Vec<VerdictRow>,
-    ) -> Option<Judgement> {
-        let last_entry = case.entries().next_back()?.seq.0;
-
-        let mut occurred = None;
-        for record in case.records().filter(|record| record.is_model_use()) {
-            Span::include(&mut occurred, record.occurred().0);
-        }
-
-        let mut is_approved = true;
-        let mut last_judgement = None;
-        let mut next_since = Some(0);
-        while let Some(since) = next_since
-            && let Some(judgement) = judge.judge_case(case, Micros(since))
-        {
-            let summary = Summary::from_judgement(&judgement);
-            let row = VerdictRow {
-                is_retracted,
-                last_entry,
-                record: summary.record.0,
-                answers: summary.answers,
-                since,
-                deadline: summary.deadline.map(|time| time.0),
-                occurred,
-            };
-            is_approved &= row.answers.has(Some(Question::Approved), Rating::Yes);
-            next_since = row.deadline.map(|deadline| deadline.max(since) + 1);
-            self.include_row(row);
-            rows.push(row);
-            last_judgement = Some(judgement);
-        }
-
-        let records = case.entries().filter_map(Record::of);
-        for record in records.filter(|record| record.is_model_use()) {
-            // An approved use depends only on the events that occurred before it.
-            let second = if is_approved && case.retracted().is_empty() {
-                record.occurred().as_seconds()
-            } else {
-                u64::MAX
-            };
-            for (name, version) in record.model_spellings(Revision::default()) {
-                let key = (name.to_owned(), version.map(str::to_owned));
-                let latest = self.uses.entry(key).or_default();
-                *latest = second.max(*latest);
-            }
-        }
-        last_judgement
-    }
-
     /// Adds a row to the header's sums and bounds.
     fn include_row(&mut self, row: VerdictRow) {
         let change = self.changes.entry(row.answers).or_default();
@@ -389,17 +287,6 @@ impl VerdictRow {
     fn change(self) -> i64 {
         if self.is_retracted { -1 } else { 1 }
     }
-}
-
-/// Returns the IDs of the cases that have one of these entries.
-fn cases_in(part: &Segment, seqs: &Range<u64>) -> anyhow::Result<Vec<String>> {
-    let mut ids = HashSet::new();
-    each_judged(part, |id, seq| {
-        if seqs.contains(&seq) {
-            ids.insert(id.to_owned());
-        }
-    })?;
-    Ok(ids.into_iter().collect())
 }
 
 impl Verdicts<'_> {

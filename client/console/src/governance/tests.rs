@@ -14,6 +14,8 @@ use crate::replica::outline::Span;
 use crate::sql::{Engine, Tables, saved};
 use crate::testing::{Ledger, flip, rows, tables, with_ledger};
 
+mod long_cases;
+
 fn approve(ledger: &Ledger, subject: &str) {
     let mandate = json!({
         "requires": {"fields": ["prediction"]},

@@ -17,9 +17,9 @@ use tokio::task::block_in_place;
 
 use super::rows::{RawEntry, raw_entries};
 use super::segment::Segment;
-use super::{Replica, Snapshot};
+use super::{Replica, Snapshot, lifecycles};
 
-/// The entries that are audited together while serving. An audit keeps each subject in memory.
+/// The entries that are audited together. An audit keeps each of their subjects in memory.
 const WINDOW_ENTRIES: u64 = 1 << 19;
 
 /// The pause before each window.
@@ -98,10 +98,52 @@ impl Replica {
     /// # Errors
     /// Fails if the cluster is unreachable.
     pub(crate) async fn audit(&self) -> anyhow::Result<CheckResult> {
+        self.audit_in_windows(WINDOW_ENTRIES).await
+    }
+
+    pub(super) async fn audit_in_windows(&self, entries: u64) -> anyhow::Result<CheckResult> {
         let snapshot = self.unchecked_snapshot()?;
-        let before = self.store.removed();
-        self.audit_segments(&snapshot, &before, &snapshot.segments)
-            .await
+        let (mut result, mut next) = self.audit_window(&snapshot, 0, entries).await?;
+        if next.is_none() {
+            return Ok(result);
+        }
+
+        while let (CheckResult::Valid(_), Some(start)) = (&result, next) {
+            (result, next) = self.audit_window(&snapshot, start, entries).await?;
+        }
+        if let CheckResult::Invalid(_) = result {
+            return Ok(result);
+        }
+
+        // No window sees a lifecycle go from one window into another.
+        let violation =
+            at_low_priority(|| lifecycles::find_violation(&snapshot.segments, entries))?;
+        Ok(violation.map_or(result, |violation| violation_result(&violation)))
+    }
+
+    /// Audits the segments from the entry `start` on that have about this many entries. Returns the
+    /// start of the next window too, if there is one.
+    async fn audit_window(
+        &self,
+        snapshot: &Snapshot,
+        start: u64,
+        entries: u64,
+    ) -> anyhow::Result<(CheckResult, Option<u64>)> {
+        let segments = &snapshot.segments;
+        let skipped = segments.partition_point(|segment| segment.seqs.start < start);
+        let (earlier, rest) = segments.split_at(skipped);
+        let len = usize::try_from(entries / self.store.entries)?.max(2);
+        let (window, later) = rest.split_at(len.min(rest.len()));
+
+        let before = self.store.tree_after(earlier);
+        let result = self.audit_segments(snapshot, &before, window).await?;
+
+        // Windows overlap, so that every entry is compared with its predecessor.
+        let next = match window.last() {
+            Some(last) if !later.is_empty() => Some(last.seqs.start),
+            _ => None,
+        };
+        Ok((result, next))
     }
 
     /// Audits the segments that follow a tree.
@@ -158,9 +200,7 @@ impl Replica {
 
         Ok(match report.findings.first() {
             None => CheckResult::Valid("they follow the ledger's rules".to_owned()),
-            Some(finding) => {
-                CheckResult::Invalid(format!("the ledger violates its rules: {finding}"))
-            }
+            Some(finding) => violation_result(&finding.to_string()),
         })
     }
 }
@@ -207,27 +247,16 @@ impl Rechecker {
         entries: u64,
     ) -> anyhow::Result<bool> {
         let snapshot = replica.snapshot()?;
-        let segments = &snapshot.segments;
-        let skipped = segments.partition_point(|segment| segment.seqs.start < self.progress.window);
-        let (earlier, rest) = segments.split_at(skipped);
-        let len = usize::try_from(entries / replica.store.entries)?.max(2);
-        let (window, later) = rest.split_at(len.min(rest.len()));
-
-        let before = replica.store.tree_after(earlier);
-        if let CheckResult::Invalid(error) =
-            replica.audit_segments(&snapshot, &before, window).await?
-        {
+        let start = self.progress.window;
+        let (result, next) = replica.audit_window(&snapshot, start, entries).await?;
+        if let CheckResult::Invalid(error) = result {
             self.violation = Some(error);
             return Ok(false);
         }
 
         self.violation = None;
-
-        // Windows overlap, so that every entry is compared with its predecessor.
-        if !later.is_empty()
-            && let Some(last) = window.last()
-        {
-            self.progress.window = last.seqs.start;
+        if let Some(next) = next {
+            self.progress.window = next;
             return Ok(false);
         }
 
@@ -235,6 +264,10 @@ impl Rechecker {
         self.progress.window_due = now().plus_millis(AUDIT_PAUSE_MS).0;
         Ok(true)
     }
+}
+
+fn violation_result(violation: &str) -> CheckResult {
+    CheckResult::Invalid(format!("the ledger violates its rules: {violation}"))
 }
 
 fn valid_result(snapshot: &Snapshot) -> CheckResult {

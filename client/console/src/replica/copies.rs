@@ -1,17 +1,19 @@
 //! Follows the records that repeat another observer's call, and marks their segments.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
 use candor_records::action::Observer;
-use candor_records::case::Case;
+use candor_records::copies::CopyFinder;
 use candor_records::schema::RecordKind;
 use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
 use super::segment::Segment;
-use super::snapshot::Snapshot;
+use super::snapshot::{Cases, Selection, Snapshot};
+use crate::governance::{next_batch, parse_entries};
+use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 
 /// The kinds of the records that can make a copy of themselves or of another.
 const KINDS: [&str; 3] = [
@@ -20,10 +22,7 @@ const KINDS: [&str; 3] = [
     RecordKind::Tool.name(),
 ];
 
-/// The number of cases whose entries are in memory at once.
-const BATCH_CASES: usize = 2_000;
-
-/// The results of [`Case::copies`] for the entries up to some point.
+/// The copies among the entries up to some point.
 #[derive(Default)]
 pub(super) struct Copies {
     /// In order.
@@ -32,11 +31,15 @@ pub(super) struct Copies {
     next: u64,
     /// Whether anything but the proxy has observed a call. Until then, no case needs to be read.
     has_reports: bool,
+    /// The calls of long cases, up to `next`.
+    long_cases: LongCases<CopyFinder>,
 }
 
 impl Copies {
     /// Examines the snapshot's new entries, and replaces each part whose marks are outdated.
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) -> anyhow::Result<()> {
+        // After a failure they would be ahead of `next`.
+        let mut long_cases = std::mem::take(&mut self.long_cases);
         let mut changes = Vec::new();
         for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
             if !part.outline.may_have_kind(&KINDS) {
@@ -48,7 +51,13 @@ impl Copies {
             self.has_reports =
                 self.has_reports || part.derive("reports", &(), || has_reports(part, from))?;
             if self.has_reports {
-                let compute = || changes_by(part, from, snapshot);
+                // If the changes are stored, the long cases miss this part's calls.
+                let mut known = std::mem::take(&mut long_cases);
+                let compute = || {
+                    let changes = changes_by(part, from, snapshot, &mut known);
+                    long_cases = known;
+                    changes
+                };
                 changes.extend(part.derive("copies", &snapshot.first.0, compute)?);
             }
         }
@@ -68,6 +77,7 @@ impl Copies {
         }
 
         self.next = snapshot.tail.seqs.end;
+        self.long_cases = long_cases;
         snapshot.copies = Arc::clone(&self.seqs);
         snapshot.segments = snapshot
             .segments
@@ -122,38 +132,64 @@ fn has_reports(part: &Segment, from: u64) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// Returns the copies, and the records that count in their place, of the cases to which a part's
-/// entries from `from` on add a call. The flag is set for a copy.
-fn changes_by(part: &Segment, from: u64, snapshot: &Snapshot) -> anyhow::Result<Vec<(u64, bool)>> {
+/// Returns the records of the calls that a part's entries from `from` on belong or link to. The flag
+/// is set for a copy.
+fn changes_by(
+    part: &Segment,
+    from: u64,
+    snapshot: &Snapshot,
+    long_cases: &mut LongCases<CopyFinder>,
+) -> anyhow::Result<Vec<(u64, bool)>> {
     let rows = part.read(&["decision", "kind"])?;
     let ids = rows.texts("decision");
     let kinds = rows.texts("kind");
-    let with_new_calls = rows
-        .seqs()
-        .iter()
-        .enumerate()
-        .filter(|(row, seq)| {
-            **seq >= from && kinds.get(*row).is_some_and(|kind| KINDS.contains(&kind))
-        })
-        .filter_map(|(row, _)| ids.get(row).map(str::to_owned));
 
-    let cases = snapshot.cases(with_new_calls.collect(), part.seqs.end)?;
-    let mut cases: Vec<_> = cases.into_values().filter(|seqs| seqs.len() > 1).collect();
-    cases.sort_unstable();
+    let mut added = Cases::new();
+    for (row, seq) in rows.seqs().iter().enumerate() {
+        let is_call = kinds.get(row).is_some_and(|kind| KINDS.contains(&kind));
+        if let Some(id) = ids.get(row)
+            && is_call
+            && *seq >= from
+        {
+            added.entry(id.to_owned()).or_default().push(*seq);
+        }
+    }
 
+    // Of a known case, only the added records are read.
+    let mut known = HashMap::new();
+    let mut cases = Vec::new();
+    let mut unknown = Vec::new();
+    for (id, seqs) in added {
+        if let Some(finder) = long_cases.take(&id) {
+            known.insert(id.clone(), finder);
+            cases.push((id, seqs));
+        } else {
+            unknown.push(id);
+        }
+    }
+    let found = snapshot.find(Selection::Records, unknown, part.seqs.end)?;
+    cases.extend(found.into_iter().filter(|(_, seqs)| seqs.len() > 1));
+
+    let first_added = from.max(part.seqs.start);
     let mut changes = Vec::new();
-    for batch in cases.chunks(BATCH_CASES) {
-        let lines = snapshot.lines_at(batch.concat())?;
-        for seqs in batch {
-            let entries = seqs
-                .iter()
-                .filter_map(|seq| lines.get(seq))
-                .map(|line| Entry::parse(line.as_bytes()))
-                .collect::<Result<Vec<_>, _>>()?;
+    let mut remaining = cases.as_slice();
+    while !remaining.is_empty() {
+        let (batch, seqs) = next_batch(&mut remaining);
+        let lines = snapshot.lines_at(seqs)?;
+        for (id, seqs) in batch {
+            let entries = parse_entries(seqs, &lines)?;
+            let records = || entries.iter().filter_map(Record::of);
+            let (mut finder, earlier) = known.remove(id).unwrap_or_default();
+            records().for_each(|record| finder.push(record));
 
-            let copies = Case::new(&entries).copies();
-            changes.extend(copies.values().flatten().map(|counted| (counted.0, false)));
-            changes.extend(copies.keys().map(|copy| (copy.0, true)));
+            let added = records().filter(|record| record.entry.seq.0 >= first_added);
+            let affected = added.flat_map(|record| finder.affected_by(record));
+            changes.extend(affected.map(|(seq, is_copy)| (seq.0, is_copy)));
+
+            let len = earlier + seqs.len();
+            if len >= LONG_CASE_ENTRIES {
+                long_cases.keep(id.clone(), finder, len);
+            }
         }
     }
     Ok(changes)

@@ -23,9 +23,9 @@ use sha2::Sha256;
 pub(crate) const DIRECTORY: &str = "derived";
 
 /// Change this whenever a stored type, or the way in which it is computed, changes.
-const FORMAT: &str = "candor-console derived 2";
+const FORMAT: &str = "candor-console derived 3";
 
-const TAG_BYTES: usize = 32;
+pub(super) const TAG_BYTES: usize = 32;
 const KEY_ID_LEN: usize = 16;
 
 /// The files of another key are deleted if none was written for this long.
@@ -40,7 +40,7 @@ pub(crate) struct Key(Hmac<Sha256>);
 pub(crate) struct Derived {
     /// The console's directory.
     pub(super) replica: PathBuf,
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     key: Key,
     /// The tenant whose records the values describe.
     pub(super) tenant: String,
@@ -160,7 +160,7 @@ impl Derived {
         super::files::directories(file::parent(&self.folder))
     }
 
-    fn mac(&self, name: &str, basis: &impl Serialize, value: &[u8]) -> Hmac<Sha256> {
+    pub(super) fn mac(&self, name: &str, basis: &impl Serialize, value: &[u8]) -> Hmac<Sha256> {
         // The encoding of each part states its length.
         let context = (FORMAT, &self.origin, &self.tenant, name, encode(basis));
         self.key
@@ -176,6 +176,6 @@ pub(crate) fn segment_file_name(first: u64, extension: &str) -> String {
     format!("{first:012}.{extension}")
 }
 
-fn encode(value: &impl Serialize) -> Vec<u8> {
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, Vec::new()).expect("invariant: every stored list has a known length")
 }

@@ -9,6 +9,7 @@ use candor_ledger::digest::sha256_parts;
 use serde::{Deserialize, Serialize};
 
 const HASH_BYTES: usize = 6;
+pub(super) const HASH_BITS: usize = 8 * HASH_BYTES;
 
 /// The column whose values a filter holds.
 #[derive(Clone, Copy)]
@@ -52,12 +53,13 @@ impl Filter {
         Self(hashes)
     }
 
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
+    /// Returns the hashes, in order.
+    pub(super) fn hashes(&self) -> &[u64] {
+        &self.0
     }
 
     /// Returns whether the two may have a value in common.
-    pub(super) fn intersects(&self, other: &Self) -> bool {
+    pub(crate) fn intersects(&self, other: &Self) -> bool {
         let mut left = 0;
         let mut right = 0;
         while let Some((left_hash, right_hash)) = self.0.get(left).zip(other.0.get(right)) {

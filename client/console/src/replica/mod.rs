@@ -14,12 +14,15 @@ use datafusion::arrow::compute::concat_batches;
 use parking_lot::Mutex;
 use tokio::task::block_in_place;
 
+mod blocks;
 mod checks;
 mod columns;
 mod copies;
 pub(crate) mod derived;
 mod files;
 pub(crate) mod filter;
+pub(crate) mod key_index;
+mod lifecycles;
 pub(crate) mod outline;
 pub(crate) mod partitions;
 mod retractions;

@@ -5,8 +5,8 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
@@ -28,12 +28,6 @@ use super::filter::{Filter, KeyColumn};
 use super::outline::Outline;
 use super::rows::raw_entries;
 
-/// The number of hashes that a process keeps in memory, at 8 bytes each. Further filters are read
-/// for each lookup.
-const CACHED_HASHES_MAX: usize = 32 << 20;
-
-static CACHED_HASHES: AtomicUsize = AtomicUsize::new(0);
-
 /// Consecutive entries: a file, or the tail.
 pub(crate) struct Segment {
     pub(crate) seqs: Range<u64>,
@@ -43,7 +37,7 @@ pub(crate) struct Segment {
     pub(super) retracted: Vec<u64>,
     /// The records that repeat another observer's call, in order. Only counts leave them out.
     pub(crate) copies: Vec<u64>,
-    derived: Arc<Derived>,
+    pub(super) derived: Arc<Derived>,
 }
 
 #[derive(Clone)]
@@ -59,7 +53,6 @@ struct SegmentFile {
     tree: Frontier,
     last_leaf: NodeHash,
     is_corrupt: AtomicBool,
-    filters: [OnceLock<Filter>; KeyColumn::ALL.len()],
 }
 
 /// The result of reading a whole file, and comparing its columns with its entries.
@@ -94,7 +87,6 @@ impl Segment {
             tree: Frontier::from_nodes(TreeSize(seqs.end), nodes)?,
             last_leaf: NodeHash(verified.last_leaf),
             is_corrupt: AtomicBool::new(false),
-            filters: Default::default(),
         };
         Ok(Self {
             seqs,
@@ -146,6 +138,10 @@ impl Segment {
             copies: copies.to_vec(),
             ..self.with_derived(&self.derived)
         }
+    }
+
+    pub(crate) fn is_retracted(&self, seq: u64) -> bool {
+        self.retracted.binary_search(&seq).is_ok()
     }
 
     pub(crate) fn is_copy(&self, seq: u64) -> bool {
@@ -358,28 +354,6 @@ impl Segment {
                 Ok(Columns(rows))
             }
         }
-    }
-
-    /// Returns whether an entry may have one of these values.
-    pub(crate) fn may_have(&self, key_column: KeyColumn, values: &Filter) -> anyhow::Result<bool> {
-        let Some(file) = self.as_file() else {
-            return Ok(true);
-        };
-
-        let mut caches = KeyColumn::ALL.iter().zip(&file.filters);
-        let cache = caches.find(|(candidate, _)| candidate.column() == key_column.column());
-        let (_, cache) = cache.expect("invariant: each filter has a cache");
-        if let Some(filter) = cache.get() {
-            return Ok(filter.intersects(values));
-        }
-
-        let filter = self.filter(key_column)?;
-        let intersects = filter.intersects(values);
-        let len = filter.len();
-        if CACHED_HASHES.load(Ordering::Relaxed) < CACHED_HASHES_MAX && cache.set(filter).is_ok() {
-            CACHED_HASHES.fetch_add(len, Ordering::Relaxed);
-        }
-        Ok(intersects)
     }
 
     /// Returns a filter of all tenants' entries.

@@ -10,6 +10,7 @@ use candor_ledger::ids::Seq;
 
 use super::derived::Derived;
 use super::filter::{Filter, KeyColumn};
+use super::key_index;
 use super::segment::Segment;
 
 /// The replica at one checkpoint.
@@ -28,8 +29,19 @@ pub(crate) struct Snapshot {
     pub(crate) derived: Arc<Derived>,
 }
 
-/// By case, the entries that its judgement depends on, in order.
+/// By case or subject, its selected entries, in order.
 pub(crate) type Cases = HashMap<String, Vec<u64>>;
+
+/// Which entries to find, and by which key. The tenant's register is no case.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Selection {
+    /// Records, by case. They decide its answers.
+    Records,
+    /// Records and erasures, by case. The reasons of its answers also name the erasures.
+    Judged,
+    /// Records and erasures, by subject.
+    BySubject,
+}
 
 impl Snapshot {
     /// Describes the checkpoint that query results are based on.
@@ -66,21 +78,48 @@ impl Snapshot {
         self.segments.iter().chain([&self.tail])
     }
 
+    /// Returns the parts that start before `end` and may have one of these values, in order.
+    pub(crate) fn parts_with(
+        &self,
+        column: KeyColumn,
+        values: &Filter,
+        end: u64,
+    ) -> anyhow::Result<Vec<Arc<Segment>>> {
+        let count = self.segments.partition_point(|part| part.seqs.start < end);
+        let (earlier, _) = self.segments.split_at(count);
+        let mut parts = key_index::find(earlier, column, values)?;
+        if self.tail.seqs.start < end {
+            parts.push(Arc::clone(&self.tail));
+        }
+        Ok(parts)
+    }
+
     /// Finds the entries of these cases, up to but not including `end`.
     pub(crate) fn cases(&self, ids: Vec<String>, end: u64) -> anyhow::Result<Cases> {
-        let filter = Filter::from_values(ids.iter().map(String::as_str));
-        let mut cases: Cases = ids.into_iter().map(|id| (id, Vec::new())).collect();
+        self.find(Selection::Judged, ids, end)
+    }
 
-        for part in self.parts().take_while(|part| part.seqs.start < end) {
-            if !cases.is_empty() && part.may_have(KeyColumn::Decision, &filter)? {
-                each_judged(part, |id, seq| {
-                    if seq < end
-                        && let Some(seqs) = cases.get_mut(id)
-                    {
-                        seqs.push(seq);
-                    }
-                })?;
-            }
+    /// Finds the selected entries of these cases or subjects, up to but not including `end`.
+    pub(crate) fn find(
+        &self,
+        selection: Selection,
+        keys: Vec<String>,
+        end: u64,
+    ) -> anyhow::Result<Cases> {
+        if keys.is_empty() {
+            return Ok(Cases::new());
+        }
+
+        let filter = Filter::from_values(keys.iter().map(String::as_str));
+        let mut cases: Cases = keys.into_iter().map(|key| (key, Vec::new())).collect();
+        for part in self.parts_with(selection.key(), &filter, end)? {
+            selection.each(&part, |key, seq| {
+                if seq < end
+                    && let Some(seqs) = cases.get_mut(key)
+                {
+                    seqs.push(seq);
+                }
+            })?;
         }
         Ok(cases)
     }
@@ -105,20 +144,33 @@ impl Snapshot {
     }
 }
 
-/// Calls `visit` with the case and the sequence number of each entry that a judgement depends on.
-/// The tenant's register is no case.
-pub(crate) fn each_judged(part: &Segment, mut visit: impl FnMut(&str, u64)) -> anyhow::Result<()> {
-    let rows = part.read_with_retracted(&["decision", "kind", "op"])?;
-    let ids = rows.texts("decision");
-    let kinds = rows.texts("kind");
-    let operations = rows.texts("op");
+impl Selection {
+    /// Calls `visit` with the key and the sequence number of each selected entry of a part.
+    pub(crate) fn each(
+        self,
+        part: &Segment,
+        mut visit: impl FnMut(&str, u64),
+    ) -> anyhow::Result<()> {
+        let column = self.key().column();
+        let rows = part.read_with_retracted(&[column, "kind", "op"])?;
+        let keys = rows.texts(column);
+        let kinds = rows.texts("kind");
+        let operations = rows.texts("op");
 
-    for (row, seq) in rows.seqs().iter().enumerate() {
-        let is_judged = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)
-            || operations.get(row) == Some("value.erase");
-        if is_judged && let Some(id) = ids.get(row) {
-            visit(id, *seq);
+        for (row, seq) in rows.seqs().iter().enumerate() {
+            let is_selected = kinds.get(row).is_some_and(|kind| kind != tenant::KIND)
+                || (self != Self::Records && operations.get(row) == Some("value.erase"));
+            if is_selected && let Some(key) = keys.get(row) {
+                visit(key, *seq);
+            }
+        }
+        Ok(())
+    }
+
+    fn key(self) -> KeyColumn {
+        match self {
+            Self::Records | Self::Judged => KeyColumn::Decision,
+            Self::BySubject => KeyColumn::Subject,
         }
     }
-    Ok(())
 }

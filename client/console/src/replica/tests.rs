@@ -12,9 +12,11 @@ use datafusion::arrow::array::RecordBatch;
 use serde_json::json;
 
 use super::derived::Key;
+use super::filter::{Filter, KeyColumn};
 use super::rows::{EntryRow, table};
+use super::segment::Segment;
 use super::store::{SegmentStore, encode};
-use super::{CheckResult, Rechecker, Replica};
+use super::{CheckResult, Rechecker, Replica, key_index, lifecycles};
 use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
@@ -322,6 +324,91 @@ fn a_query_opens_only_the_segments_that_can_match() {
         assert_contains(
             &error_text(count(&replica, "decision = 'filler'").await),
             "is corrupt",
+        );
+    });
+}
+
+#[test]
+fn a_lookup_reads_merged_files_and_no_segments_own_filter() {
+    with_ledger(async |ledger| {
+        for number in 0..21 {
+            ledger.add(json!({"id": format!("only-{number}")}));
+            ledger.add(json!({"id": format!("shared-{}", number % 10)}));
+            ledger.fill_segment();
+        }
+
+        let replica = ledger.replica().await;
+        let found = |ids: &[&str]| {
+            let ids = Filter::from_values(ids.iter().copied());
+            let segments = replica.snapshot().unwrap().segments;
+            let found = key_index::find(&segments, KeyColumn::Decision, &ids).unwrap();
+            let numbers = found.iter().map(|segment| segment.seqs.start / 64);
+            numbers.collect::<Vec<_>>()
+        };
+        let check = || {
+            assert_eq!(found(&["only-3", "only-17", "absent"]), [3, 17]);
+            assert_eq!(found(&["shared-0"]), [0, 10, 20]);
+            assert_eq!(found(&["filler"]).len(), 21);
+        };
+        check();
+
+        // What a lookup needs and lacks, it writes again: one file for each run of 16, 4 and 1.
+        let files = || [".decision-filter", "-index-4", "-index-16"].map(|end| ledger.derived(end));
+        assert_eq!(files().map(|files| files.len()), [21, 5, 1]);
+        for file in [&files()[0][..], &files()[1][..4]].concat() {
+            fs::remove_file(file).unwrap();
+        }
+        check();
+        assert_eq!(files().map(|files| files.len()), [1, 1, 1]);
+
+        // A changed file is merged again, and not believed.
+        for file in files().concat() {
+            let mut bytes = fs::read(&file).unwrap();
+            bytes.iter_mut().step_by(20).for_each(|byte| *byte ^= 1);
+            fs::write(file, bytes).unwrap();
+        }
+        check();
+
+        replica.remove(Seq(2 * 64)).unwrap();
+        assert_eq!(found(&["shared-0", "only-2"]), [2, 10, 20]);
+    });
+}
+
+#[test]
+fn the_full_audit_follows_a_lifecycle_from_one_window_into_another() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "long"}));
+        fill(&ledger);
+        ledger.add(json!({"id": "long"}));
+        ledger.fill_segment();
+        let replica = ledger.replica().await;
+        let result = replica.audit_in_windows(128).await;
+        assert!(matches!(result, Ok(CheckResult::Valid(_))));
+
+        // The same entries, except that the case starts a second time.
+        let mut segments = replica.snapshot().unwrap().segments.to_vec();
+        let last = segments.pop().unwrap();
+        let seqs: Vec<_> = last.seqs.clone().collect();
+        let lines = last.lines_at(&seqs).unwrap();
+        let restart = |line: &str| {
+            let mut row = EntryRow::disclosed(line.to_owned()).unwrap();
+            if let EntryRow::Disclosed(entry, line) = &mut row
+                && line.contains("decision:long")
+            {
+                entry.n = 1;
+                entry.subject_prev = None;
+                *line = String::from_utf8(entry.encode()).unwrap();
+            }
+            row
+        };
+        let rows: Vec<_> = lines.texts("line").values().map(restart).collect();
+        let rows = table(Seq(192), &rows).unwrap();
+        segments.push(Segment::tail(192, rows, &last.derived).into());
+
+        let violation = lifecycles::find_violation(&segments, 128).unwrap();
+        assert_contains(
+            &violation.unwrap(),
+            "entry 3 of the same subject has ordinal 1",
         );
     });
 }

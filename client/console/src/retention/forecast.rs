@@ -4,7 +4,8 @@ use candor_ledger::time::Micros;
 use candor_runtime::now;
 use datafusion::arrow::array::RecordBatch;
 
-use super::{DAY_MICROS, ERASED, Rules, periods};
+use super::marks::Marks;
+use super::{DAY_MICROS, Rules, erased_sql, periods};
 use crate::sql::{Tables, number};
 
 /// The number of days that a forecast looks ahead.
@@ -43,10 +44,12 @@ pub(crate) struct DueCounts {
 
 /// Counts the records with unerased contents that no rule matches.
 async fn count_unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
+    let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
     let sql = format!(
-        "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({ERASED}) AS e ON e.content = r.content
+        "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({}) AS e ON e.content = r.content
          WHERE e.content IS NULL AND r.rule IS NULL",
-        periods::sql(&rules.rule)?
+        periods::sql(&rules.rule, &scope.records, "TRUE")?,
+        erased_sql(&scope.erasures)
     );
     let result = tables.query_composed(&sql, Vec::new(), None).await?;
     Ok(number(&result, "records")?.unwrap_or(0))
@@ -70,7 +73,7 @@ impl Forecast {
                COUNT(CASE WHEN is_due AND is_held THEN 1 END) AS held,
                COUNT(CASE WHEN NOT is_due THEN 1 END) AS soon
              FROM ({}) AS due GROUP BY rule",
-            rules.due_sql(&format!(
+            rules.due_sql(tables, &format!(
                 "r.rule, r.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
                  r.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
                 Micros(now.0.saturating_sub(OVERDUE_DAYS * DAY_MICROS))

@@ -1,31 +1,30 @@
 //! Retention rules for record contents: finding expired contents and erasing them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{ChangeOptions, Client, ErrorCode, NewRecord};
+use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
-use candor_records::packing::Dependencies;
 use candor_runtime::now;
-use datafusion::arrow::array::{AsArray as _, RecordBatch};
-use datafusion::arrow::compute::cast;
-use datafusion::arrow::datatypes::{DataType, UInt64Type};
-use futures::StreamExt as _;
+use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 
+mod due;
 pub(crate) mod forecast;
+mod marks;
 mod periods;
+mod run;
 pub(crate) mod schedule;
 #[cfg(test)]
 mod tests;
 
 use crate::replica::{CheckResult, Replica};
 use crate::sql::{Tables, number};
+use marks::Marks;
 
 /// The name of the rules file in the console's directory.
 pub(crate) const FILE: &str = "retention.toml";
@@ -33,14 +32,8 @@ pub(crate) const FILE: &str = "retention.toml";
 /// An example rules file.
 pub(crate) const EXAMPLE: &str = include_str!("example.toml");
 
-/// The number of records erased concurrently.
-const CONCURRENT_ERASURES: usize = 16;
-
 /// The decision ID under which removals are recorded in the ledger.
 const CASE: &str = "retention";
-
-/// Selects the digests of erased contents.
-const ERASED: &str = "SELECT DISTINCT content FROM entries WHERE op = 'value.erase'";
 
 pub(crate) const DAY_MICROS: u64 = 86_400 * 1_000_000;
 
@@ -107,53 +100,6 @@ pub(crate) struct Rule {
     pub(crate) at_most: bool,
     #[serde(rename = "where")]
     pub(crate) condition: Option<String>,
-}
-
-/// A record whose contents are due for erasure.
-struct DueRecord {
-    subject: Subject,
-    seq: Seq,
-    rule: String,
-}
-
-/// What a run does with a due record.
-enum Plan {
-    /// Erases these contents, which are all that remain.
-    Erase(Vec<[u8; 32]>),
-    /// Erases these, and leaves those from which a kept turn is rebuilt to a later run.
-    ErasePartly(Vec<[u8; 32]>),
-    SkipHeld,
-}
-
-/// The number of records erased, skipped because of a legal hold, and failed.
-#[derive(Default)]
-pub(crate) struct EraseOutcome {
-    pub(crate) records: usize,
-    pub(crate) held: usize,
-    /// The records that keep a content, because a later turn that is not yet due needs it.
-    pub(crate) needed: usize,
-    pub(crate) failed: usize,
-    /// The error of the first record that failed.
-    pub(crate) error: Option<String>,
-}
-
-impl EraseOutcome {
-    fn count(&mut self, done: anyhow::Result<Plan>) {
-        match done {
-            Ok(Plan::Erase(_)) => self.records += 1,
-            Ok(Plan::ErasePartly(_)) => self.needed += 1,
-            Ok(Plan::SkipHeld) => self.held += 1,
-            Err(error) => {
-                self.failed += 1;
-                tracing::error!("erasure failed: {error:#}");
-                self.error.get_or_insert_with(|| format!("{error:#}"));
-            }
-        }
-    }
-
-    fn total(&self) -> usize {
-        self.records + self.held + self.needed + self.failed
-    }
 }
 
 impl Preset {
@@ -237,87 +183,31 @@ impl Rules {
         by: Micros,
         max_rows: Option<usize>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
-            CASE WHEN h.subject IS NOT NULL THEN COALESCE(as_typed(h.approver), h.actor) END AS held_by";
-        self.query_due(tables, columns, by, max_rows).await
-    }
-
-    /// Selects `columns` of the records that are due by the time `by`, earliest first.
-    async fn query_due(
-        &self,
-        tables: &Tables,
-        columns: &str,
-        by: Micros,
-        max_rows: Option<usize>,
-    ) -> anyhow::Result<Vec<RecordBatch>> {
         if self.rule.is_empty() {
             return Ok(Vec::new());
         }
 
-        let sql = format!("{} ORDER BY r.until, r.seq", self.due_sql(columns)?);
+        let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
+            CASE WHEN h.subject IS NOT NULL THEN COALESCE(as_typed(h.approver), h.actor) END AS held_by";
+        let sql = format!("{} ORDER BY r.until, r.seq", self.due_sql(tables, columns)?);
         let params = vec![("by".to_owned(), by.to_string())];
         tables.query_composed(&sql, params, max_rows).await
     }
 
     /// Returns a query for the records that are due by the time `$by`. It needs at least one rule.
-    fn due_sql(&self, columns: &str) -> anyhow::Result<String> {
+    fn due_sql(&self, tables: &Tables, columns: &str) -> anyhow::Result<String> {
+        let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
         Ok(format!(
             "SELECT {columns} FROM ({}) AS r
-             LEFT JOIN ({ERASED}) AS e ON e.content = r.content
+             LEFT JOIN ({}) AS e ON e.content = r.content
              LEFT JOIN (
                SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
                FROM holds
              ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
              WHERE e.content IS NULL AND r.until <= CAST($by AS TIMESTAMPTZ)",
-            periods::sql(&self.rule)?
+            periods::sql(&self.rule, &scope.records, "TRUE")?,
+            erased_sql(&scope.erasures)
         ))
-    }
-
-    /// Erases the due contents on all nodes. If interrupted, the next run continues with the
-    /// remainder. `progress` receives the number of records processed, and their total.
-    pub(crate) async fn erase(
-        &self,
-        tables: &Tables,
-        client: &Client,
-        approver: &str,
-        progress: impl Fn(usize, usize) + Send,
-    ) -> anyhow::Result<EraseOutcome> {
-        let columns = "r.subject, r.seq, r.rule";
-        let due = parse_due(&self.query_due(tables, columns, now(), None).await?)?;
-        let total = due.len();
-        if total > 0 {
-            // The response also raises the client's minimum ledger position, so no lagging node can
-            // omit a hold.
-            record_removal(client, approver, "texts", total.try_into()?).await?;
-        }
-
-        let mut cases = BTreeMap::<_, Vec<_>>::new();
-        for record in due {
-            cases
-                .entry(record.subject.clone())
-                .or_default()
-                .push(record);
-        }
-
-        // A few cases at a time, so that a plan is still current when it is carried out.
-        let mut outcome = EraseOutcome::default();
-        let mut cases = cases.into_iter();
-        while cases.len() > 0 {
-            let next_cases = cases.by_ref().take(CONCURRENT_ERASURES).collect();
-            let plans = plan_cases(client, next_cases).await;
-            let erasures = futures::stream::iter(plans).map(|(due, plan)| async move {
-                let done = async { due.erase(plan?, client, approver).await };
-                done.await
-                    .with_context(|| format!("contents of entry {}", due.seq))
-            });
-
-            let mut erasures = erasures.buffer_unordered(CONCURRENT_ERASURES);
-            while let Some(done) = erasures.next().await {
-                outcome.count(done);
-                progress(outcome.total(), total);
-            }
-        }
-        Ok(outcome)
     }
 
     /// Removes expired segments from the replica, after recording the removal in the ledger. Keeps
@@ -335,14 +225,18 @@ impl Rules {
         };
 
         let before = Micros(now().0.saturating_sub(u64::from(days) * DAY_MICROS));
+        let oldest = tables.snapshot.segments.first();
+        if oldest.is_none_or(|part| {
+            part.outline
+                .recorded
+                .is_some_and(|span| span.last > before.0)
+        }) {
+            return Ok(None);
+        }
+
         let params = vec![("before".to_owned(), before.to_string())];
-        let mut end = number(
-            &tables
-                .query(&first_needed_entry_sql(), params, None)
-                .await?,
-            "seq",
-        )?
-        .unwrap_or(0);
+        let sql = first_needed_entry_sql(tables);
+        let mut end = number(&tables.query(&sql, params, None).await?, "seq")?.unwrap_or(0);
 
         // Keep the lifecycle records of every model that a remaining decision uses, and all later
         // entries.
@@ -375,17 +269,26 @@ impl Rules {
 
 /// Selects the first entry that is too recent to prune, or whose case has unerased contents. Rules
 /// match on the entire case.
-fn first_needed_entry_sql() -> String {
+fn first_needed_entry_sql(tables: &Tables) -> String {
+    let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
     format!(
         "SELECT MIN(seq) AS seq FROM (
            SELECT COALESCE(MAX(seq) + 1, 0) AS seq FROM entries WHERE time <= CAST($before AS TIMESTAMPTZ)
            UNION ALL
            SELECT MIN(seq) FROM entries WHERE subject IN (
-             SELECT r.subject FROM entries AS r LEFT JOIN ({ERASED}) AS e ON e.content = r.content
+             SELECT r.subject FROM (SELECT * FROM entries WHERE {} OR kind = 'candor.tenant') AS r
+             LEFT JOIN ({}) AS e ON e.content = r.content
              WHERE r.op = 'record.add' AND r.content IS NOT NULL AND e.content IS NULL
            )
-         ) AS needed"
+         ) AS needed",
+        scope.records,
+        erased_sql(&scope.erasures)
     )
+}
+
+/// Selects the digests that the entries which meet a condition have erased.
+fn erased_sql(condition: &str) -> String {
+    format!("SELECT DISTINCT content FROM entries WHERE op = 'value.erase' AND {condition}")
 }
 
 /// Records an upcoming removal in the ledger.
@@ -394,15 +297,15 @@ async fn record_removal(
     approver: &str,
     what: &str,
     entries: u64,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Seq> {
     let fields = serde_json::json!({
         "approver": approver, "entries": entries, "occurred": now().to_string(), "what": what,
     });
     let subject = Subject::Decision(CASE.to_owned());
     let schema = candor_records::schema_of("removal");
     let record = NewRecord::new(subject, "removal", &schema, &fields.to_string())?;
-    client.add_record(record, ChangeOptions::default()).await?;
-    Ok(())
+    let recorded = client.add_record(record, ChangeOptions::default()).await?;
+    Ok(recorded.seq())
 }
 
 impl Rule {
@@ -442,104 +345,4 @@ impl Rule {
         }
         Ok((name, days))
     }
-}
-
-async fn plan_cases(
-    client: &Client,
-    cases: Vec<(Subject, Vec<DueRecord>)>,
-) -> Vec<(DueRecord, anyhow::Result<Plan>)> {
-    let mut plans = Vec::new();
-    for (subject, due) in cases {
-        plans.push(plan_case(client, subject, due));
-    }
-    let plans = futures::future::join_all(plans).await;
-    plans.into_iter().flatten().collect()
-}
-
-/// Plans the erasure of a case's due records by the ledger, which may be ahead of the replica.
-async fn plan_case(
-    client: &Client,
-    subject: Subject,
-    due: Vec<DueRecord>,
-) -> Vec<(DueRecord, anyhow::Result<Plan>)> {
-    let trail = match client.auditlog(&subject.to_string()).await {
-        Ok(trail) => trail,
-        Err(error) => {
-            let failed = |record| (record, Err(error.clone().into()));
-            return due.into_iter().map(failed).collect();
-        }
-    };
-
-    let is_held = trail.hold().is_some();
-    let due_entries: BTreeSet<_> = due.iter().map(|record| record.seq).collect();
-    let entries = trail.entries.iter().map(|event| &event.entry);
-    let needed = Dependencies::new(entries).needed(|seq| !due_entries.contains(&seq));
-
-    let plan = |record: DueRecord| {
-        let remaining = trail.remaining_contents(record.seq).into_iter();
-        let (kept, erasable): (Vec<_>, Vec<_>) =
-            remaining.partition(|digest| needed.contains(digest));
-        let plan = if is_held {
-            Plan::SkipHeld
-        } else if kept.is_empty() {
-            Plan::Erase(erasable)
-        } else {
-            Plan::ErasePartly(erasable)
-        };
-        (record, Ok(plan))
-    };
-
-    // Newest first, so that a run which stops halfway leaves the earlier turns readable.
-    due.into_iter().rev().map(plan).collect()
-}
-
-impl DueRecord {
-    /// Carries out a plan, and returns it unless a legal hold was placed meanwhile.
-    async fn erase(&self, plan: Plan, client: &Client, approver: &str) -> anyhow::Result<Plan> {
-        let (Plan::Erase(digests) | Plan::ErasePartly(digests)) = &plan else {
-            return Ok(plan);
-        };
-
-        let reason = format!("retention:{}", self.rule);
-        for &digest in digests {
-            let options = ChangeOptions::default();
-            match client
-                .erase(&self.subject, digest, &reason, approver, options)
-                .await
-            {
-                Ok(_) => {}
-                Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
-                    return Ok(Plan::SkipHeld);
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(plan)
-    }
-}
-
-fn parse_due(batches: &[RecordBatch]) -> anyhow::Result<Vec<DueRecord>> {
-    let mut due = Vec::new();
-    for batch in batches {
-        let [subjects, seqs, rules] = batch.columns() else {
-            bail!("the retention query returned unexpected columns");
-        };
-
-        let subjects = cast(subjects, &DataType::Utf8)?;
-        let rules = cast(rules, &DataType::Utf8)?;
-        let rows = subjects
-            .as_string::<i32>()
-            .iter()
-            .zip(seqs.as_primitive::<UInt64Type>());
-        for ((subject, seq), rule) in rows.zip(rules.as_string::<i32>()) {
-            if let (Some(subject), Some(seq), Some(rule)) = (subject, seq, rule) {
-                due.push(DueRecord {
-                    subject: Subject::parse(subject)?,
-                    seq: Seq(seq),
-                    rule: rule.to_owned(),
-                });
-            }
-        }
-    }
-    Ok(due)
 }

@@ -5,12 +5,16 @@
 
 use std::fmt::Write as _;
 
-use super::Rule;
+use super::{DAY_MICROS, Rule};
+use crate::replica::outline::Outline;
 
 /// Selects each record with contents, its `rule`, and `until` when it is kept. Of the rules that
 /// match its case, the longest minimum and the shortest maximum count, and the one that ends later
 /// applies. Without a match, both columns are null.
-pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
+///
+/// Both conditions are on `entries`: `records` selects the records, and `cases` must hold for all
+/// entries of their cases.
+pub(super) fn sql(rules: &[Rule], records: &str, cases: &str) -> anyhow::Result<String> {
     let mut periods = rules
         .iter()
         .map(|rule| Ok((rule.days()?, rule)))
@@ -23,12 +27,14 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
     for (position, ((name, days), rule)) in periods.into_iter().enumerate() {
         let mut matches = "TRUE".to_owned();
         if let Some(condition) = &rule.condition {
-            let cases = format!("cases_{position}");
-            matches = format!("{cases}.subject IS NOT NULL");
+            let matching = format!("cases_{position}");
+            matches = format!("{matching}.subject IS NOT NULL");
             write!(
                 joins,
-                " LEFT JOIN (SELECT DISTINCT subject FROM entries WHERE {condition}\n) AS {cases}
-                  ON {cases}.subject = r.subject"
+                " LEFT JOIN (
+                    SELECT DISTINCT subject FROM (SELECT * FROM entries WHERE {cases}) AS entries
+                    WHERE {condition}\n
+                  ) AS {matching} ON {matching}.subject = r.subject"
             )?;
         }
 
@@ -45,12 +51,29 @@ pub(super) fn sql(rules: &[Rule]) -> anyhow::Result<String> {
            CASE WHEN minimum IS NULL OR maximum_end > minimum_end THEN maximum ELSE minimum END AS rule
          FROM (
            SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}
-           FROM entries AS r{joins}
+           FROM (SELECT * FROM entries WHERE {records}) AS r{joins}
            WHERE r.op = 'record.add' AND r.content IS NOT NULL AND r.kind <> 'candor.tenant'
          ) AS matched",
         first_match("minimum", "r.time", &minimums),
         first_match("maximum", "LEAST(r.occurred, r.time)", &maximums),
     ))
+}
+
+/// Returns whether the period of any rule can have ended by `time` for a record of a segment.
+pub(super) fn may_be_due(rules: &[Rule], outline: &Outline, time: u64) -> anyhow::Result<bool> {
+    for rule in rules {
+        let (_, days) = rule.days()?;
+        let starts = if rule.at_most {
+            outline.occurred
+        } else {
+            outline.recorded
+        };
+        let period = u64::from(days).saturating_mul(DAY_MICROS);
+        if starts.is_some_and(|span| span.first.saturating_add(period) <= time) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Selects the name of the first rule that matches as `column`, and the end of its period.

@@ -5,10 +5,11 @@ use std::time::Duration;
 use candor_ledger::time::Micros;
 use serde_json::json;
 
+use super::due::DuePages;
 use super::forecast::Forecast;
 use super::schedule::{Run, Schedule, ScheduleState};
 use super::{EXAMPLE, FILE, Rules};
-use crate::testing::{assert_contains, error_text, rows, tables, with_ledger};
+use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 fn time(text: &str) -> Micros {
     Micros::parse_typed(text).unwrap()
@@ -206,4 +207,65 @@ fn a_scheduled_run_is_repeated_hourly_until_it_succeeds() {
             "{started}"
         );
     }
+}
+
+/// Returns the due records of each page, as the letters of their cases.
+async fn pages(ledger: &Ledger, by: &str) -> anyhow::Result<Vec<String>> {
+    let tables = tables(&ledger.replica().await).await;
+    let rules = Rules::read(ledger.folder())?;
+    let mut pages = DuePages::new(&rules, &tables, time(by))?;
+
+    let mut found = Vec::new();
+    while let Some(page) = pages.next().await? {
+        let cases = page.iter().map(|(subject, records)| {
+            subject
+                .trim_start_matches("decision:")
+                .repeat(records.len())
+        });
+        found.push(cases.collect());
+    }
+    Ok(found)
+}
+
+#[test]
+fn a_run_lists_each_case_once_and_reads_no_segment_that_has_nothing_due() {
+    with_ledger(async |ledger| {
+        let rule = "[[rule]]\nname = 'r'\ndays = 10\nwhere = \"purpose = 'trial'\"";
+        ledger.write(FILE, rule);
+        for segment in ["ab", "bc", "k", "e"] {
+            for (id, position) in segment.chars().zip(0..) {
+                let purpose = if id == 'k' { "kept" } else { "trial" };
+                let content = format!("{segment}{position}");
+                ledger.add(json!({"id": id, "purpose": purpose, "content": content}));
+            }
+            if segment == "e" {
+                ledger.erase("e", "e0");
+            }
+            ledger.fill_segment();
+        }
+
+        assert!(pages(&ledger, "2025-05-23").await.unwrap().is_empty());
+        assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["abb", "c"]);
+        for (id, content) in [("a", "ab0"), ("b", "ab1"), ("b", "bc0")] {
+            ledger.erase(id, content);
+        }
+        assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["c"]);
+        ledger.erase("c", "bc1");
+        assert!(pages(&ledger, "2025-05-25").await.unwrap().is_empty());
+
+        // Reading any segment would fail.
+        for first in [0, 64, 128, 192] {
+            ledger.damage_segment(first);
+        }
+        assert!(pages(&ledger, "2025-05-25").await.unwrap().is_empty());
+        ledger.damage_segment(128);
+
+        // A later entry, or another rule, makes an old record due.
+        ledger.write(FILE, &rule.replace("trial", "kept"));
+        assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["k"]);
+        ledger.write(FILE, rule);
+        assert!(pages(&ledger, "2025-05-25").await.unwrap().is_empty());
+        ledger.add(json!({"id": "k", "kind": "tool", "purpose": "trial"}));
+        assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["k"]);
+    });
 }

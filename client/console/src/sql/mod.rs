@@ -40,6 +40,7 @@ use crate::governance::Summaries;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
 use segments::Segments;
+pub(crate) use segments::seq_condition;
 
 /// The views of `entries`: name, record kind and description. They leave out retracted records
 /// and copies.
@@ -304,6 +305,12 @@ impl Tables {
     pub(crate) fn register(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
         self.context.register_batch(name, rows)?;
         Ok(())
+    }
+
+    /// Like [`Self::register`], for a table that may exist already.
+    pub(crate) fn replace(&self, name: &str, rows: RecordBatch) -> anyhow::Result<()> {
+        self.context.deregister_table(name)?;
+        self.register(name, rows)
     }
 
     /// Returns a future that parses a read-only statement, for [`planner::start`].

@@ -1,6 +1,9 @@
 //! The table of the segments. A scan opens and checks only the files that its filters can match.
 
+use std::cell::OnceCell;
+use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -18,8 +21,12 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::empty::EmptyExec;
 
 use crate::replica::filter::{Filter, KeyColumn};
+use crate::replica::key_index;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
+
+/// The most ranges in a [`seq_condition`]. Planning a longer one costs more than it saves.
+const RANGES_MAX: usize = 32;
 
 pub(super) struct Segments {
     pub(super) all: Arc<[Arc<Segment>]>,
@@ -33,7 +40,8 @@ enum SegmentPredicate<'e> {
     NotNull(&'e str),
     OneOf(&'e str, Vec<&'e str>),
     OtherThan(&'e str, &'e str),
-    Key(KeyColumn, Filter),
+    /// With the first entry of each segment that may have one of the keys, once that is needed.
+    Key(KeyColumn, Filter, OnceCell<BTreeSet<u64>>),
     Within(RangeColumn, Span),
 }
 
@@ -59,7 +67,7 @@ impl Segments {
         let mut files = Vec::new();
         for segment in self.all.iter() {
             if let Some(path) = segment.path()
-                && test.passes(segment)?
+                && test.passes(segment, &self.all)?
             {
                 segment.check()?;
                 files.push(ListingTableUrl::parse(path.display().to_string())?);
@@ -132,8 +140,7 @@ impl<'e> SegmentPredicate<'e> {
                     return None;
                 };
                 let persons = persons.as_literal()?.try_as_str()??.split(',');
-                (column(line)? == "line")
-                    .then(|| Self::Key(KeyColumn::Person, Filter::from_values(persons)))
+                (column(line)? == "line").then(|| Self::key(KeyColumn::Person, persons))
             }
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
                 Operator::And => Some(Self::All(vec![
@@ -183,17 +190,21 @@ impl<'e> SegmentPredicate<'e> {
         let name = column(left)?;
         let key_column = KeyColumn::ALL.into_iter().find(|key| key.column() == name);
         Some(match key_column {
-            Some(key_column) => Self::Key(key_column, Filter::from_values(texts)),
+            Some(key_column) => Self::key(key_column, texts),
             None => Self::OneOf(name, texts),
         })
     }
 
-    fn passes(&self, segment: &Segment) -> anyhow::Result<bool> {
+    fn key<'v>(column: KeyColumn, values: impl IntoIterator<Item = &'v str>) -> Self {
+        Self::Key(column, Filter::from_values(values), OnceCell::new())
+    }
+
+    fn passes(&self, segment: &Segment, all: &[Arc<Segment>]) -> anyhow::Result<bool> {
         let outline = &segment.outline;
         Ok(match self {
             Self::All(predicates) => {
                 for predicate in predicates {
-                    if !predicate.passes(segment)? {
+                    if !predicate.passes(segment, all)? {
                         return Ok(false);
                     }
                 }
@@ -201,7 +212,7 @@ impl<'e> SegmentPredicate<'e> {
             }
             Self::Any(predicates) => {
                 for predicate in predicates {
-                    if predicate.passes(segment)? {
+                    if predicate.passes(segment, all)? {
                         return Ok(true);
                     }
                 }
@@ -210,7 +221,15 @@ impl<'e> SegmentPredicate<'e> {
             Self::NotNull(name) => outline.may_have(name, |_| true),
             Self::OneOf(name, values) => outline.may_have(name, |actual| values.contains(&actual)),
             Self::OtherThan(name, value) => outline.may_have(name, |actual| actual != *value),
-            Self::Key(key_column, values) => segment.may_have(*key_column, values)?,
+            Self::Key(key_column, values, found) => {
+                let starts = if let Some(starts) = found.get() {
+                    starts
+                } else {
+                    let segments = key_index::find(all, *key_column, values)?;
+                    found.get_or_init(|| segments.iter().map(|part| part.seqs.start).collect())
+                };
+                starts.contains(&segment.seqs.start)
+            }
             Self::Within(range_column, span) => {
                 let first = segment.seqs.start;
                 let last = segment.seqs.end - 1;
@@ -223,6 +242,32 @@ impl<'e> SegmentPredicate<'e> {
             }
         })
     }
+}
+
+/// Returns a condition with which a query reads little but these entries. The ranges are in order.
+/// If they are many, it also holds in the smallest gaps between them.
+pub(crate) fn seq_condition(ranges: impl IntoIterator<Item = Range<u64>>) -> String {
+    let ranges: Vec<_> = ranges.into_iter().filter(|seqs| !seqs.is_empty()).collect();
+    let pairs = ranges.iter().zip(ranges.iter().skip(1));
+    let mut gaps: Vec<_> = pairs.map(|(left, right)| right.start - left.end).collect();
+    gaps.sort_unstable();
+    let closed = gaps.into_iter().nth_back(RANGES_MAX - 1).unwrap_or(0);
+
+    let mut conditions = Vec::new();
+    for joined in ranges.chunk_by(|left, right| right.start - left.end <= closed) {
+        if let Some((first, last)) = joined.first().zip(joined.last()) {
+            conditions.push(format!(
+                "(seq >= {} AND seq <= {})",
+                first.start,
+                last.end - 1
+            ));
+        }
+    }
+
+    if conditions.is_empty() {
+        return "FALSE".to_owned();
+    }
+    format!("({})", conditions.join(" OR "))
 }
 
 fn column(expression: &Expr) -> Option<&str> {

@@ -22,6 +22,14 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Source<'s> {
     Sql(&'s str, Vec<(String, String)>),
     Rows(RecordBatch),
+    /// A query for some rows of a result that is neither sorted nor filtered. They must cover the
+    /// window. `skipped` rows precede them.
+    Excerpt {
+        sql: &'s str,
+        params: Vec<(String, String)>,
+        skipped: usize,
+        total: usize,
+    },
 }
 
 /// The part of a result to show.
@@ -49,6 +57,11 @@ impl Tables {
         let Window {
             sort, offset, rows, ..
         } = *window;
+        let (skip, known_total) = match source {
+            Source::Excerpt { skipped, total, .. } => (offset - skipped, Some(total)),
+            _ => (offset, None),
+        };
+
         let plan = self.plan(&source);
         let filter = window.filter.to_owned();
         let batches = self.collect(async move {
@@ -57,10 +70,13 @@ impl Tables {
                 LogicalPlan::Analyze(_) | LogicalPlan::Explain(_) | LogicalPlan::Show(_) => {
                     Ok(plan)
                 }
-                _ => apply_sort(apply_filter(plan, &filter)?, sort)?.limit(offset, Some(rows)),
+                _ => apply_sort(apply_filter(plan, &filter)?, sort)?.limit(skip, Some(rows)),
             }
         });
         let batches = batches.await?;
+        if known_total.is_some() {
+            return Ok((batches, known_total));
+        }
 
         // A window that is not full is the last one, so the total needs no second query.
         let fetched: usize = batches.iter().map(RecordBatch::num_rows).sum();
@@ -101,7 +117,9 @@ impl Tables {
 
     fn plan(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
         match source {
-            Source::Sql(sql, params) => self.statement(sql, params.clone(), None).boxed(),
+            Source::Sql(sql, params) | Source::Excerpt { sql, params, .. } => {
+                self.statement(sql, params.clone(), None).boxed()
+            }
             Source::Rows(rows) => ready(self.context.read_batch(rows.clone())).boxed(),
         }
     }

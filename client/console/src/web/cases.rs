@@ -1,6 +1,7 @@
 //! The list of cases: one row for each, with its verdict.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use askama::Template;
@@ -13,6 +14,7 @@ use candor_records::review::{Review, ReviewAction};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
+use tokio::task::block_in_place;
 
 use super::error::{PageError, describe_error, render};
 use super::filter::{CONDITION, Choices, PageFilter};
@@ -24,52 +26,72 @@ use super::unit::format_thousands;
 use super::view::View;
 use super::{Console, Shared, internal};
 use crate::governance::{GOVERNED, Judge, Verdicts};
-use crate::replica::outline::Span;
+use crate::inventory::{Traits, locate_newest};
+use crate::replica::Snapshot;
+use crate::replica::filter::{Filter, KeyColumn};
 use crate::reports::table::{Cell, Table};
-use crate::sql::number;
 use crate::sql::persons::pseudonyms;
 use crate::sql::window::Source;
+use crate::sql::{number, seq_condition};
 
 /// The ID of the table.
 const TABLE: &str = "rows";
 
 /// The newest records from which the list is made, unless it is sorted, searched or downloaded.
-const RECORDS_MAX: i64 = 20_000;
+const RECORDS_MAX: u16 = if cfg!(test) { 100 } else { 20_000 };
 
 /// The newest cases that are listed for one verdict.
 const WITH_VERDICT_MAX: usize = 5_000;
 
 /// The kinds that date a case. A review or an outcome can come months later.
-const LEADING: &str =
-    "kind IN ('agent', 'agent_step', 'api_call', 'decision', 'inference', 'tool', 'user_prompt')";
+const LEADING: [&str; 7] = [
+    "agent",
+    "agent_step",
+    "api_call",
+    "decision",
+    "inference",
+    "tool",
+    "user_prompt",
+];
 
 /// A value of the parameter `only`, which charts link to.
 struct Subset {
     name: &'static str,
     description: &'static str,
+    kind: &'static str,
+    /// What else it requires: in SQL, and of a group in the inventory.
     condition: &'static str,
+    test: fn(&Traits) -> bool,
 }
 
 const SUBSETS: [Subset; 4] = [
     Subset {
         name: "decisions",
         description: "a decision",
-        condition: "kind = 'decision'",
+        kind: "decision",
+        condition: "TRUE",
+        test: |_| true,
     },
     Subset {
         name: "calls",
         description: "a model call",
-        condition: "kind = 'inference'",
+        kind: "inference",
+        condition: "TRUE",
+        test: |_| true,
     },
     Subset {
         name: "failed",
         description: "a failed call",
-        condition: "kind = 'inference' AND status <> 'ok'",
+        kind: "inference",
+        condition: "status <> 'ok'",
+        test: |traits| traits.has_failed,
     },
     Subset {
         name: "cached",
         description: "a call that the cache answered",
-        condition: "kind = 'inference' AND served_from IN ('exact', 'semantic')",
+        kind: "inference",
+        condition: "served_from IN ('exact', 'semantic')",
+        test: |traits| traits.is_cached,
     },
 ];
 
@@ -90,6 +112,8 @@ struct CaseSelection {
     judge: Judge,
     condition: String,
     params: Vec<(String, String)>,
+    /// Whether the inventory knows all that the condition tests. Otherwise it names cases or a person.
+    uses_inventory: bool,
     truncation_notice: Option<String>,
 }
 
@@ -136,6 +160,28 @@ fn subset(frame: &Frame) -> Option<Subset> {
         .find(|subset| subset.name == frame.param("only"))
 }
 
+/// Returns the segments with the newest records that the URL selects.
+fn locate_records(snapshot: &Snapshot, frame: &Frame) -> anyhow::Result<Vec<Range<u64>>> {
+    let subset = subset(frame);
+    let filter = PageFilter::from_frame(frame);
+    let is_selected = |traits: &Traits| {
+        let kind = traits.kind.as_deref().unwrap_or_default();
+        let is_listed = match &subset {
+            Some(subset) => kind == subset.kind && (subset.test)(traits),
+            None => LEADING.contains(&kind),
+        };
+        is_listed
+            && traits.is_in_case
+            && filter.matches(traits.model.as_deref(), traits.environment.as_deref())
+    };
+    locate_newest(
+        snapshot,
+        RECORDS_MAX.into(),
+        frame.range.period(),
+        &is_selected,
+    )
+}
+
 impl CaseSelection {
     async fn from_request(console: &Console, user: &User, frame: &Frame) -> anyhow::Result<Self> {
         let verdict = Rating::ALL
@@ -155,9 +201,11 @@ impl CaseSelection {
             "" => String::new(),
             person => pseudonyms(&user.client, person).await?,
         };
+        let is_unnamed = case.is_empty() && person.is_empty();
+        selection.uses_inventory = is_unnamed && verdict.is_none();
         let kinds = match subset(frame) {
-            Some(subset) => subset.condition.to_owned(),
-            None if case.is_empty() && person.is_empty() => LEADING.to_owned(),
+            Some(subset) => format!("kind = '{}' AND {}", subset.kind, subset.condition),
+            None if is_unnamed => format!("kind IN ('{}')", LEADING.join("', '")),
             None => format!("kind IS NOT NULL AND {}", internal::exclusion_sql()),
         };
         selection.condition = format!(
@@ -183,6 +231,7 @@ impl CaseSelection {
             judge,
             condition,
             params: Vec::new(),
+            uses_inventory: false,
             truncation_notice: None,
         }
     }
@@ -193,10 +242,7 @@ impl CaseSelection {
         frame: &Frame,
         verdict: Rating,
     ) -> anyhow::Result<Self> {
-        let period = Some(Span {
-            first: frame.range.since.map_or(0, |since| since.0),
-            last: frame.range.until.map_or(u64::MAX, |until| until.0),
-        });
+        let period = Some(frame.range.period());
         let select = |verdicts: &Verdicts<'_>| {
             let newest = verdicts.newest(period, GOVERNED, verdict, WITH_VERDICT_MAX)?;
             Ok((verdicts.tally(period)?.count(GOVERNED, verdict), newest))
@@ -214,7 +260,20 @@ impl CaseSelection {
             )
         });
 
-        let condition = format!("decision IN ({newest})");
+        let mut ids = Vec::new();
+        let add = |[id]: [Option<&str>; 1]| {
+            ids.extend(id.map(str::to_owned));
+            Ok(())
+        };
+        view.tables.each_row(&newest, Vec::new(), add).await?;
+
+        let ids = Filter::from_values(ids.iter().map(String::as_str));
+        let find = || {
+            view.snapshot
+                .parts_with(KeyColumn::Decision, &ids, u64::MAX)
+        };
+        let seqs = seq_condition(block_in_place(find)?.iter().map(|part| part.seqs.clone()));
+        let condition = format!("decision IN ({newest}) AND {seqs}");
         Ok(Self {
             truncation_notice,
             ..Self::new(view, judge, condition)
@@ -247,11 +306,18 @@ impl CaseSelection {
     }
 
     /// Returns the newest cases, in a time that does not grow with their number.
-    async fn newest(&mut self) -> anyhow::Result<RecordBatch> {
+    async fn newest(&mut self, frame: &Frame) -> anyhow::Result<RecordBatch> {
+        if self.uses_inventory {
+            let seqs = block_in_place(|| locate_records(&self.view.snapshot, frame))?;
+            self.condition = format!("{} AND {}", self.condition, seq_condition(seqs));
+        }
+
         let tables = &self.view.tables;
         let sql = self.sql(true);
         let mut rows = concatenate(&tables.query(&sql, self.params.clone(), None).await?)?;
-        if rows.num_rows() > 0 && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX) {
+        if rows.num_rows() > 0
+            && number(&[rows.slice(0, 1)], "records")? == Some(RECORDS_MAX.into())
+        {
             self.truncation_notice = Some(format!(
                 "These are the newest {} cases. Choose a time range or filter the rows to see \
                  older ones. The download has all.",
@@ -270,7 +336,7 @@ impl CaseSelection {
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
         let sql = self.sql(false);
         let source = if !is_sorted && !is_filtered && self.truncation_notice.is_none() {
-            Source::Rows(self.newest().await?)
+            Source::Rows(self.newest(frame).await?)
         } else {
             Source::Sql(&sql, self.params.clone())
         };

@@ -8,16 +8,23 @@ use candor_ledger::ids::Seq;
 use candor_records::schema::field;
 use candor_records::view::Record;
 use serde::Deserialize;
+use tokio::task::block_in_place;
 
 use super::Shared;
 use super::case::conversation::page_url;
 use super::error::{PageResult, render};
 use super::frame::{Frame, url};
-use super::listing::{Listing, ROWS_FULL_PAGE};
+use super::internal::{exclusion_sql, is_internal_kind};
+use super::listing::{Listing, ROWS_FULL_PAGE, requested_rows};
 use super::session::User;
 use super::unit::format_time;
+use crate::inventory::{Traits, locate_page};
 use crate::reports::table::Table;
+use crate::sql::seq_condition;
 use crate::sql::window::Source;
+
+/// The ID of the table.
+const TABLE: &str = "rows";
 
 /// `SHOWN` stands for a condition.
 const SQL: &str = "SELECT seq AS entry, LEAST(occurred, time) AS occurred, time, op AS operation, kind, subject, actor
@@ -56,17 +63,39 @@ pub(super) async fn list(State(console): Shared, _: User) -> PageResult {
     params.push(("subject".to_owned(), subject.to_owned()));
 
     let shows_all = !subject.is_empty() || !frame.param("internal").is_empty();
-    let condition = if shows_all {
+    let mut condition = if shows_all {
         "TRUE".to_owned()
     } else {
-        super::internal::exclusion_sql()
+        exclusion_sql()
     };
-    let sql = SQL.replace("SHOWN", &condition);
 
+    // The index finds a subject's segments, and sorting or filtering needs every row.
+    let mut location = None;
+    if subject.is_empty()
+        && let Some(rows) = requested_rows(&frame, TABLE, ROWS_FULL_PAGE)
+    {
+        let is_shown =
+            |traits: &Traits| shows_all || !traits.kind.as_deref().is_some_and(is_internal_kind);
+        let period = frame.range.period();
+        let page = block_in_place(|| locate_page(&view.snapshot, rows, period, &is_shown))?;
+        condition = format!("{condition} AND {}", seq_condition(page.seqs));
+        location = Some((page.skipped, page.total));
+    }
+
+    let sql = SQL.replace("SHOWN", &condition);
+    let source = match location {
+        Some((skipped, total)) => Source::Excerpt {
+            sql: &sql,
+            params,
+            skipped,
+            total,
+        },
+        None => Source::Sql(&sql, params),
+    };
     let table = view.list(Listing {
-        id: "rows",
+        id: TABLE,
         title: "Entries, newest first",
-        source: Source::Sql(&sql, params),
+        source,
         rows: ROWS_FULL_PAGE,
         empty: "No entries in this time range.",
     });

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use candor_runtime::now;
-use tokio::task::block_in_place;
+use tokio::task::{block_in_place, consume_budget};
 
 use super::buckets::Buckets;
 use super::filter::PageFilter;
-use super::filtered_totals;
 use super::frame::{Frame, url};
 use super::range::Range;
 use super::view::View;
 use crate::replica::Snapshot;
 use crate::replica::outline::Span;
+use crate::replica::segment::Segment;
 use crate::totals::{self, Latencies, Total};
 
 /// One value for each period, if it is known.
@@ -75,12 +75,9 @@ impl Figures {
             overall: Latencies::default(),
         };
 
-        if view.filter.is_empty() {
-            block_in_place(|| figures.add_stored(&view.snapshot, span))?;
-        } else {
-            let grain = figures.buckets.grain();
-            let add = |total| figures.add_total(&total);
-            filtered_totals::each(&view.tables, span, grain, add).await?;
+        for part in view.snapshot.parts() {
+            block_in_place(|| figures.add_stored(part))?;
+            consume_budget().await;
         }
 
         for (period, latencies) in std::mem::take(&mut figures.latencies) {
@@ -111,9 +108,10 @@ impl Figures {
         view.tables.each_row(&sql, Vec::new(), add).await
     }
 
-    fn add_stored(&mut self, snapshot: &Snapshot, span: Span) -> anyhow::Result<()> {
-        for part in snapshot.parts() {
-            for total in totals::within(part, span, |time| self.buckets.position(time))? {
+    fn add_stored(&mut self, part: &Segment) -> anyhow::Result<()> {
+        for total in totals::within(part, self.span, |time| self.buckets.position(time))? {
+            let model = total.stored_model.as_deref();
+            if self.filter.matches(model, total.environment.as_deref()) {
                 self.add_total(&total);
             }
         }

@@ -5,17 +5,18 @@ use std::collections::BTreeSet;
 use askama::Template;
 use candor_ledger::escape::escaped;
 use candor_records::names;
+use tokio::task::{block_in_place, consume_budget};
 
 use super::frame::Frame;
 use super::unit::display_name;
+use crate::inventory;
 use crate::sql::{Scope, Tables};
 
 /// The condition on a record. It has the parameters of [`PageFilter::params`].
 pub(super) const CONDITION: &str = "($model = '' OR model IN ($model, as_stored($model))) AND ($environment = '' OR environment IN ($environment, as_stored($environment)))";
 
-/// It reads `ledger`, which no filter restricts.
-const CHOICES_SQL: &str = "SELECT DISTINCT model, environment FROM ledger
-    WHERE kind IN ('decision', 'inference') ORDER BY 1, 2 LIMIT 1000";
+/// The number of models, and of environments, that are offered.
+const CHOICES_MAX: usize = 1_000;
 
 /// A model and an environment. An empty one stands for all.
 #[derive(Clone, Default)]
@@ -43,6 +44,15 @@ impl PageFilter {
 
     pub(super) fn is_empty(&self) -> bool {
         self.model.is_empty() && self.environment.is_empty()
+    }
+
+    /// Returns whether a record with these stored names meets [`CONDITION`].
+    pub(super) fn matches(&self, model: Option<&str>, environment: Option<&str>) -> bool {
+        let matches = |chosen: &str, stored: Option<&str>| {
+            chosen.is_empty()
+                || stored.is_some_and(|name| name == chosen || name == names::name(chosen))
+        };
+        matches(&self.model, model) && matches(&self.environment, environment)
     }
 
     /// Returns the parameters of a URL.
@@ -75,14 +85,20 @@ impl PageFilter {
 
     pub(super) async fn choices(&self, tables: &Tables) -> anyhow::Result<Choices> {
         let mut choices = Choices::from(self.clone());
-        let add = |[model, environment]: [Option<&str>; 2]| {
-            let owned =
-                |name: Option<&str>| name.filter(|name| !name.is_empty()).map(str::to_owned);
-            choices.models.extend(owned(model));
-            choices.environments.extend(owned(environment));
-            Ok(())
+        let offer = |offered: &mut BTreeSet<String>, name: Option<String>| {
+            if offered.len() < CHOICES_MAX {
+                offered.extend(name.filter(|name| !name.is_empty()));
+            }
         };
-        tables.each_row(CHOICES_SQL, Vec::new(), add).await?;
+        for part in tables.snapshot.parts().rev() {
+            for group in block_in_place(|| inventory::groups(part))? {
+                if let Some("decision" | "inference") = group.traits.kind.as_deref() {
+                    offer(&mut choices.models, group.traits.model);
+                    offer(&mut choices.environments, group.traits.environment);
+                }
+            }
+            consume_budget().await;
+        }
 
         // A link can have a name as it was typed, which must not be offered twice.
         let stored = names::name(&self.model);

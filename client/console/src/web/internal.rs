@@ -21,6 +21,10 @@ pub(super) fn is_internal(entry: &Entry) -> bool {
     Record::of(entry).is_some_and(|record| KINDS.iter().any(|kind| record.is(kind)))
 }
 
+pub(super) fn is_internal_kind(kind: &str) -> bool {
+    KINDS.contains(&kind)
+}
+
 /// Returns an SQL condition that holds for all other entries.
 pub(super) fn exclusion_sql() -> String {
     format!("(kind IS NULL OR kind NOT IN ('{}'))", KINDS.join("', '"))

@@ -1,5 +1,7 @@
 //! Tables that sort, filter, page and link. Their state is in the URL, under the table's ID.
 
+use std::ops::Range;
+
 use candor_records::names;
 use candor_records::review::ReviewAction;
 use datafusion::arrow::array::RecordBatch;
@@ -99,6 +101,13 @@ impl View {
         table.controls = Some(state.controls(&table, count));
         Ok((table, names))
     }
+}
+
+/// Returns the rows that the URL asks for, unless the table is sorted or filtered.
+pub(super) fn requested_rows(frame: &Frame, id: &str, rows: usize) -> Option<Range<usize>> {
+    let window = TableState::from_frame(frame, id, rows).window;
+    let is_plain = window.sort.is_none() && window.filter.is_empty();
+    is_plain.then(|| window.offset..window.offset + rows)
 }
 
 /// The state of one table, from the URL.

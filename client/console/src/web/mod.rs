@@ -33,7 +33,6 @@ mod error;
 mod fairness;
 mod figures;
 mod filter;
-mod filtered_totals;
 mod finding;
 mod findings;
 mod form;
@@ -123,6 +122,7 @@ struct Console {
     /// Serializes changes of the saved analyses.
     analyses_file: tokio::sync::Mutex<()>,
     searches: search::phrase::PhraseRuns,
+    trails: case::Trails,
     monitor: Arc<Monitor>,
     scrapers: alerts::Scrapers,
     submissions: submission::Submissions,
@@ -310,6 +310,7 @@ impl Console {
             analyses: fairness::AnalysisRuns::default(),
             analyses_file: tokio::sync::Mutex::default(),
             searches: search::phrase::PhraseRuns::default(),
+            trails: case::Trails::default(),
             scrapers: alerts::Scrapers::default(),
             submissions: submission::Submissions::default(),
             base_path: options.base_path,

@@ -6,7 +6,8 @@ use tokio::task::{block_in_place, yield_now};
 
 use super::Console;
 use crate::replica::filter::KeyColumn;
-use crate::{monitoring, numbering, totals};
+use crate::replica::key_index;
+use crate::{inventory, monitoring, numbering, totals};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -50,6 +51,7 @@ impl Console {
         {
             block_in_place(|| {
                 totals::stored(segment)?;
+                inventory::groups(segment)?;
                 numbering::prepare(segment)?;
                 for key_column in KeyColumn::ALL {
                     segment.filter(key_column)?;
@@ -61,6 +63,8 @@ impl Console {
             snapshot.derived.write(PROGRESS_FILE, &basis, next);
             yield_now().await;
         }
+
+        block_in_place(|| key_index::prepare(&snapshot.segments));
         Ok(())
     }
 }

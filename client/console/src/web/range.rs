@@ -7,6 +7,7 @@ use candor_records::zone::Zone;
 use candor_runtime::now;
 
 use crate::monitoring::Selection;
+use crate::replica::outline::Span;
 use crate::sql::saved::time_bound;
 
 const HOUR_MICROS: u64 = 3_600_000_000;
@@ -159,6 +160,14 @@ impl Range {
             .into_iter()
             .map(bound)
             .collect()
+    }
+
+    /// Returns the same times as [`Self::bounds`].
+    pub(super) fn period(&self) -> Span {
+        Span {
+            first: self.since.map_or(0, |since| since.0),
+            last: self.until.map_or(u64::MAX, |until| until.0),
+        }
     }
 
     pub(super) fn selection(&self, model: &str) -> Selection {

@@ -766,3 +766,37 @@ fn a_name_with_a_space_is_shown_as_typed_and_found_in_either_spelling() {
         }
     });
 }
+
+#[test]
+fn a_list_reads_only_the_segments_of_its_page() {
+    with_ledger(async |ledger| {
+        for number in 0..600 {
+            let model = if number < 10 { "old" } else { "new" };
+            ledger.add(json!({"id": format!("case-{number}"), "model": model}));
+            ledger.advance(Duration::from_secs(1));
+        }
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let check = async |pages: &[(&str, &str)]| {
+            for (path, expected) in pages {
+                user.get(path).await.expect(200, expected);
+            }
+        };
+        let pages = [
+            ("/cases?range=all", "These are the newest 100 cases"),
+            ("/cases?range=all&rows-page=2", ">case-500<"),
+            ("/cases?range=all&model=old", "Rows 1 to 10 of 10"),
+            ("/entries?range=all", "Rows 1 to 50 of 600"),
+            ("/entries?range=all&rows-page=3", "decision:case-450<"),
+            ("/entries?range=all&rows-page=12", "decision:case-0<"),
+            ("/entries?range=all&rows-page=13", "past the last row"),
+        ];
+        check(&pages).await;
+
+        // Reading any of these would fail.
+        for number in 1..=6 {
+            ledger.damage_segment(number * 64);
+        }
+        check(&pages).await;
+    });
+}

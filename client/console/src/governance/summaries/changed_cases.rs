@@ -153,7 +153,8 @@ fn times_of_interest(row: VerdictRow, notice: u64) -> impl Iterator<Item = u64> 
     let near = row
         .deadline
         .map(|time| time.saturating_sub(notice).max(row.since));
-    violation.into_iter().chain(near)
+    let times = violation.into_iter().chain(near);
+    times.map(move |time| time.max(row.scan_from))
 }
 
 fn digest(rows: &[VerdictRow]) -> String {

@@ -1,11 +1,13 @@
 //! The case page: what was decided, its verdict, its timeline, its downloads and its forms.
 
+use std::collections::HashSet;
+
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Redirect, Response};
-use candor_client::{AnchorOptions, Client, ErrorCode, Story};
-use candor_ledger::entry::{Subject, tenant};
+use candor_client::{AnchorOptions, AuditTrail, Client, ErrorCode, Story};
+use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
@@ -20,6 +22,7 @@ pub(super) mod conversation;
 pub(super) mod review;
 mod summary;
 mod timeline;
+mod trails;
 
 use super::Shared;
 use super::attention::CaseFindings;
@@ -36,6 +39,7 @@ use conversation::Conversation;
 use review::ReviewForm;
 use summary::CaseSummary;
 use timeline::Timeline;
+pub(super) use trails::Trails;
 
 #[derive(Template)]
 #[template(path = "case.html")]
@@ -65,15 +69,23 @@ pub(super) struct CaseParams {
     at: Option<u64>,
 }
 
-/// Fetches the case that the URL names, without its contents.
-async fn fetch_story(client: &Client, params: &CaseParams) -> Result<Story, PageError> {
+/// Fetches the case that the URL names, without its contents. With `trails`, it gives no evidence.
+async fn fetch_story(
+    client: &Client,
+    params: &CaseParams,
+    trails: Option<&Trails>,
+) -> Result<Story, PageError> {
     let subject = candor_records::parse_subject(&params.id).map_err(anyhow::Error::msg)?;
     let error = if tenant::is_subject(&subject) {
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
     } else if roles::is_subject(&subject) {
         "These are the tenant's roles, not a case. Ledger entries lists their records.".to_owned()
     } else {
-        match client.story(&subject, false).await {
+        let story = match trails {
+            Some(trails) => trails.story(client, &subject).await,
+            None => client.story(&subject, false).await,
+        };
+        match story {
             Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
                 format!("No case has the ID `{}`.", escaped(&params.id))
             }
@@ -90,7 +102,7 @@ pub(super) async fn timeline(
     Query(params): Query<CaseParams>,
     Query(done): Query<OutcomeParams>,
 ) -> Result<Response, PageError> {
-    let mut story = fetch_story(&user.client, &params).await?;
+    let mut story = fetch_story(&user.client, &params, Some(&console.trails)).await?;
     if let Some(page) = redirect_target(&story) {
         return Ok(Redirect::to(&page).into_response());
     }
@@ -109,7 +121,6 @@ pub(super) async fn timeline(
     timeline.retain(is_on_page);
     let judge = CaseJudge::new(&story, &console.folder)?;
     let judgement = judge.verdict();
-    let mut records = entries().filter(|entry| Record::of(entry).is_some());
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));
     let findings = match &trail.subject {
@@ -128,12 +139,30 @@ pub(super) async fn timeline(
         review: ReviewForm::new(&judge),
         is_held: trail.hold().is_some(),
         shows_contents: params.contents.is_some(),
-        has_contents: records.any(|entry| !trail.remaining_contents(entry.seq).is_empty()),
+        has_contents: has_contents(trail),
         guard: HiddenFields::new(&user),
         as_of: as_of.unwrap_or_default(),
         id: params.id,
     };
     Ok(render(&page)?.into_response())
+}
+
+/// Returns whether any content is not erased.
+fn has_contents(trail: &AuditTrail) -> bool {
+    let mut stored = Vec::new();
+    let mut erased = HashSet::new();
+    for event in &trail.entries {
+        match &event.entry.body {
+            Body::RecordAdd(record) => stored.extend(record.content.values()),
+            Body::Erase(erase) => {
+                erased.insert(erase.digest);
+            }
+            _ => {}
+        }
+    }
+    stored
+        .iter()
+        .any(|content| !erased.contains(&content.digest))
 }
 
 /// Returns the page of a subject that is no case.
@@ -162,7 +191,7 @@ pub(super) async fn evidence(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let story = fetch_story(&user.client, &params).await?;
+    let story = fetch_story(&user.client, &params, None).await?;
     let evidence = anchored_evidence(&user.client, &story).await?.render();
     let name = format!("{}.json", params.id);
     Ok(file(evidence.into(), "application/json", &name))
@@ -173,7 +202,7 @@ pub(super) async fn download_page(
     user: User,
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
-    let mut story = fetch_story(&user.client, &params).await?;
+    let mut story = fetch_story(&user.client, &params, None).await?;
     let mut transcript = Transcript::default();
     if params.contents.is_some() {
         transcript = user

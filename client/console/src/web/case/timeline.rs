@@ -6,6 +6,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_records::timeline;
 
+use super::trails::omitted_reads;
 use crate::web::internal::is_internal;
 use crate::web::unit::with_plain_times;
 
@@ -77,9 +78,17 @@ impl Timeline {
             is_folded: BACKGROUND.contains(&heading) || (heading == STEPS && !shows_steps),
             steps: steps.iter().map(Step::new).collect(),
         };
+
+        let mut verification = vec![story.verdict().trim().to_owned()];
+        let omitted = omitted_reads(&story.trail);
+        if omitted > 0 {
+            verification.push(format!(
+                "  The withheld events are {omitted} reads of contents, which an earlier view verified."
+            ));
+        }
         Self {
             sections: chapters.into_iter().map(section).collect(),
-            verification: story.verdict().trim().to_owned(),
+            verification: verification.join("\n"),
         }
     }
 

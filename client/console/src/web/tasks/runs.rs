@@ -301,7 +301,9 @@ impl Job {
         rules.check(&tables).await?;
 
         let progress = |done, total| console.tasks.runs.set_progress(Some((done, total)));
-        let outcome = rules.erase(&tables, client, approver, progress).await?;
+        let outcome = rules
+            .erase((&console.replica, &tables), client, approver, progress)
+            .await?;
         run.erased = outcome.records;
         run.held = outcome.held;
         run.needed = outcome.needed;

@@ -36,8 +36,9 @@ pub(super) fn check_order(entries: &[CheckedEntry<'_>], findings: &mut Vec<Findi
 }
 
 /// A check of one subject's events, in order. It stores the last event and the writes.
+#[doc(hidden)]
 #[derive(Default)]
-pub(crate) struct LifecycleCheck {
+pub struct LifecycleCheck {
     /// The position and ordinal of the previous event.
     last: Option<(Seq, u64)>,
     newest: NewestResult,
@@ -46,7 +47,7 @@ pub(crate) struct LifecycleCheck {
 
 impl LifecycleCheck {
     /// Returns the position of the previous event.
-    pub(crate) fn last(&self) -> Option<Seq> {
+    pub fn last(&self) -> Option<Seq> {
         self.last.map(|(seq, _)| seq)
     }
 
@@ -55,7 +56,7 @@ impl LifecycleCheck {
     ///
     /// Disclosures are checked only against this subject's events. Only a full replay can tell
     /// whether the model was superseded in the meantime.
-    pub(crate) fn next(&mut self, entry: &Entry, findings: &mut Vec<Finding>) {
+    pub fn next(&mut self, entry: &Entry, findings: &mut Vec<Finding>) {
         let link_finding = self.last.and_then(|before| link_problem(before, entry));
         findings.extend(link_finding.or_else(|| first_problem(entry)));
 
