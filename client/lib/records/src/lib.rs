@@ -44,6 +44,8 @@ mod reference;
 pub mod retraction;
 pub mod review;
 pub mod schema;
+#[doc(hidden)]
+pub mod settings;
 mod shape;
 mod subject;
 #[doc(hidden)]
