@@ -1,4 +1,4 @@
-//! The call to the index service. Its response is verified as part of the finished file.
+//! The calls to the index service. A response is verified as part of the finished file.
 
 use std::ops::RangeInclusive;
 
@@ -10,7 +10,10 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::query::IndexOptions;
-use super::wire::{PROVE, ProveRequest, ProveResponse, WireEvents};
+use super::wire::{
+    PERIOD_RESPONSE_LEN_MAX, PROVE, PROVE_PERIOD, PeriodRequest, PeriodResponse, ProveRequest,
+    ProveResponse, WireEvents,
+};
 use crate::client::Client;
 use crate::config::ConfigError;
 use crate::error::Error;
@@ -74,6 +77,24 @@ impl Client {
             .await
     }
 
+    /// Returns the unverified proof for a report on a period, or `None` if the service is too old
+    /// to give one.
+    ///
+    /// # Errors
+    /// See [`Client::index_evidence`].
+    #[doc(hidden)]
+    pub async fn request_period_proof(
+        &self,
+        request: PeriodRequest,
+        options: &IndexOptions,
+    ) -> Result<Option<PeriodResponse>, Error> {
+        let channel = self.index_channel(options)?;
+        match call(&channel, PROVE_PERIOD, request).await {
+            Err((Some(Code::Unimplemented), _)) => Ok(None),
+            response => response.map(Some).map_err(|(_, error)| error),
+        }
+    }
+
     async fn prove(
         &self,
         names: &[Name],
@@ -85,7 +106,7 @@ impl Client {
         let channel = self.index_channel(options)?;
         let from = entries.start().0;
         let to = entries.end().0;
-        let request = channel.request(ProveRequest {
+        let request = ProveRequest {
             tenant: self.tenant().to_owned(),
             names: names.iter().map(Into::into).collect(),
             groups: groups.iter().map(|by| by.as_str().to_owned()).collect(),
@@ -94,29 +115,9 @@ impl Client {
             from,
             to: if to == u64::MAX { None } else { Some(to) },
             min_size: self.checkpoint(None).await?.size().0,
-        });
-
-        // The service refuses with a bare gRPC status, which `response` would report as an outage.
-        let mut refusal = None;
-        let call = async {
-            let mut grpc = channel.grpc();
-            grpc.ready().await.map_err(Status::from_error)?;
-            let sent = grpc.unary(
-                request,
-                PathAndQuery::from_static(PROVE),
-                ProstCodec::default(),
-            );
-            sent.await
-                .inspect_err(|status| refusal = rejection(status, &channel.uri))
         };
-        let response: Result<ProveResponse, Error> = channel.response(call).await;
-        let response = response.map_err(|error| match (refusal, error) {
-            (Some(refusal), _) => refusal,
-            (None, Error::Unavailable { last }) => Error::Unavailable {
-                last: format!("the index service of `candor anchor` at {last}"),
-            },
-            (None, error) => error,
-        })?;
+        let response = call(&channel, PROVE, request).await;
+        let response: ProveResponse = response.map_err(|(_, error)| error)?;
 
         let mut proofs = IndexProofs {
             to: Seq(response.to),
@@ -151,6 +152,47 @@ impl Client {
         }
         Ok(channel)
     }
+}
+
+/// Calls a method of the service. An error comes with the service's status, if it sent one.
+async fn call<Request, Response>(
+    channel: &NodeChannel,
+    path: &'static str,
+    request: Request,
+) -> Result<Response, (Option<Code>, Error)>
+where
+    Request: prost::Message + 'static,
+    Response: prost::Message + Default + 'static,
+{
+    let request = channel.request(request);
+
+    // The service refuses with a bare gRPC status, which `response` would report as an outage.
+    let mut code = None;
+    let mut refusal = None;
+    let sending = async {
+        let mut grpc = channel
+            .grpc()
+            .max_decoding_message_size(PERIOD_RESPONSE_LEN_MAX);
+        grpc.ready().await.map_err(Status::from_error)?;
+        let path = PathAndQuery::from_static(path);
+        let sent = grpc.unary(request, path, ProstCodec::default());
+        sent.await.inspect_err(|status| {
+            code = Some(status.code());
+            refusal = rejection(status, &channel.uri);
+        })
+    };
+
+    let response: Result<Response, Error> = channel.response(sending).await;
+    response.map_err(|error| {
+        let error = match (refusal, error) {
+            (Some(refusal), _) => refusal,
+            (None, Error::Unavailable { last }) => Error::Unavailable {
+                last: format!("the index service of `candor anchor` at {last}"),
+            },
+            (None, error) => error,
+        };
+        (code, error)
+    })
 }
 
 fn rejection(status: &Status, endpoint: &str) -> Option<Error> {

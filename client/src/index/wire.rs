@@ -1,15 +1,24 @@
-//! The one gRPC method of the index service, which `candor anchor` serves. It is private to this
-//! SDK and that program; what it returns is specified as part of index evidence.
+//! The gRPC methods of the index service, which `candor anchor` serves. They are private to this
+//! SDK and that program; what they return is specified as part of index evidence and of reports.
 
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{LEAF_LEN, Leaf, Name, RunProof, Selector, Slice};
+use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, Name, RunProof, Selector, Slice};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
 
-/// The method's path.
+/// The path of the method for names and groups.
 pub const PROVE: &str = "/candor.index.v1.IndexService/Prove";
+
+/// The path of the method for a report on a period. A service of 0.2.0 lacks it.
+pub const PROVE_PERIOD: &str = "/candor.index.v1.IndexService/ProvePeriod";
+
+/// The most leaves and hashes in the proof of a period. More would not fit into a report.
+pub const EXCERPT_ITEMS_MAX: u64 = 2_500_000;
+
+/// The size of the largest proof of a period: 48 bytes for each leaf, and room for their positions.
+pub const PERIOD_RESPONSE_LEN_MAX: usize = 144 << 20;
 
 /// The most leaves in a response with groups. They fill three quarters of the largest message.
 pub const GROUP_LEAVES_MAX: u64 = 1_000_000;
@@ -70,6 +79,126 @@ impl WireEvents {
         let version = self.version.as_deref();
         let selector = Selector::new(model, version, self.category.as_deref());
         selector.bounds(tenant, &(Micros(self.since)..=Micros(self.until)))
+    }
+}
+
+/// Requests the proof for a report on a period.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PeriodRequest {
+    /// The tenant, whose entries the caller's token must be allowed to read.
+    #[prost(string, tag = "1")]
+    pub tenant: String,
+    /// The size of a checkpoint whose entries the answer must account for.
+    #[prost(uint64, tag = "2")]
+    pub min_size: u64,
+    /// The events to list. The tenant's other events of that period are only counted.
+    #[prost(message, required, tag = "3")]
+    pub events: WireEvents,
+    /// The cases whose entries to list.
+    #[prost(message, repeated, tag = "4")]
+    pub cases: Vec<WireCase>,
+    /// The models whose own entries to list.
+    #[prost(message, repeated, tag = "5")]
+    pub models: Vec<WireModel>,
+}
+
+/// The entries of a case from one position on.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireCase {
+    /// The decision ID.
+    #[prost(string, tag = "1")]
+    pub id: String,
+    /// The first entry of interest.
+    #[prost(uint64, tag = "2")]
+    pub from: u64,
+}
+
+/// One version of a model, or all of them.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireModel {
+    /// The model's name.
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// Its version.
+    #[prost(string, optional, tag = "2")]
+    pub version: Option<String>,
+}
+
+/// The proof for a [`PeriodRequest`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PeriodResponse {
+    /// The last entry that the proof accounts for.
+    #[prost(uint64, tag = "1")]
+    pub to: u64,
+    /// One excerpt for each run, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub runs: Vec<WireExcerpt>,
+}
+
+/// An [`Excerpt`], with each list concatenated.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct WireExcerpt {
+    #[prost(uint64, tag = "1")]
+    record: u64,
+    #[prost(uint64, repeated, tag = "2")]
+    parts: Vec<u64>,
+    #[prost(bytes = "vec", tag = "3")]
+    leaves: Vec<u8>,
+    #[prost(bytes = "vec", tag = "4")]
+    hashes: Vec<u8>,
+}
+
+impl PeriodRequest {
+    /// Returns the bounds of the leaves to prove, each with the first entry of interest.
+    pub fn bounds(&self) -> Vec<(Seq, RangeInclusive<Leaf>)> {
+        let tenant = &self.tenant;
+        let named = |name: &Name, from| (from, Leaf::bounds(tenant, name, &(from..=Seq(u64::MAX))));
+
+        // The neighbours of both ends give the number of leaves between them.
+        let period = Micros(self.events.since)..=Micros(self.events.until);
+        let all = Selector::new(None, None, None).bounds(tenant, &period);
+        let (first, last) = all.into_inner();
+        let mut bounds = vec![
+            (Seq(0), first..=first),
+            (Seq(0), last..=last),
+            (Seq(0), self.events.bounds(tenant)),
+        ];
+
+        for case in &self.cases {
+            bounds.push(named(&Name::decision(&case.id), Seq(case.from)));
+        }
+        for model in &self.models {
+            let name = Name::lifecycle(&model.name, model.version.as_deref());
+            bounds.push(named(&name, Seq(0)));
+        }
+        bounds
+    }
+}
+
+impl WireExcerpt {
+    /// Encodes the excerpt of the run with this record.
+    pub fn new(record: Seq, excerpt: &Excerpt) -> Self {
+        let parts = excerpt.parts.iter().copied();
+        let leaves = excerpt.leaves.iter();
+        Self {
+            record: record.0,
+            parts: parts.flat_map(<[u64; 2]>::from).collect(),
+            leaves: leaves.flat_map(|leaf| leaf.to_bytes()).collect(),
+            hashes: excerpt.hashes.iter().flat_map(|hash| hash.0).collect(),
+        }
+    }
+
+    /// Returns the run's record and the excerpt, which is still to be verified.
+    pub fn to_excerpt(&self) -> (Seq, Excerpt) {
+        let parts = self.parts.as_chunks::<2>().0;
+        let leaves = self.leaves.as_chunks::<LEAF_LEN>().0;
+        let hashes = self.hashes.as_chunks().0;
+
+        let mut excerpt = Excerpt::default();
+        excerpt.parts = parts.iter().copied().map(<(u64, u64)>::from).collect();
+        excerpt.leaves = leaves.iter().map(Leaf::from_bytes).collect();
+        excerpt.hashes = hashes.iter().copied().map(NodeHash).collect();
+        (Seq(self.record), excerpt)
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod builder;
 mod checker;
+mod excerpt;
 mod keys;
 mod log;
 mod sort;
@@ -16,5 +17,6 @@ pub use builder::Builder;
 #[doc(inline)]
 pub use candor_verify::index::*;
 pub use checker::{Checker, Summary};
+pub use excerpt::{Excerpt, VerifiedExcerpt};
 pub use storage::{Blob, IndexError, Storage};
 pub use stored::{Cover, StoredRun};

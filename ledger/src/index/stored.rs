@@ -4,16 +4,17 @@
 //! from level [`STORED_LEVEL`] up, in the order in which they became complete.
 
 use std::io;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{By, Group, Leaf, Name, Run, RunProof, Slice};
 use candor_verify::tree::{Frontier, NodeHash, Nodes, PathError, consistency_path};
 
+use super::excerpt::{Excerpt, subtrees};
 use super::log::RunSink;
 use super::sort::{byte_offset, read_leaves};
-use super::storage::{Blob, Buffered, IndexError, Storage};
+use super::storage::{Blob, Buffered, IndexError, Storage, to_u64};
 
 /// Lower nodes are computed from at most 32 leaves, so the tree takes one byte for each leaf.
 const STORED_LEVEL: u8 = 6;
@@ -107,8 +108,26 @@ impl StoredRun {
 
     /// Returns the number of leaves before the first for which `is_before` is false.
     fn partition_point(&self, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
-        let mut low = 0;
-        let mut high = self.run.leaves;
+        self.bisect(0..self.run.leaves, is_before)
+    }
+
+    /// Like [`Self::partition_point`], if the result is at least `low`, and probably not far above.
+    fn gallop(&self, mut low: u64, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
+        let mut step = 1;
+        while low + step <= self.run.leaves {
+            let probe = read_leaves(&*self.leaves, low + step - 1..low + step)?;
+            if !probe.iter().all(&is_before) {
+                return self.bisect(low..low + step - 1, is_before);
+            }
+            low += step;
+            step *= 2;
+        }
+        self.bisect(low..self.run.leaves, is_before)
+    }
+
+    fn bisect(&self, positions: Range<u64>, is_before: impl Fn(&Leaf) -> bool) -> io::Result<u64> {
+        let mut low = positions.start;
+        let mut high = positions.end;
         while low < high {
             let middle = low + (high - low) / 2;
             if read_leaves(&*self.leaves, middle..middle + 1)?
@@ -163,6 +182,49 @@ impl StoredRun {
         Ok(slice)
     }
 
+    /// Returns the positions of the leaves within any of the bounds, which ascend by their start,
+    /// and of their neighbours. The ranges ascend and do not touch.
+    fn enclose<'b>(
+        &self,
+        bounds: impl Iterator<Item = &'b RangeInclusive<Leaf>>,
+    ) -> io::Result<Vec<Range<u64>>> {
+        let mut ranges: Vec<Range<u64>> = Vec::new();
+        let mut first = 0;
+        for bounds in bounds {
+            first = self.gallop(first, |leaf| leaf < bounds.start())?;
+            let after = self.gallop(first, |leaf| leaf <= bounds.end())?;
+
+            let start = first.saturating_sub(1);
+            let end = self.run.leaves.min(after + 1);
+            match ranges.last_mut() {
+                Some(last) if start <= last.end => last.end = last.end.max(end),
+                _ => ranges.push(start..end),
+            }
+        }
+        Ok(ranges)
+    }
+
+    /// Proves the leaves at these positions, and checks the proof.
+    fn prove_excerpt(&self, ranges: &[Range<u64>]) -> Result<Excerpt, IndexError> {
+        let mut excerpt = Excerpt::default();
+        for (level, index) in omitted(ranges, self.run.leaves) {
+            excerpt.hashes.push(self.node(level, index)?);
+        }
+
+        let mut next = 0;
+        for range in ranges {
+            let part = (range.start - next, range.end - range.start);
+            excerpt.parts.push(part);
+            let leaves = read_leaves(&*self.leaves, range.clone())?;
+            excerpt.leaves.extend(leaves);
+            next = range.end;
+        }
+
+        let verified = excerpt.clone().verify(&self.run);
+        verified.map_err(|_| self.damaged())?;
+        Ok(excerpt)
+    }
+
     fn damaged(&self) -> IndexError {
         let Run { from, to, .. } = self.run;
         IndexError::Corrupt(format!(
@@ -190,6 +252,15 @@ impl Nodes for StoredRun {
         self.nodes.read_at(position * NODE_LEN, &mut hash)?;
         Ok(NodeHash(hash))
     }
+}
+
+/// Returns the complete subtrees that cover a run of this size, except for these ranges.
+fn omitted(ranges: &[Range<u64>], size: u64) -> impl Iterator<Item = (u8, u64)> {
+    let starts = std::iter::once(0).chain(ranges.iter().map(|range| range.end));
+    let ends = ranges.iter().map(|range| range.start).chain([size]);
+    starts
+        .zip(ends)
+        .flat_map(|(start, end)| subtrees(start..end))
 }
 
 /// Returns the number of complete nodes in a tree of this many blocks (nodes of [`STORED_LEVEL`]).
@@ -284,5 +355,33 @@ impl Cover {
             ))
         };
         runs().map(prove).collect()
+    }
+
+    /// Proves the leaves within many bounds, with one excerpt for each run and its record's
+    /// position. Each of the bounds comes with the first entry of interest: earlier runs leave it out.
+    ///
+    /// # Errors
+    /// [`IndexError::TooManyMatches`] if the excerpts would have more than `limit` leaves and hashes.
+    pub fn excerpts(
+        &self,
+        mut bounds: Vec<(Seq, RangeInclusive<Leaf>)>,
+        limit: u64,
+    ) -> Result<Vec<(Seq, Excerpt)>, IndexError> {
+        bounds.sort_unstable_by_key(|(_, bounds)| *bounds.start());
+
+        let mut found = 0;
+        let mut excerpts = Vec::new();
+        for (record, stored) in &self.0 {
+            let relevant = bounds.iter().filter(|(from, _)| *from <= stored.run.to);
+            let ranges = stored.enclose(relevant.map(|(_, bounds)| bounds))?;
+
+            let leaves: u64 = ranges.iter().map(|range| range.end - range.start).sum();
+            found += leaves + to_u64(omitted(&ranges, stored.run.leaves).count());
+            if found > limit {
+                return Err(IndexError::TooManyMatches { found, limit });
+            }
+            excerpts.push((*record, stored.prove_excerpt(&ranges)?));
+        }
+        Ok(excerpts)
     }
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use candor_client::Error;
 use candor_client::index_wire::{
-    GROUP_LEAVES_MAX, PROVE, ProveRequest, ProveResponse, WireName, WireRun,
+    EXCERPT_ITEMS_MAX, GROUP_LEAVES_MAX, PROVE, PROVE_PERIOD, PeriodRequest, PeriodResponse,
+    ProveRequest, ProveResponse, WireExcerpt, WireName, WireRun,
 };
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
@@ -33,7 +34,13 @@ use super::tenants::NewTenants;
 
 const REQUEST_LEN_MAX: usize = 64 << 10;
 
-/// Bounds the memory of proofs, each of which takes up to 50 MiB for names, and 150 MiB for groups.
+/// A report has up to 100,000 cases, whose IDs have up to 200 bytes.
+const PERIOD_REQUEST_LEN_MAX: usize = 24 << 20;
+
+/// That many cases, and as many models.
+const PERIOD_NAMES_MAX: usize = 200_000;
+
+/// Bounds the memory of proofs, each of which takes up to 50 MiB for names, and 150 MiB for periods.
 static PROOFS: Semaphore = Semaphore::const_new(4);
 
 /// The age from which a connection takes no new requests.
@@ -51,15 +58,17 @@ pub(super) async fn serve(indexer: Arc<Indexer>, incoming: Incoming) {
         let indexer = Arc::clone(&indexer);
         let tenants = Arc::clone(&tenants);
         async move {
-            if request.uri().path() != PROVE {
+            let mut response = if request.uri().path() == PROVE {
+                let method = tower::service_fn(|request| prove(&indexer, &tenants, request));
+                let mut grpc =
+                    Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_LEN_MAX);
+                grpc.unary(method, request).await
+            } else if request.uri().path() == PROVE_PERIOD {
+                Box::pin(serve_period(&indexer, &tenants, request)).await
+            } else {
                 let message = "this is the index service of `candor anchor`, not a node";
                 return Ok::<_, Infallible>(Status::unimplemented(message).into_http());
-            }
-
-            let method = tower::service_fn(|request| prove(&indexer, &tenants, request));
-            let mut grpc =
-                Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_LEN_MAX);
-            let mut response = grpc.unary(method, request).await;
+            };
             Ok(match response.extensions_mut().remove::<Permit>() {
                 Some(permit) => response.map(|body| sending::with_permit(body, permit)),
                 None => response,
@@ -85,7 +94,8 @@ async fn prove(
     let token = authenticate(indexer, &headers).await?;
     let names = parse_names(&request)?;
     let groups = parse_groups(&request)?;
-    let cover = authorized_cover(indexer, tenants, &request, token).await?;
+    let cover =
+        authorized_cover(indexer, tenants, &request.tenant, request.min_size, token).await?;
 
     let last = cover.size().0.saturating_sub(1);
     let to = request.to.map_or(last, |to| to.min(last));
@@ -147,6 +157,62 @@ async fn prove(
     Ok(response)
 }
 
+/// Serves a request for a period. It can be large, so only a known caller's is read.
+async fn serve_period(
+    indexer: &Arc<Indexer>,
+    tenants: &NewTenants,
+    request: http::Request<tonic::body::Body>,
+) -> http::Response<tonic::body::Body> {
+    let headers = MetadataMap::from_headers(request.headers().clone());
+    let token = match authenticate(indexer, &headers).await {
+        Ok(token) => token,
+        Err(status) => return status.into_http(),
+    };
+
+    let method = tower::service_fn(|request: Request<PeriodRequest>| {
+        prove_period(indexer, tenants, request.into_inner(), token)
+    });
+    let mut grpc =
+        Grpc::new(ProstCodec::default()).max_decoding_message_size(PERIOD_REQUEST_LEN_MAX);
+    grpc.unary(method, request).await
+}
+
+async fn prove_period(
+    indexer: &Arc<Indexer>,
+    tenants: &NewTenants,
+    request: PeriodRequest,
+    token: &str,
+) -> Result<Response<PeriodResponse>, Status> {
+    require_indexed(&request.tenant)?;
+    let names = request.cases.len() + request.models.len();
+    if names > PERIOD_NAMES_MAX {
+        let message = format!("expected at most {PERIOD_NAMES_MAX} cases and models");
+        return Err(Status::out_of_range(message));
+    }
+    let cover =
+        authorized_cover(indexer, tenants, &request.tenant, request.min_size, token).await?;
+
+    let permit = PROOFS.acquire().await;
+    let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
+    let while_working = Arc::clone(&permit);
+    let proof = blocking(move || {
+        let _permit = while_working;
+        let excerpts = cover.excerpts(request.bounds(), EXCERPT_ITEMS_MAX)?;
+        let runs = excerpts
+            .iter()
+            .map(|(record, excerpt)| WireExcerpt::new(*record, excerpt));
+        Ok(PeriodResponse {
+            to: cover.size().0.saturating_sub(1),
+            runs: runs.collect(),
+        })
+    });
+
+    let proof = proof.await.map_err(|error| to_status(indexer, &error))?;
+    let mut response = Response::new(proof);
+    response.extensions_mut().insert(Permit { _held: permit });
+    Ok(response)
+}
+
 /// Returns the caller's token, if a node accepts it for reads without a limit on the period.
 async fn authenticate<'a>(indexer: &Indexer, headers: &'a MetadataMap) -> Result<&'a str, Status> {
     let token = headers
@@ -174,14 +240,16 @@ async fn authenticate<'a>(indexer: &Indexer, headers: &'a MetadataMap) -> Result
     Ok(token)
 }
 
-fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
-    if !is_indexed(&request.tenant) {
-        let message = format!(
-            "the entries of tenant {} are not indexed",
-            quoted(&request.tenant)
-        );
-        return Err(Status::invalid_argument(message));
+fn require_indexed(tenant: &str) -> Result<(), Status> {
+    if is_indexed(tenant) {
+        return Ok(());
     }
+    let message = format!("the entries of tenant {} are not indexed", quoted(tenant));
+    Err(Status::invalid_argument(message))
+}
+
+fn parse_names(request: &ProveRequest) -> Result<Vec<Name>, Status> {
+    require_indexed(&request.tenant)?;
 
     let parse = |name: &WireName| Name::parse(&name.by, &name.text);
     let names: Option<Vec<Name>> = request.names.iter().map(parse).collect();
@@ -227,10 +295,10 @@ fn parse_groups(request: &ProveRequest) -> Result<Vec<RangeInclusive<Leaf>>, Sta
 async fn authorized_cover(
     indexer: &Arc<Indexer>,
     tenants: &NewTenants,
-    request: &ProveRequest,
+    tenant: &str,
+    min_size: u64,
     token: &str,
 ) -> Result<Cover, Status> {
-    let tenant = &request.tenant;
     let to_status = |error| to_status(indexer, &error);
     let covering = |size| indexer.refresh(Freshness::Request(TreeSize(size)));
 
@@ -245,7 +313,7 @@ async fn authorized_cover(
         authorize(indexer, seq, tenant, token).await?;
     }
 
-    let cover = covering(request.min_size).await.map_err(to_status)?;
+    let cover = covering(min_size).await.map_err(to_status)?;
     // The tenant's first entry may have arrived in between.
     if entry.is_none()
         && let Some(seq) = any_entry(&cover, tenant).await.map_err(to_status)?
