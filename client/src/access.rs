@@ -173,7 +173,8 @@ impl Admin<'_> {
         Ok((secret, response.token.unwrap_or_default()))
     }
 
-    /// Lists the tokens in the ledger and in the leader's token file.
+    /// Lists the tokens in the ledger and in the leader's token file. With the right `audit` or
+    /// `entries` in place of `admin`, it lists those of the caller's tenant.
     ///
     /// # Errors
     /// See [`Admin`].

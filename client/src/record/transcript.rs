@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use candor_ledger::entry::{Body, RecordAdd};
 use candor_ledger::ids::Seq;
+use candor_proto::ErrorCode;
 use candor_records::packing::Form;
 use candor_records::schema::field;
 use candor_records::transcript::{self, Builder, Content, Transcript, UNREADABLE_PREFIX, role};
@@ -210,6 +211,13 @@ impl<'t> CaseReader<'t> {
                     media_type: "text/plain; charset=utf-8".to_owned(),
                     value: format!("{UNREADABLE_PREFIX}{seq}: {problem}").into(),
                 },
+                // A token with a period gets the later records of a case, but not their contents.
+                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {
+                    RecordContent {
+                        media_type: "text/plain; charset=utf-8".to_owned(),
+                        value: format!("cannot be read: entry {seq} is outside your period").into(),
+                    }
+                }
                 read => read?,
             };
             contents.push((role, content));

@@ -112,7 +112,10 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cluster.v1.KeyService/rotate_keys", &[Operate]),
     ("/candor.access.v1.AccessService/get_caller", &Right::ALL),
     ("/candor.access.v1.AccessService/create_token", &[Admin]),
-    ("/candor.access.v1.AccessService/list_tokens", &[Admin]),
+    (
+        "/candor.access.v1.AccessService/list_tokens",
+        &[Admin, Audit, Entries],
+    ),
     ("/candor.access.v1.AccessService/expire_token", &[Admin]),
     ("/candor.access.v1.AccessService/revoke_tokens", &[Admin]),
     ("/candor.access.v1.AccessService/create_tenant", &[Admin]),

@@ -111,7 +111,7 @@ impl DirectoryChange {
     }
 
     /// Returns `None` for any other entry, such as a change that a later release has added.
-    fn from_entry(entry: &Entry) -> Option<Self> {
+    pub(super) fn from_entry(entry: &Entry) -> Option<Self> {
         let Body::RecordAdd(add) = &entry.body else {
             return None;
         };
@@ -288,7 +288,7 @@ impl LocalDirectory {
     }
 }
 
-fn newest_change<D: Disk>(ledger: &Replica<D>) -> Result<Option<Seq>, ApiError> {
+pub(super) fn newest_change<D: Disk>(ledger: &Replica<D>) -> Result<Option<Seq>, ApiError> {
     let lifecycle = rules::lifecycle(&*ledger.state.read(), events::TENANT, &events::directory())?;
     Ok(lifecycle.map(|lifecycle| lifecycle.last))
 }

@@ -22,7 +22,7 @@ use tokio::sync::MutexGuard;
 
 use super::call::Call;
 use super::{Api, convert};
-use crate::api::directory::{Directory, DirectoryChange};
+use crate::api::directory::{Directory, DirectoryChange, newest_change};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
 use crate::api::tokens::{TOKEN_ID_LEN, TOKENS_MAX, parse_principal};
 use crate::cluster::events;
@@ -108,12 +108,53 @@ impl<E: Env> Api<E> {
 
     async fn list_tokens(
         &self,
-        _call: &Call,
+        call: &Call,
         _request: ListTokensRequest,
     ) -> Result<ListTokensResponse, ApiError> {
         self.cluster.require_up_to_date().await?;
-        let tokens = self.all_tokens(&*self.directory.current(&self.ledger)?)?;
+        let mut tokens = self.all_tokens(&*self.directory.current(&self.ledger)?)?;
+
+        // An auditor must see who could act under which name, but only within the tenant.
+        let principal = &call.principal;
+        if !principal.may(Right::Admin) {
+            let is_own = |grant: &Grant| grant.tenant == principal.tenant;
+            tokens.retain(|token| token.grant.as_ref().is_some_and(is_own));
+        }
+        if principal.may(Right::Audit) || principal.may(Right::Entries) {
+            self.add_forgotten_tokens(call, &mut tokens).await?;
+        }
         Ok(ListTokensResponse { tokens })
+    }
+
+    /// Adds the tokens of the caller's tenant that expired so long ago that only the ledger has them.
+    async fn add_forgotten_tokens(
+        &self,
+        call: &Call,
+        tokens: &mut Vec<Token>,
+    ) -> Result<(), ApiError> {
+        let known: BTreeSet<_> = tokens.iter().map(|token| token.id.clone()).collect();
+        let mut next = newest_change(&self.ledger)?;
+        while let Some(seq) = next {
+            let entry = convert::parse_entry(&self.read_entry(call, seq).await?)?;
+            if let Some(DirectoryChange::TokenCreated { token_id, line, .. }) =
+                DirectoryChange::from_entry(&entry)
+                && !known.contains(&token_id)
+                && let Ok(holder) = parse_principal(&line)
+                && holder.tenant == call.principal.tenant
+            {
+                tokens.push(Token {
+                    id: token_id,
+                    grant: Some(to_grant(&holder)),
+                    status: TokenStatus::Expired.into(),
+                    seq: Some(seq.0),
+                    created_by: entry.actor.clone(),
+                });
+            }
+
+            next = entry.subject_prev;
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
     }
 
     async fn expire_token(

@@ -137,6 +137,7 @@ impl<E: Env> Api<E> {
             return Ok(FindResult::default());
         }
 
+        let is_governing = period::is_for_governing_entries(filters);
         let mut entries = Vec::new();
         let mut has_more = true;
         'page: while has_more {
@@ -152,7 +153,8 @@ impl<E: Env> Api<E> {
                 after = Some(seq);
                 budget.scanned += 1;
                 let line = self.read_entry(call, seq).await?;
-                let relative_to_period = period::compare_to_period(&call.principal, &line)?;
+                let relative_to_period =
+                    period::compare_to_period(&call.principal, &line, is_governing)?;
                 if relative_to_period.is_lt() {
                     // Times never decrease, so all further entries are too old as well.
                     has_more = false;

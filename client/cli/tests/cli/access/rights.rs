@@ -90,6 +90,52 @@ async fn a_narrow_token_reads_nothing_beyond_its_rights_or_its_period() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_examiner_with_a_period_gets_the_officers_verdict_and_no_other_case() {
+    let (cluster, shell) = start(setup(1)).await;
+    shell.token("officer", "--rights audit,write");
+    let by = |actor: &str, command: &str| format!("{command} --config {actor}/client.toml");
+    let model = "record add model:m/1 --kind model --field event";
+    shell.run(&by("officer", &format!("{model}=evaluation_completed")));
+    shell.run(&by("officer", &format!("{model}=deployment_approved")));
+
+    let decide = |id: &str| format!("record add {id} --field model=m --field model_version=1");
+    shell.run(&decide("early"));
+    let first = shell.decide("first", "client.toml");
+    shell.run(&decide("within"));
+    let last = shell.decide("last", "client.toml");
+    shell.run(&decide("late"));
+    shell.run("record add within --kind outcome --field action=repaid");
+    shell.run("record add within --kind hold --field action=set --field approver=legal");
+
+    let writer = cluster.client("service-a").unwrap();
+    let time = async |seq| writer.entry(Seq(seq)).await.unwrap().entry.time;
+    let from = time(first).await;
+    let to = time(last).await;
+    let period = format!("--rights entries --records-from {from} --records-to {to}");
+    shell.token("examiner", &period);
+
+    let show = "record show within --approver officer";
+    let judgement = |actor| shell.json(&by(actor, show))["judgement"].take();
+    assert_eq!(judgement("examiner"), judgement("officer"));
+    let shown = shell.run(&by("examiner", show));
+    assert!(shown.contains("repaid"), "{shown}");
+
+    let found = shell.run(&by("examiner", "record find --model m"));
+    for id in ["early", "late"] {
+        assert!(!found.contains(&format!("decision:{id}")), "{found}");
+        let show = by("examiner", &format!("record show {id}"));
+        shell.refused(&show, "outside this token's period");
+    }
+
+    // An auditor sees who issued the tenant's tokens, and none of another tenant.
+    shell.refused(&by("examiner", "token list"), "PERMISSION_DENIED");
+    let listed = shell.json(&by("officer", "token list"));
+    let tokens = listed["tokens"].as_array().unwrap();
+    assert!(tokens.iter().any(|token| token["actor"] == "examiner"));
+    assert!(tokens.iter().all(|token| token["tenant"] == "acme"));
+}
+
 async fn check_reads_by_position(shell: &Shell, [early, within, late]: [u64; 3]) {
     let examiner = Client::from_config(&shell.0.join("examiner/client.toml")).unwrap();
     for seq in [early, late].map(Seq) {
