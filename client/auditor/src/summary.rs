@@ -129,11 +129,14 @@ pub(crate) fn for_export(
         (Some(first), Some(last)) => format!(", dated {} to {}", seconds(first), seconds(last)),
         _ => String::new(),
     };
-    let hashed = match report.hidden {
-        0 => String::new(),
-        hidden => format!(", {hidden} of them only as hashes"),
+    // A hash cannot show whose entry it stands for, so an honest export looks like a censored one.
+    let answer = match report.hidden {
+        0 => format!("Yes: {exported} are in place{dates}"),
+        hidden => format!(
+            "Unchanged, but gaps are not ruled out: {exported} are in place{dates}, but {hidden} of \
+             them only as hashes, which could hide any record. A report proves that none is missing"
+        ),
     };
-    let answer = format!("Yes: {exported} are in place{hashed}{dates}");
 
     let remarks = (&*report.findings, &*report.caveats);
     let notes = report.checkpoint.as_slice();

@@ -129,6 +129,7 @@ impl FileCheck {
                     Ok((contents, sealed)) => {
                         verdict.claim = format!("{}; {contents}", verdict.claim);
                         verdict.age = Some(Age::new(sealed, &[], &OutsideReport::default()));
+                        verdict.is_witnessed = self.policy.witnessed().is_some();
                     }
                     Err(finding) => verdict.findings.push(*finding),
                 }

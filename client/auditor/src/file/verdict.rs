@@ -22,6 +22,8 @@ pub(super) struct Verdict {
     pub(super) note: Option<NoteReport>,
     /// The age, unless it is that of `note`.
     pub(super) age: Option<Age>,
+    /// For a backup, whether the policy required witnesses of it.
+    pub(super) is_witnessed: bool,
     pub(super) findings: Vec<Finding>,
     pub(super) caveats: Vec<String>,
 }
@@ -78,8 +80,10 @@ impl Verdict {
         match (kind, outcome) {
             (Kind::Misbehaviour, Outcome::Tampered) => summary.no_answer = "No: it misbehaved",
             (Kind::Backup, _) => {
-                summary.vouched =
-                    "the operator, and any witnesses that your policy requires".into();
+                if self.is_witnessed {
+                    summary.vouched =
+                        "the operator, and the witnesses that your policy requires".into();
+                }
                 summary.limit("later entries, and whether the records are true");
             }
             (Kind::Timestamp, _) => summary.limit("any entry"),
