@@ -4,6 +4,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Judgement;
 use candor_records::mandate::{Answer, Rating};
+use candor_report::strays::EventTotals;
 use candor_report::summary::{self, Age};
 use candor_report::{Bundle, CaseSummary, Expected, Verification, verify};
 use serde_json::{Value, json};
@@ -121,6 +122,8 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         "claims": verified.statements.iter().map(claim).collect::<Vec<_>>(),
         "not_proved": verified.not_proved,
         "coverage": verified.coverage.as_ref().map(candor_report::coverage_json),
+        "governed": verified.rating.map(|rating| rating.answer().name()),
+        "events": verified.events.as_ref().map(EventTotals::to_json),
         "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
         "trust": trust.to_json(),
         "outside": report::outside_json(&verified.outside),

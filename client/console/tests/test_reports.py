@@ -188,8 +188,12 @@ class Reports(BrowserTest):
         key = digest(b"candor.index.event.v1", "acme", self.model, "1", "loan")[:24]
         position = struct.pack(">QQ", 1_046_520_000 * 10**6, verdict["cases"][0]["entries"][0])
         runs = data["completeness"]["index"]["runs"]
-        leaves = b"".join(base64.b64decode(run["slices"][2]["leaves"]) for run in runs)
+        leaves = b"".join(base64.b64decode(run["excerpt"]["leaves"]) for run in runs)
         self.assertIn(group + key + position, leaves)
+        self.assertEqual(
+            [verdict["events"][count] for count in ("proved", "here", "other_scopes", "unplaced")],
+            [3, 1, 2, 0],
+        )
 
     def test_a_retraction_is_counted_and_cannot_hide_a_violation(self):
         model, file = f"wrong-{self.model}", self.folder / "wrong.jsonl"

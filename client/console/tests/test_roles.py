@@ -14,7 +14,7 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 
-from support import CANDOR, run, stdout_of
+from support import CANDOR, CONSOLE, run, stdout_of
 from test_verdicts import TenantTest, text
 
 MANDATE = {
@@ -99,6 +99,22 @@ class Roles(TenantTest):
                 verdict = subprocess.run(command, capture_output=True, text=True, check=False)
                 self.assertEqual("other-approver" in verdict.stdout, is_refused, verdict.stdout)
                 self.assertNotRegex(verdict.stdout, "entry-unrelated|entries-missing|text-changed")
+
+    def test_a_report_is_governed_only_after_an_officer_has_placed_its_strays(self) -> None:
+        self.approve("stray", "chair", MANDATE)
+        self.decide("stray-1", "stray")
+        self.decide("stray-2", "Stray")
+        report = self.report("--model", "stray")
+        self.assertIn("1 further event may belong in this report.", report)
+        self.assertIn("1 case. Governed? Not evidenced.", report)
+
+        finding = re.search(r"has closed the finding (\w+)", report)[1]
+        resolve = ["alerts", "resolve", finding, "--remedy=cause_fixed", "--note=A typing error."]
+        run(CONSOLE, "--folder", str(self.folder / "officer"), *self.configs["anna"], *resolve)
+        report = self.report("--model", "stray")
+        self.assertIn("1 case. Governed? Yes.", report)
+        self.assertIn("anna resolved the finding", report)
+        self.assertRegex(report, r"chair [0-9a-f]{16} [\w, ]+ whoever edits the nodes' token file")
 
     def test_a_report_does_not_count_the_deciders_own_resolution(self) -> None:
         self.approve("wild", "chair", MANDATE)

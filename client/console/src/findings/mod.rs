@@ -3,7 +3,7 @@
 //! Like verdicts, findings are derived from the replica, so the console needs no right to write.
 //! Their history is in the ledger, under the name of whoever acted: see [`candor_records::findings`].
 //!
-//! - [`cases`], [`causes`], [`measures`] and [`failures`] raise findings in the [`store`].
+//! - [`cases`], [`causes`], [`measures`], [`strays`] and [`failures`] raise findings in the [`store`].
 //! - [`delivery`] sends each as a [`message`] to the webhooks of the [`settings`].
 //! - [`steps`] records and reads owners, notes and resolutions.
 
@@ -33,6 +33,7 @@ mod metrics;
 mod settings;
 pub(crate) mod steps;
 mod store;
+pub(crate) mod strays;
 #[cfg(test)]
 mod tests;
 
@@ -322,6 +323,11 @@ impl Monitor {
             .snapshot()
             .and_then(|snapshot| measures::drift(&snapshot, &Selection::default()));
         self.report("drift", drift.map(|results| self.raise_or_clear(results)));
+
+        let strays = replica
+            .snapshot()
+            .and_then(|snapshot| strays::test(&snapshot));
+        self.report("strays", strays.map(|results| self.raise_or_clear(results)));
     }
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.

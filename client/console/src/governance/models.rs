@@ -1,5 +1,7 @@
 //! The events of all models, and the tenant's roles.
 
+use std::collections::BTreeSet;
+
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
@@ -68,6 +70,14 @@ impl Models {
             .iter()
             .filter_map(|event| Record::of(&event.entry));
         records.any(|record| record.get(field::MODEL_EVENT) == approved)
+    }
+
+    /// Returns the name and version of each model that has an event.
+    pub(crate) fn versions(&self) -> BTreeSet<(&str, &str)> {
+        let events = self.events.iter();
+        events
+            .map(|event| (event.model.as_str(), event.version.as_str()))
+            .collect()
     }
 
     pub(crate) fn event(&self, seq: Seq) -> Option<&ModelEvent> {

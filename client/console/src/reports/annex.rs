@@ -8,9 +8,10 @@ use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Finding, Judgement, Question};
 use candor_report::{Bundle, Remark, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
+use tokio::task::block_in_place;
 
 use super::interventions::ProgramNames;
-use super::law::Law;
+use super::law::{self, Law};
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
 use crate::governance::{Judge, Summary, Tally, findings_table};
@@ -28,14 +29,8 @@ pub(super) struct Annexes<'a> {
 
 impl Annexes<'_> {
     /// Adds the tables and the laws to the bundle's unverified part.
-    pub(super) async fn add_to(
-        mut self,
-        bundle: &mut Bundle,
-        backdated: &Tally,
-    ) -> anyhow::Result<()> {
-        let title =
-            "Cases that were recorded in the period, but state an earlier time and are not listed";
-        let mut tables = vec![Table::from_batches(title, &[backdated.to_table()?])?];
+    pub(super) async fn add_to(mut self, bundle: &mut Bundle) -> anyhow::Result<()> {
+        let mut tables = Vec::new();
 
         // The page's own judgements then leave something out.
         let is_partial = !bundle.withheld.models.is_empty() || bundle.withheld.older_cases > 0;
@@ -62,10 +57,16 @@ impl Annexes<'_> {
         let non_empty = tables.into_iter().filter(|table| !table.rows.is_empty());
         bundle.unverified.tables = non_empty.map(to_report_table).collect();
 
+        let mut gaps = Vec::new();
         for law in &self.laws {
-            let (duties, summary) = law.evaluate(self.tables).await?;
-            bundle.unverified.laws.push(duties);
-            bundle.unverified.remarks.push(summary);
+            let mut result = law.evaluate(self.tables).await?;
+            bundle.unverified.laws.push(result.table);
+            bundle.unverified.remarks.push(result.summary);
+            gaps.append(&mut result.gaps);
+        }
+        // A person's report has the laws in its annex only.
+        if bundle.scope.person.is_none() {
+            bundle.unverified.remarks.extend(law::omissions(gaps));
         }
         Ok(())
     }
@@ -77,7 +78,7 @@ impl Annexes<'_> {
         let explained = &mut self.explained;
         let mut tally = Tally::default();
         let mut listed = Vec::new();
-        let programs = ProgramNames::load(self.tables).await?;
+        let programs = block_in_place(|| ProgramNames::load(&self.tables.snapshot))?;
         let mut interventions = Vec::new();
 
         let add = |id: &str, case: &[&Entry], mut judgement: Judgement| {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, RangeItem};
+use candor_ledger::anchoring::HEADS_MAX;
 use candor_ledger::entry::{Entry, Model, Subject};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
@@ -17,7 +18,7 @@ use candor_records::findings::UNVERSIONED;
 use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
 
 use super::proof::ProofBasis;
-use super::{Disclosure, ReportArgs, concurrently, person};
+use super::{Disclosure, ReportArgs, concurrently, heads, person};
 use crate::sql::Tables;
 
 /// Entries that are at most this far apart share one proof. The hashes between them take about as
@@ -91,9 +92,7 @@ impl Assembler<'_> {
             }
         };
 
-        let first = *included.first().unwrap_or(&basis.last);
-        let last = *included.last().unwrap_or(&basis.last);
-        self.attach_outside_proofs(&mut bundle, &basis, first..=last)
+        self.attach_outside_proofs(&mut bundle, &basis, &included)
             .await?;
         Ok(Some((bundle, outline)))
     }
@@ -282,10 +281,13 @@ impl Assembler<'_> {
     async fn attach_outside_proofs(
         &self,
         bundle: &mut Bundle,
-        ProofBasis { checkpoint, .. }: &ProofBasis,
-        included: RangeInclusive<Seq>,
+        basis: &ProofBasis,
+        entries: &BTreeSet<Seq>,
     ) -> anyhow::Result<()> {
         let client = self.client;
+        let checkpoint = &basis.checkpoint;
+        let first = *entries.first().unwrap_or(&basis.last);
+        let included = first..=*entries.last().unwrap_or(&basis.last);
         let mut options = AnchorOptions::default();
         let changes = client.membership_changes(checkpoint).await?;
         if matches!(bundle.completeness, Completeness::Index { .. }) && self.has_heads().await? {
@@ -293,7 +295,7 @@ impl Assembler<'_> {
         }
 
         let request = client.outside_proofs(checkpoint, &changes, included.clone(), &options);
-        let proofs = match request.await {
+        let mut proofs = match request.await {
             Err(error @ Error::NotWitnessed { .. }) => {
                 tracing::warn!("the report will not be proved complete: {error}");
                 options.wait = None;
@@ -303,6 +305,12 @@ impl Assembler<'_> {
             }
             proofs => proofs?,
         };
+        if !proofs.heads.is_empty() {
+            let room = HEADS_MAX.saturating_sub(proofs.heads.len());
+            let mut earlier = heads::earliest(client, checkpoint, entries, room).await?;
+            earlier.retain(|head| !proofs.heads.contains(head));
+            proofs.heads.append(&mut earlier);
+        }
         bundle.outside = proofs.render();
 
         let changes = changes

@@ -1,4 +1,4 @@
--- The cases that a report covers
+-- The cases that a report on a case or a person covers; `period.sql` selects those of any other
 -- case: the decision ID (optional)
 -- person: the person's name as recorded (optional)
 -- since: the earliest date or time of a decision (optional)
@@ -11,9 +11,9 @@ SELECT decision FROM (
     LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ) AS is_inside,
     kind IN ('agent', 'api_call', 'decision', 'inference', 'tool') AND ($model = '' OR model = $model)
       AND ($version = '' OR model_version = $version) AND ($category = '' OR category = $category) AS is_event,
-    ($case = '' AND $person = '') OR $model <> '' OR $category <> '' AS goes_by_events
+    $model <> '' OR $category <> '' AS goes_by_events
   FROM ledger
-  WHERE decision IS NOT NULL AND kind NOT IN ('candor.role', 'candor.tenant')
+  WHERE decision IS NOT NULL AND kind NOT IN ('candor.role', 'candor.setting', 'candor.tenant')
     AND (decision = $case OR ($case = '' AND kind NOT IN ('erasure', 'finding_step', 'import_retraction', 'removal')))
     AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person IS NOT NULL AND concerns(line, $person)))
 ) AS dated

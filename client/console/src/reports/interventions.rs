@@ -9,11 +9,11 @@ use candor_records::names::display;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::{Record, SHIPPING_ALLOWANCE};
 
-use crate::sql::Tables;
+use crate::replica::Snapshot;
+use crate::replica::segment::Segment;
 
-/// Selects the names of programs: the actors that record a model's work, and models and agents.
-const PROGRAMS_SQL: &str = "SELECT DISTINCT actor, model, agent FROM ledger
-    WHERE kind IN ('agent', 'api_call', 'decision', 'inference', 'tool')";
+/// The kinds of records whose actor, model and agent are programs.
+const PROGRAM_KINDS: [&str; 5] = ["agent", "api_call", "decision", "inference", "tool"];
 
 /// The words with which a review's `role` or `reviewer` admits that it is a program.
 const PROGRAM_WORDS: [&str; 9] = [
@@ -32,17 +32,14 @@ const PROGRAM_WORDS: [&str; 9] = [
 pub(super) struct ProgramNames(BTreeSet<String>);
 
 impl ProgramNames {
-    pub(super) async fn load(tables: &Tables) -> anyhow::Result<Self> {
+    pub(super) fn load(snapshot: &Snapshot) -> anyhow::Result<Self> {
         let mut names = BTreeSet::new();
-        let add = |row: [Option<&str>; 3]| {
-            names.extend(
-                row.into_iter()
-                    .flatten()
-                    .map(|name| display(name).to_lowercase()),
-            );
-            Ok(())
-        };
-        tables.each_row(PROGRAMS_SQL, Vec::new(), add).await?;
+        for part in snapshot.parts() {
+            if part.outline.may_have_kind(&PROGRAM_KINDS) {
+                let stored = part.derive("programs", &(), || programs_in(part))?;
+                names.extend(stored.iter().map(|name| display(name).to_lowercase()));
+            }
+        }
         Ok(Self(names))
     }
 
@@ -87,6 +84,24 @@ impl ProgramNames {
                 self.0.contains(&name) || words.any(|word| PROGRAM_WORDS.contains(&word))
             })
     }
+}
+
+/// Returns the stored names of the programs in a segment.
+fn programs_in(part: &Segment) -> anyhow::Result<BTreeSet<String>> {
+    let rows = part.read_with_retracted(&["actor", "agent", "kind", "model"])?;
+    let kinds = rows.texts("kind");
+    let columns = ["actor", "agent", "model"].map(|name| rows.texts(name));
+
+    let mut names = BTreeSet::new();
+    for row in 0..rows.len() {
+        if kinds
+            .get(row)
+            .is_some_and(|kind| PROGRAM_KINDS.contains(&kind))
+        {
+            names.extend(columns.iter().filter_map(|column| column.get(row)));
+        }
+    }
+    Ok(names.into_iter().map(str::to_owned).collect())
 }
 
 /// Returns whether a review was recorded after a model's use, and did not occur before it.

@@ -5,9 +5,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::text;
+use candor_records::settings::{Section, Settings};
 use candor_report::{Remark, Table, Topic};
 use serde::Deserialize;
 
+use crate::counts::pluralize;
 use crate::sql::{Tables, number};
 
 /// The built-in laws, by the name that selects them.
@@ -21,7 +23,7 @@ const LAWS: [(&str, &str); 7] = [
     ("soc-2", include_str!("../../laws/soc-2.toml")),
 ];
 
-/// The number of duties that a summary names for each answer.
+/// The number of evidenced duties, and of gaps, that the first pages name.
 const NAMED_MAX: usize = 8;
 
 /// A law, a standard or an internal policy.
@@ -62,14 +64,32 @@ struct Duty {
     none: Option<String>,
     /// The part of the duty that no record can evidence.
     limit: Option<String>,
+    /// The text for a nonzero count `discounted`: records that look like evidence, and are none.
+    discounted: Option<String>,
+    /// The only systems that the duty binds, if no record can show whether a system is one.
+    only_for: Option<String>,
+    /// The tenant's statement that the duty does not apply to it.
+    #[serde(skip)]
+    exemption: Option<String>,
+}
+
+/// What the records show about one law.
+pub(crate) struct LawResult {
+    pub(crate) table: Table,
+    pub(crate) summary: Remark,
+    /// A sentence on each duty that applies, and is not fully evidenced.
+    pub(crate) gaps: Vec<String>,
 }
 
 /// How far the records evidence a duty.
-#[derive(Clone, Copy, PartialEq, Eq)]
 enum Coverage {
     Full,
-    Partial,
-    Absent,
+    /// With the reason.
+    Gap(String),
+    /// With the tenant's statement.
+    Exempt(String),
+    /// It is not evidenced, and binds only these systems.
+    Conditional(String),
 }
 
 impl Law {
@@ -95,8 +115,26 @@ impl Law {
         parse().with_context(|| format!("`{}`", name.display()))
     }
 
-    /// Runs the query of each duty. Returns the table, and its summary.
-    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Table, Remark)> {
+    /// Marks the duties that the tenant states not to apply. `name` is the one that loaded the law.
+    pub(crate) fn with_exemptions(mut self, name: &Path, settings: &Settings) -> Self {
+        let Some(version) = settings.version(Section::Duties) else {
+            return self;
+        };
+
+        let duties = settings.duties();
+        for duty in &mut self.duty {
+            if let Some(exemption) = duties.exemption(&name.to_string_lossy(), &duty.section) {
+                duty.exemption = Some(format!(
+                    "\"{}\" (stated by {} in entry {})",
+                    exemption.reason, version.actor, version.seq
+                ));
+            }
+        }
+        self
+    }
+
+    /// Runs the query of each duty.
+    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<LawResult> {
         let mut table = Table::default();
         table.title.clone_from(&self.name);
         table.remark = format!(
@@ -110,61 +148,98 @@ impl Law {
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
             .into();
+        let short_name = self.name.split(',').next().unwrap_or_default();
         let mut answers = Vec::new();
+        let mut gaps = Vec::new();
         for duty in &self.duty {
             let result = duty.evaluate(tables).await;
             let (row, coverage) =
                 result.with_context(|| format!("{}, {}", self.name, duty.section))?;
             table.rows.push(row);
-            answers.push((duty.topic.as_deref().unwrap_or(&duty.section), coverage));
+            if let Coverage::Gap(reason) = &coverage {
+                gaps.push(format!("{short_name}, {}. {reason}", duty.title()));
+            }
+            answers.push((duty, coverage));
         }
-        Ok((table, self.summary(&answers)))
+
+        Ok(LawResult {
+            table,
+            summary: self.summary(&answers),
+            gaps,
+        })
     }
 
-    /// Returns a remark that lists the duties by their coverage, worst first.
-    fn summary(&self, answers: &[(&str, Coverage)]) -> Remark {
-        let labels = [
-            (Coverage::Absent, "Not evidenced"),
-            (
-                Coverage::Partial,
-                "Evidenced in part, or only as stated afterwards",
-            ),
-            (Coverage::Full, "Evidenced"),
-        ];
+    /// Says in sentences which duties are evidenced, and which were not assessed.
+    fn summary(&self, answers: &[(&Duty, Coverage)]) -> Remark {
+        let mut evidenced = Vec::new();
+        let mut gaps = 0;
+        let mut notes = Vec::new();
+        for (duty, coverage) in answers {
+            match coverage {
+                Coverage::Full => evidenced.push(duty.topic.as_deref().unwrap_or(&duty.section)),
+                Coverage::Gap(_) => gaps += 1,
+                Coverage::Exempt(statement) => notes.push(format!(
+                    "The organisation states that {} does not apply to it: {statement}.",
+                    duty.section
+                )),
+                Coverage::Conditional(systems) => notes.push(format!(
+                    "{} binds only {systems}. The organisation has not said that it is exempt.",
+                    duty.section
+                )),
+            }
+        }
 
-        let lines = labels.into_iter().filter_map(|(coverage, label)| {
-            let topics: Vec<_> = answers
-                .iter()
-                .filter(|(_, actual)| *actual == coverage)
-                .map(|(topic, _)| *topic)
-                .collect();
-            let named = topics.chunks(NAMED_MAX).next()?.join("; ");
-            Some(match topics.len().saturating_sub(NAMED_MAX) {
-                0 => format!("{label}: {named}."),
-                more => format!("{label}: {named}; and {more} more."),
-            })
-        });
+        let assessed = pluralize(evidenced.len() + gaps, "requirement");
+        let mut lead = format!("The records evidence {} of {assessed}", evidenced.len());
+        if (1..=NAMED_MAX).contains(&evidenced.len()) {
+            lead = format!("{lead}: {}", evidenced.join(", "));
+        }
+        let rest = match gaps {
+            0 => "",
+            1 => " The other is under \"What is not evidenced\".",
+            _ => " The others are under \"What is not evidenced\".",
+        };
+        notes.insert(0, format!("{lead}.{rest}"));
 
-        let text = lines.collect::<Vec<_>>().join("\n");
-        let is_met = answers
-            .iter()
-            .all(|(_, coverage)| *coverage == Coverage::Full);
+        let is_settled =
+            |coverage: &Coverage| matches!(coverage, Coverage::Full | Coverage::Exempt(_));
+        let is_met =
+            !evidenced.is_empty() && answers.iter().all(|(_, coverage)| is_settled(coverage));
+        let text = notes.join("\n");
         Remark::new(Topic::Law, self.name.clone(), text, is_met.then_some(true))
     }
 }
 
+/// Turns the gaps of all laws into as many remarks as the first pages have room for.
+pub(super) fn omissions(mut gaps: Vec<String>) -> impl Iterator<Item = Remark> {
+    if gaps.len() > NAMED_MAX {
+        let more = gaps.split_off(NAMED_MAX - 1).len();
+        gaps.push(format!(
+            "The annex has {more} further requirements with gaps."
+        ));
+    }
+    gaps.into_iter()
+        .map(|text| Remark::new(Topic::Omission, String::new(), text, None))
+}
+
 impl Duty {
+    fn title(&self) -> String {
+        match &self.topic {
+            Some(topic) => format!("{}: {topic}", self.section),
+            None => self.section.clone(),
+        }
+    }
+
     /// Returns the duty's row in the report.
     async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Vec<String>, Coverage)> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
-        let number = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
-        let found = number("found")?;
-        let stated = if self.stated.is_some() {
-            number("stated")?
-        } else {
-            0
-        };
-        let lacking = number("lacking")?;
+        let count = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
+        // A count that the duty has no text for need not be in the result.
+        let optional = |name, text: &Option<String>| text.as_ref().map_or(Ok(0), |_| count(name));
+        let found = count("found")?;
+        let stated = optional("stated", &self.stated)?;
+        let discounted = optional("discounted", &self.discounted)?;
+        let lacking = count("lacking")?;
 
         let caveat = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
@@ -173,30 +248,46 @@ impl Duty {
             (true, true) => Some("In part as stated afterwards."),
             (true, false) => None,
         };
-
-        let counts = [
-            (found, Some(&self.found)),
-            (stated, self.stated.as_ref()),
-            (lacking, self.lacking.as_ref()),
+        let sentence = |count: i64, text: Option<&String>| {
+            (count > 0).then_some(text?.replace("{}", &count.to_string()))
+        };
+        let shortfalls = [
+            sentence(discounted, self.discounted.as_ref()),
+            sentence(stated, self.stated.as_ref()),
+            sentence(lacking, self.lacking.as_ref()),
         ];
-        let mut evidence = Vec::from_iter(caveat.map(str::to_owned));
-        for (count, text) in counts {
-            if count > 0
-                && let Some(text) = text
-            {
-                evidence.push(text.replace("{}", &count.to_string()));
+
+        let (lead, coverage) = match (&self.exemption, &self.only_for, caveat) {
+            (Some(statement), ..) => (
+                Some(format!(
+                    "Does not apply, on the organisation's word: {statement}."
+                )),
+                Coverage::Exempt(statement.clone()),
+            ),
+            (None, _, None) => (None, Coverage::Full),
+            (None, Some(systems), Some(_)) => (
+                Some(format!("Not assessed: it binds only {systems}.")),
+                Coverage::Conditional(systems.clone()),
+            ),
+            (None, None, Some(caveat)) => {
+                let reason = match shortfalls.iter().flatten().next() {
+                    // Its first sentence has the count.
+                    Some(text) => text.split_inclusive(". ").next().unwrap_or(text).trim_end(),
+                    None if found == 0 && self.none.is_none() => "No record shows it.",
+                    None => caveat,
+                };
+                (Some(caveat.to_owned()), Coverage::Gap(reason.to_owned()))
             }
-        }
+        };
+
+        let mut evidence = Vec::from_iter(lead);
+        evidence.extend(sentence(found, Some(&self.found)));
+        evidence.extend(shortfalls.into_iter().flatten());
         evidence.extend(self.limit.clone());
 
         let section = match &self.since {
             Some(since) => format!("{}, applicable from {since}", self.section),
             None => self.section.clone(),
-        };
-        let coverage = match caveat {
-            None => Coverage::Full,
-            Some(_) if found > 0 || stated > 0 => Coverage::Partial,
-            Some(_) => Coverage::Absent,
         };
         let row = vec![section, self.requirement.clone(), evidence.join(" ")];
         Ok((row, coverage))

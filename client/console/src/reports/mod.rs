@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -13,6 +13,7 @@ use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::Fault;
 use candor_records::names;
+use candor_records::settings::Settings;
 use candor_report::{
     Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Gap, Outline, REPORT_LEN_MAX,
 };
@@ -23,9 +24,13 @@ mod annex;
 mod assemble;
 pub(crate) mod backdated;
 mod case;
+mod events;
 mod explanations;
+mod heads;
 mod interventions;
+mod issuer;
 pub(crate) mod law;
+mod period;
 mod person;
 mod proof;
 mod remarks;
@@ -36,11 +41,14 @@ pub(crate) mod verdict;
 
 use crate::governance::Judge;
 use crate::replica::Snapshot;
+use crate::replica::filter::{Filter, KeyColumn};
 use crate::sql::saved::{SavedQuery, time_bound};
 use crate::sql::{Engine, Scope, Tables};
 use annex::Annexes;
 use assemble::Assembler;
+use events::PeriodEvents;
 use law::Law;
+use period::PeriodCases;
 use person::Person;
 use proof::ProofBasis;
 
@@ -49,6 +57,9 @@ const CASES: SavedQuery = SavedQuery {
     name: "report",
     sql: include_str!("cases.sql"),
 };
+
+/// Selects the cases of a period, with the parameters of [`CASES`]. It reads only that period's files.
+const PERIOD_CASES_SQL: &str = include_str!("period.sql");
 
 /// The number of cases in a report whose scope has too many entries for one file.
 const NEWEST_CASES: usize = 1_000;
@@ -187,7 +198,54 @@ impl CaseFilter {
         for (_, value) in params.iter_mut().filter(|(name, _)| name == "person") {
             *value = self.person().map(Person::parameter).unwrap_or_default();
         }
-        Ok((CASES.sql, params))
+        let sql = if scope.is_period() {
+            PERIOD_CASES_SQL
+        } else {
+            CASES.sql
+        };
+        Ok((sql, params))
+    }
+
+    /// Checks the conditions of a report, and reads its dates as days of the tenant's time zone.
+    async fn prepare(&mut self, client: &Client, settings: &Settings) -> anyhow::Result<()> {
+        // An unset variable in a script must not widen the scope.
+        for (flag, value) in [
+            ("person", &self.person),
+            ("model", &self.model),
+            ("model-version", &self.model_version),
+            ("category", &self.category),
+        ] {
+            let is_empty = value.as_ref().is_some_and(|text| text.trim().is_empty());
+            ensure!(!is_empty, "`--{flag}` is empty");
+        }
+
+        if let Some(zone) = settings.organisation().zone() {
+            issuer::localise_period(&mut self.since, &mut self.until, &zone);
+        }
+        self.check_period()?;
+        self.resolve(client).await
+    }
+
+    /// Returns the tables of a report. Those of a period read only the files that have its cases.
+    async fn tables(&self, sources: &Sources<'_>) -> anyhow::Result<Tables> {
+        let snapshot = sources.snapshot;
+        let tenant = Some(sources.client.tenant());
+        let mut scope = self.sql_scope()?;
+        if self.report_scope().is_period() {
+            let all = sources.engine.tables(snapshot, tenant, None).await?;
+            let (sql, params) = self.query()?;
+            let ids = read_ids(&all, sql, params).await?;
+            let filter = Filter::from_values(ids.iter().map(String::as_str));
+
+            let mut segments = Vec::new();
+            for segment in snapshot.segments.iter() {
+                if tokio::task::block_in_place(|| segment.may_have(KeyColumn::Decision, &filter))? {
+                    segments.push(Arc::clone(segment));
+                }
+            }
+            scope.segments = Some(segments.into());
+        }
+        sources.engine.tables(snapshot, tenant, Some(scope)).await
     }
 
     pub(crate) fn check_period(&self) -> anyhow::Result<()> {
@@ -226,7 +284,11 @@ impl CaseFilter {
             "TRUE"
         };
         let condition = format!("decision IN ({cases}) AND {disclosed}");
-        Ok(Scope { condition, params })
+        Ok(Scope {
+            condition,
+            params,
+            segments: None,
+        })
     }
 
     /// Returns the scope that the report itself states.
@@ -256,51 +318,34 @@ impl CaseFilter {
 
 impl ReportArgs {
     /// Makes the report, and verifies it before anybody can send it.
-    pub(crate) async fn report(&self, sources: &Sources<'_>) -> anyhow::Result<Report> {
+    pub(crate) async fn report(mut self, sources: &Sources<'_>) -> anyhow::Result<Report> {
         let client = sources.client;
         let snapshot = sources.snapshot;
-        let filter = &self.filter;
+        let settings = issuer::read_settings(client).await?;
+        self.filter.prepare(client, &settings).await?;
+        let laws = self.laws(&settings)?;
 
-        // An unset variable in a script must not widen the scope.
-        for (flag, value) in [
-            ("person", &filter.person),
-            ("model", &filter.model),
-            ("model-version", &filter.model_version),
-            ("category", &filter.category),
-        ] {
-            let is_empty = value.as_ref().is_some_and(|text| text.trim().is_empty());
-            ensure!(!is_empty, "`--{flag}` is empty");
-        }
-
-        self.filter.check_period()?;
-        self.filter.resolve(client).await?;
-        let laws = self
-            .law
-            .iter()
-            .map(|name| Law::load(name))
-            .collect::<anyhow::Result<Vec<_>>>()?;
-
-        let tenant = Some(client.tenant());
-        let condition = Some(self.filter.sql_scope()?);
-        let tables = sources.engine.tables(snapshot, tenant, condition).await?;
-        let judge = Judge::load(snapshot, sources.folder)?;
         let scope = self.filter.report_scope();
-        let ids = case_ids(&tables).await?;
-        ensure!(
-            !ids.is_empty(),
-            "no records found for {scope}: check that the names are spelled as recorded and that \
-             the tenant key is the same"
-        );
+        let tables = self.filter.tables(sources).await?;
+        let judge = Judge::load(snapshot, sources.folder)?;
+        let events = PeriodEvents {
+            client,
+            snapshot,
+            judge: &judge,
+            scope: &scope,
+        };
+        let (ids, period_cases) = select_cases(&tables, &events).await?;
 
         let assembler = Assembler {
             client,
             tables: &tables,
             scope: &scope,
-            args: self,
+            args: &self,
             ids: &ids,
             approvers: &judge.approvers,
         };
-        let (mut bundle, outline) = self.assemble_what_fits(sources, assembler).await?;
+        let basis = ProofBasis::request(sources, &scope, &self, period_cases).await?;
+        let (mut bundle, outline) = self.assemble_what_fits(snapshot, assembler, basis).await?;
 
         let mut warnings = warnings(&bundle, &outline);
         let annexes = Annexes {
@@ -312,12 +357,21 @@ impl ReportArgs {
                 .add_details(client, &mut bundle, &outline, &ids, &mut warnings)
                 .await?,
         };
-        let backdated = self.filter.backdated(&tables, &judge).await?;
-        annexes.add_to(&mut bundle, &backdated).await?;
+        annexes.add_to(&mut bundle).await?;
 
-        let remarks = &mut bundle.unverified.remarks;
-        remarks.extend(remarks::tests(sources, &scope, &outline.models)?);
-        remarks.extend(remarks::backdated(&backdated));
+        let stated = &mut bundle.unverified;
+        let tests = remarks::tests(sources, &scope, &outline.models)?;
+        stated.remarks.extend(tests);
+        stated.issuer = Some(issuer::describe(client, &settings, candor_runtime::now()).await?);
+        if scope.person.is_none() {
+            stated.tokens = Some(issuer::tokens(client, &outline.actors).await);
+        }
+        if scope.is_period() {
+            let counts = events.count(&outline.cases, Seq(bundle.last)).await?;
+            let strays = events::describe_open(&counts);
+            warnings.extend(strays.map(|strays| format!("{strays}: see the findings")));
+            stated.events = Some(counts);
+        }
 
         if self.contents && scope.person.is_none() && outline.cases.len() > DETAILED_MAX {
             warnings.push(format!(
@@ -328,12 +382,26 @@ impl ReportArgs {
             warnings
                 .push("the report has no stored reasons; `--contents` includes them".to_owned());
         }
-
-        warnings.extend(backdated::warning(&backdated));
         Ok(Report {
             html: tokio::task::block_in_place(|| render_and_verify(&bundle, client))?,
             warnings,
         })
+    }
+
+    /// Loads the laws that were requested. Without any, a report that is not on a person has those
+    /// of the settings.
+    fn laws(&self, settings: &Settings) -> anyhow::Result<Vec<Law>> {
+        let mut names = self.law.clone();
+        if names.is_empty() && self.filter.person.is_none() {
+            // Any other name would be read as a file on the server.
+            let built_in = Law::built_in()?;
+            let mut chosen = settings.duties().laws;
+            chosen.retain(|law| built_in.iter().any(|(name, _)| name == law));
+            names.extend(chosen.into_iter().map(PathBuf::from));
+        }
+
+        let load = |name: &PathBuf| Ok(Law::load(name)?.with_exemptions(name, settings));
+        names.iter().map(load).collect()
     }
 
     fn cosignature_timeout(&self) -> Duration {
@@ -343,12 +411,11 @@ impl ReportArgs {
     /// Assembles the most that fits: everything, all cases without the proof, or the newest cases.
     async fn assemble_what_fits(
         &self,
-        sources: &Sources<'_>,
+        snapshot: &Snapshot,
         mut assembler: Assembler<'_>,
+        basis: ProofBasis,
     ) -> anyhow::Result<(Bundle, Outline)> {
-        let snapshot = sources.snapshot;
         let ids = assembler.ids;
-        let basis = ProofBasis::request(sources, assembler.scope, self).await?;
         let may_disclose = self.disclose.contains(&Disclosure::OtherCases);
         let gap = match basis.completeness {
             Completeness::Missing(gap) => gap,
@@ -440,13 +507,47 @@ async fn concurrently<T>(
         .await
 }
 
-async fn case_ids(tables: &Tables) -> anyhow::Result<Vec<String>> {
+/// Returns the IDs of the cases in scope, newest first, and for a period what its proof needs.
+/// Fails if there is none.
+async fn select_cases(
+    tables: &Tables,
+    events: &PeriodEvents<'_>,
+) -> anyhow::Result<(Vec<String>, Option<PeriodCases>)> {
+    let scope = events.scope;
+    let mut ids = read_ids(tables, CASE_IDS_SQL, Vec::new()).await?;
+    let mut period_cases = None;
+    if scope.is_period() {
+        let cases = PeriodCases::read(tables, scope).await?;
+        ids.retain(|id| cases.contains(id));
+        period_cases = Some(cases);
+    }
+    if !ids.is_empty() {
+        return Ok((ids, period_cases));
+    }
+
+    let last = events.snapshot.checkpoint.size().last().unwrap_or_default();
+    if scope.is_period()
+        && let Some(strays) = events::describe_open(&events.count(&[], last).await?)
+    {
+        bail!("no records found for {scope}, but {strays}: check the names, or widen the scope");
+    }
+    bail!(
+        "no records found for {scope}: check that the names are spelled as recorded and that the \
+         tenant key is the same"
+    )
+}
+
+async fn read_ids(
+    tables: &Tables,
+    sql: &str,
+    params: Vec<(String, String)>,
+) -> anyhow::Result<Vec<String>> {
     let mut ids = Vec::new();
     let add = |[id]: [Option<&str>; 1]| {
         ids.extend(id.map(str::to_owned));
         Ok(())
     };
-    tables.each_row(CASE_IDS_SQL, Vec::new(), add).await?;
+    tables.each_row(sql, params, add).await?;
     Ok(ids)
 }
 

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use candor_client::index_wire::WireEvents;
 use candor_client::{
     Client, Connection, Error, ErrorCode, IndexOptions, IndexProofs, VerifiedCheckpoint,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4};
+use candor_ledger::index::{
+    By, Excerpt, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4,
+};
 use candor_report::{Completeness, Gap, Scope};
 
+use super::period::{PeriodCases, PeriodProof, wire_events};
 use super::{Disclosure, ReportArgs, Sources};
 use crate::replica::Snapshot;
 use crate::sql::saved::time_bound;
@@ -51,6 +53,7 @@ impl ProofBasis {
         sources: &Sources<'_>,
         scope: &Scope,
         args: &ReportArgs,
+        cases: Option<PeriodCases>,
     ) -> anyhow::Result<Self> {
         let client = sources.client;
         let without_proof = |gap| Ok(Self::without_proof(sources.snapshot, gap));
@@ -70,6 +73,18 @@ impl ProofBasis {
             events_after,
             seal_before,
         } = period_markers(sources, scope).await?;
+        if let (Some(cases), Some(Seq(0))) = (cases, events_after) {
+            match cases.prove(client, &options).await? {
+                PeriodProof::Excerpts {
+                    last,
+                    runs,
+                    fetched,
+                } => return Self::from_excerpts(client, last, &runs, fetched).await,
+                PeriodProof::Missing(gap) => return without_proof(gap),
+                PeriodProof::Unsupported => {}
+            }
+        }
+
         let IndexProofs {
             to: last,
             runs,
@@ -91,9 +106,7 @@ impl ProofBasis {
 
         let register_entries = ProvedRegister::entries(client.tenant(), &register);
         let records = runs.iter().map(|run| run.record).chain(register_entries);
-        let newest = records.clone().max().context("the index has no run")?;
-        let sealed = client.receipt(newest).await?.sealed;
-        let checkpoint = sealed.context("the index is not sealed")?.checkpoint;
+        let checkpoint = checkpoint_over(client, records.clone().max()).await?;
 
         let markers = [seal_before, events_after, Some(last)]
             .into_iter()
@@ -107,6 +120,35 @@ impl ProofBasis {
             register,
         })
     }
+
+    async fn from_excerpts(
+        client: &Client,
+        last: Seq,
+        runs: &[(Seq, Excerpt)],
+        mut entries: Vec<Seq>,
+    ) -> anyhow::Result<Self> {
+        let records: Vec<_> = runs.iter().map(|(record, _)| *record).collect();
+        let checkpoint = checkpoint_over(client, records.iter().max().copied()).await?;
+        entries.extend(records.into_iter().chain([Seq(0), last]));
+        Ok(Self {
+            checkpoint,
+            last,
+            completeness: Completeness::excerpts(runs),
+            events_after: Some(Seq(0)),
+            register: Vec::new(),
+            entries,
+        })
+    }
+}
+
+/// Returns a checkpoint that covers the newest record of a proof.
+async fn checkpoint_over(
+    client: &Client,
+    newest: Option<Seq>,
+) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
+    let newest = newest.context("the index has no run")?;
+    let sealed = client.receipt(newest).await?.sealed;
+    Ok(sealed.context("the index is not sealed")?.checkpoint)
 }
 
 /// Requests the proofs for a scope: by time if the index lists events, else by names and groups.
@@ -117,13 +159,7 @@ async fn request_proofs(
     options: &IndexOptions,
 ) -> Result<IndexProofs, Error> {
     if let (Some(_), Some(period)) = (events_after, scope.period()) {
-        let events = WireEvents {
-            model: scope.model.clone(),
-            version: scope.version.clone(),
-            category: scope.category.clone(),
-            since: period.start().0,
-            until: period.end().0,
-        };
+        let events = wire_events(scope, &period);
         let request = (&Scope::groups(events_after)[..], events);
         return client.request_event_proofs(request, options).await;
     }

@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use candor_ledger::entry::Model;
 use candor_records::findings::Kind;
-use candor_records::mandate::Rating;
 use candor_records::names;
 use candor_report::{ModelName, Remark, Scope, Topic};
 
 use super::Sources;
 use crate::findings::collect_measurements;
-use crate::governance::{GOVERNED, Tally};
 use crate::monitoring::Selection;
 
 /// Returns the results on fairness and drift for the model versions that a period's cases use.
@@ -39,7 +37,10 @@ pub(super) fn tests(
             .version
             .as_ref()
             .is_none_or(|version| *version == model.version);
-        if !is_selected || !used.iter().any(|name| name.covers(&model)) {
+        if !is_selected
+            || !is_in_period(result.month.as_deref(), scope)
+            || !used.iter().any(|name| name.covers(&model))
+        {
             return None;
         }
 
@@ -63,16 +64,19 @@ pub(super) fn tests(
     Ok(remarks.collect())
 }
 
-/// Counts the cases that only a stated time keeps out of a period, if there are any.
-pub(super) fn backdated(tally: &Tally) -> Option<Remark> {
-    let cases: u64 = Rating::ALL
-        .map(|rating| tally.count(GOVERNED, rating))
-        .iter()
-        .sum();
-    let text = format!(
-        "Cases that were logged in this period, but state an earlier date and are therefore not in \
-         this report: {cases}, of which {} with a violation.",
-        tally.count(GOVERNED, Rating::No)
-    );
-    (cases > 0).then(|| Remark::new(Topic::Omission, String::new(), text, None))
+/// Returns whether the scope's own dates touch a month. Measurements go by months of UTC, so a period
+/// of another time zone reaches a few hours into one that it is not about.
+fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
+    let Some(month) = month else {
+        return true;
+    };
+    let since = scope
+        .since
+        .as_deref()
+        .and_then(|text| text.get(..month.len()));
+    let until = scope
+        .until
+        .as_deref()
+        .and_then(|text| text.get(..month.len()));
+    since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
 }

@@ -39,7 +39,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
     let mut evidence = BTreeMap::new();
     for law in laws {
         let law = Law::load(Path::new(law)).unwrap();
-        for row in law.evaluate(&tables).await.unwrap().0.rows {
+        for row in law.evaluate(&tables).await.unwrap().table.rows {
             let section = row.first().unwrap().split(", applicable").next().unwrap();
             evidence.insert(section.to_owned(), row.last().unwrap().clone());
         }
@@ -122,6 +122,7 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
                 "Article 12(1)" | "Article 12(2)(a)" | "Article 12(2)(c)" | "Article 13(3)(b)"
                 | "CC7.2" | "CC8.1, approval" => "As stated afterwards. ",
                 "Articles 5(1)(e) and 17" => "Records whose contents were erased",
+                "Article 12(3)" => "Not assessed: it binds only remote biometric",
                 // The call is complete, and the contents of the decision were erased early.
                 "Articles 19(1) and 26(6)" | "Requirement 10.5.1" => "Not evidenced for all. ",
                 _ => "Not evidenced. ",

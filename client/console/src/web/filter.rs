@@ -80,6 +80,7 @@ impl PageFilter {
         Some(Scope {
             condition,
             params: self.params(),
+            segments: None,
         })
     }
 

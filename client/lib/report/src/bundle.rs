@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::index::{LEAF_LEN, Leaf, RunProof, Slice};
+use candor_ledger::index::{Excerpt, LEAF_LEN, Leaf, RunProof, Slice};
 use candor_ledger::text::{base64, parse_base64};
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
 use candor_records::names;
@@ -13,7 +13,9 @@ use candor_records::transcript::Transcript;
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
+use crate::issuer::{Issuer, LocalZone};
 use crate::scope::Scope;
+use crate::strays::EventCounts;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
@@ -109,12 +111,23 @@ pub enum Gap {
     OtherCases,
 }
 
-/// A [`RunProof`].
+/// A [`RunProof`], or else the [`Excerpt`] of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RunSlices {
     pub(crate) record: u64,
     pub(crate) slices: Vec<PackedSlice>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) excerpt: Option<PackedExcerpt>,
+}
+
+/// An [`Excerpt`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PackedExcerpt {
+    parts: Vec<(u64, u64)>,
+    leaves: Packed,
+    hashes: Packed,
 }
 
 /// A [`Slice`].
@@ -165,6 +178,15 @@ pub struct Unverified {
     /// The producer's sentences for the first two pages.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<Remark>,
+    /// Who the report is from, from layout 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub issuer: Option<Issuer>,
+    /// The period's events outside the report's cases, from layout 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub events: Option<EventCounts>,
+    /// Who issued the tokens of the report's actors, from layout 3 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<Table>,
 }
 
 /// A result that the producer states in plain words.
@@ -297,6 +319,26 @@ impl Bundle {
         }
     }
 
+    /// Returns whether the proof of completeness consists of excerpts.
+    pub(crate) fn has_excerpts(&self) -> bool {
+        matches!(&self.completeness, Completeness::Index { runs, .. }
+            if runs.iter().any(|run| run.excerpt.is_some()))
+    }
+
+    /// Returns whether it has a part that earlier layouts would neither show nor check.
+    pub(crate) fn needs_layout_3(&self) -> bool {
+        let stated = &self.unverified;
+        self.has_excerpts()
+            || stated.issuer.is_some()
+            || stated.events.is_some()
+            || stated.tokens.is_some()
+    }
+
+    /// Returns the time zone of the dates on the first pages, unless that is UTC.
+    pub(crate) fn zone(&self) -> Option<&LocalZone> {
+        self.unverified.issuer.as_ref()?.zone.as_ref()
+    }
+
     /// Returns a stored name as the page shows it.
     pub(crate) fn display_name(&self, stored: &str) -> String {
         if self.revision() < Revision::V3 {
@@ -363,25 +405,38 @@ impl Completeness {
             runs: runs.iter().map(RunSlices::pack).collect(),
         }
     }
+
+    /// Packs the proof of a period in a ledger that began under rules 4: for each run, the position
+    /// of its record and its excerpt.
+    pub fn excerpts(runs: &[(Seq, Excerpt)]) -> Self {
+        let pack = |(record, excerpt): &(Seq, Excerpt)| RunSlices {
+            record: record.0,
+            slices: Vec::new(),
+            excerpt: Some(PackedExcerpt {
+                parts: excerpt.parts.clone(),
+                leaves: Packed::from_leaves(&excerpt.leaves),
+                hashes: Packed::from_hashes(&excerpt.hashes),
+            }),
+        };
+        Self::Index {
+            before: None,
+            runs: runs.iter().map(pack).collect(),
+        }
+    }
 }
 
 impl RunSlices {
     fn pack(run: &RunProof) -> Self {
         let slice = |slice: &Slice| PackedSlice {
             start: slice.start,
-            leaves: Packed(
-                slice
-                    .leaves
-                    .iter()
-                    .flat_map(|leaf| leaf.to_bytes())
-                    .collect(),
-            ),
+            leaves: Packed::from_leaves(&slice.leaves),
             frontier: Packed::from_hashes(&slice.frontier),
             path: Packed::from_hashes(&slice.path),
         };
         Self {
             record: run.record.0,
             slices: run.slices.iter().map(slice).collect(),
+            excerpt: None,
         }
     }
 
@@ -407,15 +462,33 @@ impl PackedSlice {
     pub(crate) fn unpack(&self) -> Result<Slice, Failure> {
         let mut slice = Slice::default();
         slice.start = self.start;
-        let leaves = self.leaves.chunks::<LEAF_LEN>()?.iter();
-        slice.leaves = leaves.map(Leaf::from_bytes).collect();
+        slice.leaves = self.leaves.leaves()?;
         slice.frontier = self.frontier.hashes()?;
         slice.path = self.path.hashes()?;
         Ok(slice)
     }
 }
 
+impl PackedExcerpt {
+    pub(crate) fn unpack(&self) -> Result<Excerpt, Failure> {
+        let mut excerpt = Excerpt::default();
+        excerpt.parts.clone_from(&self.parts);
+        excerpt.leaves = self.leaves.leaves()?;
+        excerpt.hashes = self.hashes.hashes()?;
+        Ok(excerpt)
+    }
+}
+
 impl Packed {
+    fn from_leaves(leaves: &[Leaf]) -> Self {
+        Self(leaves.iter().flat_map(|leaf| leaf.to_bytes()).collect())
+    }
+
+    fn leaves(&self) -> Result<Vec<Leaf>, Failure> {
+        let leaves = self.chunks::<LEAF_LEN>()?.iter();
+        Ok(leaves.map(Leaf::from_bytes).collect())
+    }
+
     fn from_hashes(hashes: &[NodeHash]) -> Self {
         Self(hashes.iter().flat_map(|hash| hash.0).collect())
     }

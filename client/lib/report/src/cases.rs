@@ -6,7 +6,6 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::Event;
 use candor_ledger::rules::roles::{self, Role, Roles};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
@@ -19,6 +18,8 @@ use candor_records::view::{Record, Revision, value_text};
 
 use crate::bundle::{Bundle, Content, Topic};
 use crate::entries::Entries;
+use crate::issuer::LocalZone;
+use crate::strays::EventTotals;
 use crate::{Failure, unreadable};
 
 /// The number of cases whose timelines a report on a period shows. It lists and proves all.
@@ -43,6 +44,8 @@ pub(crate) struct Case<'b> {
     pub(crate) folded: FoldedCase<'b>,
     /// The revision of the report's layout.
     pub(crate) revision: Revision,
+    /// The time zone of the report's dates.
+    pub(crate) zone: Option<&'b LocalZone>,
     /// `None` if records or approvals that bear on it are withheld.
     pub(crate) review_state: Option<ReviewState>,
     /// The violations that the producer states, because the file cannot show them.
@@ -83,6 +86,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) roles: Vec<&'b Entry>,
     /// The contents that the producer decrypted, by record.
     pub(crate) contents: BTreeMap<Seq, Vec<&'b Content>>,
+    /// The events of the period. Judging counts them, from layout 3 on.
+    pub(crate) totals: Option<EventTotals>,
 }
 
 impl ModelName {
@@ -113,6 +118,10 @@ impl<'b> Selection<'b> {
             return Err(unreadable("layout 1 has no such scope or proof"));
         }
 
+        if bundle.revision() < Revision::V3 && bundle.needs_layout_3() {
+            return Err(unreadable("the report has parts that its layout lacks"));
+        }
+
         let mut selection = Self {
             bundle,
             entries,
@@ -123,6 +132,7 @@ impl<'b> Selection<'b> {
             lifecycles: BTreeMap::new(),
             roles: Vec::new(),
             contents: contents_by_record(bundle, entries),
+            totals: None,
         };
 
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
@@ -151,6 +161,7 @@ impl<'b> Selection<'b> {
             id,
             folded: FoldedCase::new(case.entries.iter().copied()),
             revision: bundle.revision(),
+            zone: bundle.zone(),
             ..case
         });
         (selection.cases, selection.other_cases) =
@@ -177,6 +188,11 @@ impl<'b> Selection<'b> {
             case.is_retracted = !case.retracted.is_empty() && !is_still_in_scope;
         }
         self.cases = cases;
+    }
+
+    /// Returns the wall time of an instant, in the zone of the report's dates.
+    pub(crate) fn local(&self, time: Micros) -> Micros {
+        self.bundle.zone().map_or(time, |zone| zone.wall_time(time))
     }
 
     /// Returns the cases that count in the figures.
@@ -261,7 +277,8 @@ impl<'b> Selection<'b> {
     pub(crate) fn governed(&self) -> Rating {
         let mut worst = self.cases.iter().filter_map(Case::governed).max();
         // Nothing is known about the cases that were left out.
-        if self.bundle.withheld.older_cases > 0 {
+        let has_strays = self.totals.as_ref().is_some_and(|totals| !totals.adds_up());
+        if self.bundle.withheld.older_cases > 0 || has_strays {
             worst = worst.max(Some(Rating::NotEvidenced));
         }
         if worst == Some(Rating::Yes) && self.cases.iter().any(|case| case.rests_on_retraction) {
@@ -351,9 +368,7 @@ impl<'b> Selection<'b> {
 
     /// Returns whether an entry is an event of the scope's period, model and category.
     fn selects(&self, entry: &Entry) -> bool {
-        Event::of(entry).is_some_and(|event| {
-            self.period.contains(&event.time) && event.matches(self.bundle.scope.selector())
-        })
+        self.bundle.scope.selects(entry, &self.period)
     }
 
     /// Applies the rule of the console's `cases.sql`.
@@ -398,6 +413,11 @@ impl<'b> Selection<'b> {
 }
 
 impl<'b> Case<'b> {
+    /// Like [`Selection::local`].
+    pub(crate) fn local(&self, time: Micros) -> Micros {
+        self.zone.map_or(time, |zone| zone.wall_time(time))
+    }
+
     pub(crate) fn records(&self) -> impl Iterator<Item = Record<'b>> {
         self.entries.iter().filter_map(|entry| Record::of(entry))
     }

@@ -1,10 +1,10 @@
 //! Derives from the index which entries a complete report must have.
 //!
-//! For a case or a person, those are the entries under its names. For a period, the index lists the
-//! matching events, and all of the tenant's decision entries by a hash of their case. Together they
-//! give the entries of the cases in scope, and no other.
+//! For a case or a person, those are the entries under its names. For a period, excerpts of the index
+//! list the matching events, and then show that each of their cases has no later entry.
 //!
-//! Entries from before rules 4 have no leaves for events. Nothing occurs after it was recorded, so
+//! Earlier layouts, and ledgers that began before rules 4, have slices instead. These list all of the
+//! tenant's decision entries by a hash of their case. Entries from before rules 4 have no leaves for events. Nothing occurs after it was recorded, so
 //! those older than the period are outside it. The case of every other one must be in the file, so
 //! that the verifier can date it.
 
@@ -12,13 +12,15 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Group, LEAF_LEN, Leaf, Name, Run, SliceError, starts_rules_4};
+use candor_ledger::index::{By, Event, Group, LEAF_LEN, Leaf, Name, Selector, starts_rules_4};
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
 use candor_records::view::Revision;
 
 use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
+use crate::listing::{Listing, covering_runs, refutation};
+use crate::strays::{Count, EventTotals};
 use crate::{Failure, unreadable};
 
 /// Returns the entries that the index requires, given that its runs are correct.
@@ -27,6 +29,12 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     let Completeness::Index { before, runs } = &bundle.completeness else {
         return Ok(BTreeSet::new());
     };
+
+    if let Some(listing) = &selection.entries.listing
+        && bundle.scope.is_period()
+    {
+        return required_by_excerpts(selection, listing);
+    }
 
     let leaves = verified_leaves(selection, runs)?;
     if !bundle.scope.is_period() {
@@ -94,6 +102,72 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     Ok(required)
 }
 
+/// Returns the period's events, the entries of their cases and models, and the roles.
+fn required_by_excerpts(
+    selection: &Selection<'_>,
+    listing: &Listing,
+) -> Result<BTreeSet<Seq>, Failure> {
+    let bundle = selection.bundle;
+    let tenant = &bundle.tenant;
+    if bundle.events_after != Some(0) || !starts_rules_4(selection.entries.require(Seq(0))?) {
+        let problem = "the proof relies on rules 4, which this entry does not start";
+        return Err(Box::new(Finding::tampered("index-gap", Seq(0), problem)));
+    }
+
+    let events = bundle.scope.selector().bounds(tenant, &selection.period);
+    let mut required = BTreeSet::from_iter(listing.entries(&events, Seq(0))?);
+    listing.count(&all_events(selection))?;
+
+    let listed_under = |name: &Name, from| {
+        let bounds = Leaf::bounds(tenant, name, &(from..=Seq(bundle.last)));
+        listing.entries(&bounds, from)
+    };
+    for case in &selection.cases {
+        // Each entry names the one before it, so the index only has to rule out later ones.
+        required.extend(case.entries.iter().filter_map(|entry| entry.subject_prev));
+        if let Some(newest) = case.entries.last() {
+            required.extend(listed_under(&Name::decision(case.id), newest.seq)?);
+        }
+    }
+
+    required.extend(listed_under(&Name::decision(roles::DECISION), Seq(0))?);
+    for model in selection.models() {
+        let name = Name::lifecycle(&model.name, model.version.as_deref());
+        required.extend(listed_under(&name, Seq(0))?);
+    }
+    Ok(required)
+}
+
+/// Counts the events of a report's period. Returns `None` for another scope or an older layout.
+pub(crate) fn totals(selection: &Selection<'_>) -> Option<EventTotals> {
+    let bundle = selection.bundle;
+    if bundle.revision() < Revision::V3 || !bundle.scope.is_period() {
+        return None;
+    }
+
+    let mut here = Count::default();
+    for entry in selection.cases.iter().flat_map(|case| &case.entries) {
+        let Some(event) = Event::of(entry) else {
+            continue;
+        };
+        let is_listed = selection.period.contains(&event.time);
+        if is_listed || selection.period.contains(&entry.time) {
+            here.add(Count::of_one(is_listed));
+        }
+    }
+
+    // If the excerpts do not give the number, `required` has a finding.
+    let listing = selection.entries.listing.as_ref();
+    let proved = listing.and_then(|listing| listing.count(&all_events(selection)).ok());
+    let stated = bundle.unverified.events.as_ref();
+    Some(EventTotals::new(here, stated, proved))
+}
+
+/// Returns the bounds of the period's events, whatever their model and category.
+fn all_events(selection: &Selection<'_>) -> RangeInclusive<Leaf> {
+    Selector::new(None, None, None).bounds(&selection.bundle.tenant, &selection.period)
+}
+
 /// Verifies the runs, and returns their leaves for the entries up to the report's last, in order.
 fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<Leaf>, Failure> {
     let bundle = selection.bundle;
@@ -105,16 +179,9 @@ fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<
     let names = bundle.scope.names();
 
     let mut listed = Vec::new();
-    let mut next = Seq(0);
-    for proof in runs {
+    let covering = covering_runs(bundle, runs, &selection.entries.by_seq)?;
+    for (proof, run) in runs.iter().zip(covering) {
         let record = Seq(proof.record);
-        let refuted = |code, problem: &str| Box::new(Finding::tampered(code, record, problem));
-        let run = Run::of(selection.entries.require(record)?)
-            .and_then(Result::ok)
-            .ok_or_else(|| refuted("index-not-committed", "this is no index record"))?;
-        if run.from != next {
-            return Err(gap(next));
-        }
         if proof.slices.len() != bounds.len() {
             return Err(unreadable("the index's slices do not fit the scope"));
         }
@@ -122,11 +189,10 @@ fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<
         for (position, (slice, bounds)) in proof.slices.iter().zip(&bounds).enumerate() {
             let slice = slice.unpack()?;
             let leaves = slice.verify(&run, bounds);
-            let leaves =
-                leaves.map_err(|error| refuted(finding_code(error), &error.to_string()))?;
+            let leaves = leaves.map_err(|error| refutation(record, error))?;
             if names.get(position).is_some_and(Name::is_wildcard) && !leaves.is_empty() {
                 let problem = "the report says that the tenant has no keyed pseudonym, but it has";
-                return Err(refuted("keyed-pseudonyms", problem));
+                return Err(Finding::tampered("keyed-pseudonyms", record, problem).into());
             }
 
             // The last guard of a group has the greatest position.
@@ -134,12 +200,6 @@ fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<
                 |leaf: &&Leaf| leaf.seq() <= last && **leaf != leaf.group().first_guard();
             listed.extend(leaves.iter().filter(is_entry));
         }
-        next = Seq(run.to.0 + 1);
-    }
-
-    // Ending within a run would drop the newest cases from a genuine report.
-    if next.0 != last.0 + 1 {
-        return Err(gap(next.min(last)));
     }
 
     listed.sort_unstable();
@@ -159,18 +219,4 @@ fn within(leaves: &[Leaf], bounds: &RangeInclusive<Leaf>) -> impl Iterator<Item 
 /// Returns a leaf without its position, which identifies its name.
 fn name_key(leaf: Leaf) -> Option<[u8; LEAF_LEN - 8]> {
     leaf.to_bytes().first_chunk().copied()
-}
-
-fn finding_code(error: SliceError) -> &'static str {
-    match error {
-        SliceError::OutOfOrder => "index-false",
-        SliceError::NotEnclosed => "index-not-enclosed",
-        _ => "index-not-committed",
-    }
-}
-
-fn gap(seq: Seq) -> Failure {
-    let problem =
-        "the index's runs must cover exactly the report's entries, and stop doing so here";
-    Box::new(Finding::tampered("index-gap", seq, problem))
 }

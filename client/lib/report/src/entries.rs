@@ -13,7 +13,8 @@ use candor_ledger::verify::entries::unreadable as unreadable_entry;
 use candor_ledger::verify::{Fault, Finding};
 
 use crate::bundle::{Bundle, RunSlices, Span};
-use crate::{Failure, unreadable};
+use crate::listing::Listing;
+use crate::{Failure, not_shown, unreadable};
 
 /// The entries that a checkpoint commits to, each at its position.
 pub(crate) struct Entries {
@@ -21,6 +22,8 @@ pub(crate) struct Entries {
     pub(crate) by_seq: BTreeMap<Seq, Entry>,
     /// The tenant's register, if the bundle proves it. Its entries are then not in `by_seq`.
     pub(crate) register: Option<ProvedRegister>,
+    /// The excerpts of the index, if the proof of completeness has that form.
+    pub(crate) listing: Option<Listing>,
 }
 
 impl Entries {
@@ -31,6 +34,7 @@ impl Entries {
             checkpoint: checkpoint.ok_or_else(|| unreadable("the checkpoint is malformed"))?,
             by_seq: BTreeMap::new(),
             register: None,
+            listing: None,
         };
 
         for span in &bundle.spans {
@@ -41,6 +45,7 @@ impl Entries {
             }
         }
 
+        entries.listing = Listing::of(bundle, &entries.by_seq)?;
         if !bundle.register.is_empty() {
             entries.take_register(bundle)?;
         }
@@ -102,9 +107,4 @@ fn parse(line: &[u8], seq: Seq) -> Result<Entry, Failure> {
         return Err(Box::new(finding.diff(seq, entry.seq)));
     }
     Ok(entry)
-}
-
-fn not_shown(seq: Seq) -> Failure {
-    let problem = "the proof needs this entry, but the report does not have it";
-    Box::new(Finding::tampered("entry-hidden", seq, problem))
 }

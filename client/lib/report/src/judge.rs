@@ -8,6 +8,7 @@ use candor_records::mandate::{
 use candor_records::view::Revision;
 
 use crate::cases::{Case, ModelName, Selection};
+use crate::completeness;
 
 /// Judges every case, with the same function as the console and `candor-audit mandates`.
 pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> Selection<'_> {
@@ -87,5 +88,7 @@ pub(crate) fn judge_cases(mut selection: Selection<'_>, revision: Revision) -> S
         };
         selection.cases.sort_by_key(|case| !is_exception(case));
     }
+
+    selection.totals = completeness::totals(&selection);
     selection
 }

@@ -19,15 +19,19 @@ mod coverage;
 mod ending;
 mod entries;
 mod evidence;
+mod issuer;
 mod judge;
+mod listing;
 mod outline;
 mod page;
 mod scope;
+pub mod strays;
 pub mod summary;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
+use candor_ledger::ids::Seq;
 use candor_ledger::verify::{Fault, Finding};
 
 pub use bundle::{
@@ -40,6 +44,7 @@ pub use coverage::coverage_json;
 pub use ending::{Ending, later_change_warning};
 #[doc(hidden)]
 pub use evidence::verify_evidence;
+pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
 #[doc(hidden)]
 pub use page::{TRANSCRIPT_STYLE, TranscriptView, case_html};
@@ -49,6 +54,12 @@ pub use verdict::{CaseSummary, Verification, verify};
 
 /// A reason why a bundle cannot be used.
 type Failure = Box<Finding>;
+
+/// Returns the finding for an entry that the proof needs, and that the report lacks.
+fn not_shown(seq: Seq) -> Failure {
+    let problem = "the proof needs this entry, but the report does not have it";
+    Box::new(Finding::tampered("entry-hidden", seq, problem))
+}
 
 /// Returns the finding for data that is malformed. Untrusted text in `problem` must be escaped.
 fn unreadable(problem: impl Into<String>) -> Failure {

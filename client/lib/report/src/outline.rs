@@ -23,6 +23,8 @@ pub struct Outline {
     pub lacking: BTreeSet<Seq>,
     /// The number of cases that are in the file for the proof only.
     pub other_cases: usize,
+    /// The actors who wrote the tenant's entries.
+    pub actors: BTreeSet<String>,
 }
 
 impl Bundle {
@@ -45,6 +47,10 @@ impl Bundle {
             models: selection.models(),
             lacking,
             other_cases: selection.other_cases.len(),
+            actors: selection
+                .own_entries()
+                .map(|entry| entry.actor.clone())
+                .collect(),
         })
     }
 }

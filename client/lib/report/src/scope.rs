@@ -5,7 +5,9 @@ use std::ops::RangeInclusive;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Entry, Model, Subject, escape};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, Selector, names};
+use candor_ledger::index::{
+    By, Event, ExpectedIndex, Group, Leaf, NAMES_MAX_V2, Name, Selector, names,
+};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::names::{self as spelled, person_spellings};
@@ -92,7 +94,7 @@ impl Scope {
         }
     }
 
-    /// Returns the bounds of each slice in a run's proof.
+    /// Returns the bounds of each slice in a run's proof, unless that is an excerpt.
     pub(crate) fn bounds(
         &self,
         tenant: &str,
@@ -130,6 +132,13 @@ impl Scope {
         let model = self.model.as_deref();
         let version = self.version.as_deref();
         Selector::new(model, version, self.category.as_deref())
+    }
+
+    /// Returns whether an entry is an event with the scope's model and category, and a time in
+    /// `period`.
+    pub fn selects(&self, entry: &Entry, period: &RangeInclusive<Micros>) -> bool {
+        Event::of(entry)
+            .is_some_and(|event| period.contains(&event.time) && event.matches(self.selector()))
     }
 
     /// Returns whether the scope has a model, a version or a category.

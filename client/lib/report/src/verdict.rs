@@ -29,6 +29,7 @@ use crate::ending::Ending;
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 use crate::scope::Expected;
+use crate::strays::EventTotals;
 use crate::{Failure, completeness, coverage, page, unreadable};
 
 /// As in index evidence.
@@ -61,6 +62,12 @@ pub struct Verification {
     /// Whether the cases were governed, with the number of each answer. For a report with an older
     /// layout, this is the answer of the current rules.
     pub governed: Option<String>,
+    /// That answer alone. It is never "yes" for a report whose events do not add up.
+    pub rating: Option<Rating>,
+    /// For a report on a period, from layout 3 on, how its events add up.
+    pub events: Option<EventTotals>,
+    /// Whether it is on a period, and of a layout that does not count the period's events.
+    pub(crate) is_uncounted: bool,
     /// For a report with an older layout, how the current rules contradict its page. Show it beside
     /// the outcome. It is also the first caveat.
     pub outdated: Option<String>,
@@ -136,12 +143,8 @@ pub fn verify(
         .flatten()
         .filter(|(_, entry)| entry.tenant == bundle.tenant && !is_register(entry))
         .map(|(seq, entry)| (*seq, entry.time));
-    check_dates(
-        (&mut signed.outside, policy),
-        &signed.note,
-        dates,
-        &mut findings,
-    );
+    let outside = (&mut signed.outside, policy);
+    check_dates(outside, &signed.note, dates, &mut findings);
 
     let mut coverage = None;
     if let Some(selection) = &selection {
@@ -165,6 +168,9 @@ pub fn verify(
         coverage,
         cases: Vec::new(),
         governed: None,
+        rating: None,
+        events: None,
+        is_uncounted: bundle.scope.is_period() && bundle.revision() < Revision::V3,
         outdated: None,
         endings: Vec::new(),
         omitted_override: None,
@@ -216,6 +222,8 @@ impl Verification {
         self.not_proved = not_proved(selection, expected, self.coverage.as_ref());
         self.cases = summaries(selection, current);
         self.governed = Some(tally(current));
+        self.rating = Some(current.governed());
+        self.events.clone_from(&selection.totals);
         self.as_of = Some(selection.as_of);
         self.endings = endings(current);
 
@@ -236,6 +244,12 @@ fn check_contents(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Find
     let mut findings = Vec::new();
     if let Err(finding) = check_listed(selection) {
         findings.push(*finding);
+    }
+    let totals = selection.totals.as_ref();
+    if totals.is_some_and(|totals| totals.is_overstated) {
+        let problem = "the report counts more events in its period than the index has";
+        let fault = Fault::Tampered;
+        findings.push(Finding::new(fault, "counts-wrong", "events", problem));
     }
     findings.extend(selection.gaps());
     findings.extend(selection.unrelated().map(unrelated_entry_finding));
@@ -370,6 +384,14 @@ fn compare_with_request(
         findings.push(Finding::new(fault, "not-complete", "scope", problem));
     }
 
+    let totals = selection.totals.as_ref();
+    if expected.require_complete && totals.is_some_and(|totals| !totals.adds_up()) {
+        let problem = "you require that no entry is missing, but the period has events that may \
+             belong in this report";
+        let fault = Fault::PolicyNotMet;
+        findings.push(Finding::new(fault, "not-complete", "events", problem));
+    }
+
     let mut approvers = selection.approvers().into_iter();
     let foreign = approvers.find(|actor| !expected.approvers.contains(actor));
     if let Some(actor) = foreign
@@ -464,11 +486,22 @@ fn judge_completeness(findings: &[Finding], recomputed_by: Option<String>) -> Ju
     })
 }
 
-/// Returns the answer about all cases, and how many have each.
+/// Returns the answer about all cases, and how many have each. Every case is in one of the counts.
 fn tally(selection: &Selection<'_>) -> String {
-    let counts = Rating::ALL
+    let mut counts = Rating::ALL
         .map(|rating| (selection.count(rating), rating.to_string()))
-        .map(|(count, name)| format!("{count} {}", name.to_lowercase()));
+        .map(|(count, name)| format!("{count} {}", name.to_lowercase()))
+        .to_vec();
+    for (is_retracted, label) in [(true, "retracted"), (false, "with nothing to judge")] {
+        let unjudged = selection
+            .cases
+            .iter()
+            .filter(|case| case.governed().is_none() && case.is_retracted == is_retracted);
+        if let count @ 1.. = unjudged.count() {
+            counts.push(format!("{count} {label}"));
+        }
+    }
+
     let retracted = selection
         .retractions()
         .map(|retractions| format!("; {retractions}"));
@@ -585,6 +618,13 @@ fn statements(
         statements.push((
             "no approval, withdrawal or evaluation of the models is missing".into(),
             verdict(&tests.complete, "the index lists no other"),
+        ));
+    }
+    if let Some(proved) = selection.totals.as_ref().and_then(|totals| totals.proved) {
+        let events = page::count(proved, "event");
+        statements.push((
+            format!("tenant {tenant} has exactly {events} with a date in this period"),
+            verdict(&tests.complete, "the index has that many"),
         ));
     }
     statements

@@ -7,6 +7,7 @@ use candor_records::review::Review;
 use candor_records::schema::{Field, Json, field};
 use candor_records::view::{Revision, value_text};
 
+use super::accuracy;
 use super::gaps::REASON_CHARS_MAX;
 use super::html::Html;
 use super::words::{
@@ -25,7 +26,11 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
         let values = records.iter().filter_map(|record| record.get(field));
         most_frequent(values.map(|value| truncate(&value_text(value), NAME_CHARS_MAX)))
     };
-    let dates = days(records.iter().map(|record| record.occurred()));
+    let dates = days(
+        records
+            .iter()
+            .map(|record| selection.local(record.occurred())),
+    );
     let mut facts = vec![
         ("Cases", format!("{}, dated {dates}", number(records.len()))),
         ("Category", texts(field::CATEGORY.raw())),
@@ -43,6 +48,9 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
             describe_reviews(&cases) + &describe_awaiting(&cases),
         ));
         facts.push(("How it ended", describe_endings(&cases)));
+        if selection.bundle.scope.is_period() {
+            facts.push(("Accuracy", accuracy::describe(selection, &cases)));
+        }
     }
 
     facts.retain(|(_, value)| !value.is_empty());

@@ -1,11 +1,13 @@
 //! Everything that went wrong, with what was done about it.
 
+use candor_ledger::time::Micros;
 use candor_records::findings::{Action, FindingState, Kind, Step, basis_of, violations};
 use candor_records::mandate::Finding;
 use candor_records::schema::{RecordKind, field};
 use candor_records::view::{Record, Revision};
 
 use super::html::{Html, NOT_VERIFIED, cell};
+use super::totals;
 use super::words::{breach, counted, day, number, reason};
 use crate::bundle::{Remark, Topic};
 use crate::cases::{Case, Selection};
@@ -44,13 +46,14 @@ impl<'s> Violation<'s> {
             .filter(|step| step.kind == Kind::Violation)
             .partition(|step| case.void_resolutions.contains(&step.seq));
 
-        let mut response = Response::from_state(&FindingState::of(&steps, &basis));
+        let state = FindingState::of(&steps, &basis);
+        let mut response = Response::from_state(&state, |time| case.local(time));
         if response.closed_by.is_none()
             && let Some(step) = void.last()
         {
             response.text = format!(
                 "Still open. On {}, {step}, but made the decision or lacked the role.",
-                day(step.time)
+                day(case.local(step.time))
             );
         }
         Some(Self {
@@ -62,8 +65,8 @@ impl<'s> Violation<'s> {
 }
 
 impl Response {
-    fn from_state(state: &FindingState<'_>) -> Self {
-        let dated = |step: &Step| format!("On {}, {step}.", day(step.time));
+    fn from_state(state: &FindingState<'_>, local: impl Fn(Micros) -> Micros) -> Self {
+        let dated = |step: &Step| format!("On {}, {step}.", day(local(step.time)));
         let mut text = match (state.closed_by, state.outdated, state.owner) {
             (Some(step), ..) => dated(step),
             (_, Some(step), _) => format!("Open again, after a further violation. {}", dated(step)),
@@ -89,7 +92,7 @@ impl Response {
             .filter_map(|entry| Step::of(entry))
             .filter(|step| step.finding == remark.finding)
             .collect();
-        Self::from_state(&FindingState::of(&steps, ""))
+        Self::from_state(&FindingState::of(&steps, ""), |time| selection.local(time))
     }
 }
 
@@ -122,7 +125,8 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         .iter()
         .filter(|remark| is_failed_test(remark))
         .collect();
-    if violations.is_empty() && retracted.is_empty() && tests.is_empty() {
+    let has_strays = !totals::groups(selection).is_empty();
+    if violations.is_empty() && retracted.is_empty() && tests.is_empty() && !has_strays {
         return;
     }
 
@@ -137,6 +141,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     });
     let columns = ["Case", "What went wrong", "What was done"];
     write_table(page, "Violations", "", &columns, rows);
+    totals::write_table(page, selection);
 
     let rows = tests.iter().map(|remark| {
         let response = Response::for_remark(remark, selection).text;
@@ -176,7 +181,7 @@ fn write_table(
 fn retraction_row(case: &Case<'_>) -> Vec<String> {
     let describe = |record: Record<'_>| {
         let code = record.get(field::REASON_CODE).unwrap_or("none given");
-        let day = day(record.entry.time);
+        let day = day(case.local(record.entry.time));
         let actor = &record.entry.actor;
         format!("On {day}, by {actor}; reason: {code}.")
     };
@@ -198,7 +203,7 @@ fn retraction_row(case: &Case<'_>) -> Vec<String> {
 fn case_cell(case: &Case<'_>) -> String {
     let mut parts = vec![case.id.to_owned()];
     if let Some(record) = case.main_record() {
-        parts.push(day(record.occurred()));
+        parts.push(day(case.local(record.occurred())));
         let result = if case.revision < Revision::V3 {
             record.get(field::PREDICTION.text()).map(str::to_owned)
         } else {

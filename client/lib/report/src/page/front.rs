@@ -14,6 +14,7 @@ use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
 use super::gaps::{self, REASON_CHARS_MAX};
 use super::html::{Html, NOT_VERIFIED, Text, cell};
+use super::totals;
 use super::words::{
     ITEMS_MAX, NAME_CHARS_MAX, breach, count_by_frequency, counted, day, join_first, number,
     readable, truncate,
@@ -24,12 +25,13 @@ use crate::cases::{Case, ModelName, Selection};
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Violation<'_>]) {
     let gaps = [gaps::in_report(selection), gaps::in_cases(selection)].concat();
     page.line("<div class=\"front\">");
+    write_issuer(page, selection);
     let introduction = format!(
         "This report is drawn from a tamper-evident log of automated decisions (account \"{}\"), as \
          it stood on {}. A case is one decision with its records. Each is checked against the terms \
          on which the operator approved the model.",
         selection.bundle.tenant,
-        day(selection.as_of)
+        day(selection.local(selection.as_of))
     );
     page.text("p class=\"quiet\"", &introduction);
 
@@ -38,6 +40,12 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     section(page, "What was decided", |page| {
         decisions::write(page, selection);
     });
+
+    if let Some(events) = &selection.totals {
+        section(page, "Is anything left out?", |page| {
+            totals::write(page, selection, events);
+        });
+    }
 
     let title = "What went wrong, and what was done about it";
     section(page, title, |page| {
@@ -59,6 +67,30 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
     });
     write_how_to_check(page, selection);
     page.line("</div>");
+}
+
+/// Says who the report is from, if it states that.
+pub(super) fn write_issuer(page: &mut Html, selection: &Selection<'_>) {
+    let Some(issuer) = &selection.bundle.unverified.issuer else {
+        return;
+    };
+
+    let zone = issuer
+        .zone
+        .as_ref()
+        .map_or("UTC", |zone| zone.name.as_str());
+    let parts = [
+        ("Issued by", issuer.organisation.as_deref()),
+        ("Prepared by", issuer.author.as_deref()),
+        ("Contact:", issuer.contact.as_deref()),
+        ("Time zone of the dates:", Some(zone)),
+    ];
+    let sentences = parts.into_iter().filter_map(|(label, value)| {
+        let value = truncate(value?.trim_end_matches('.'), REASON_CHARS_MAX);
+        Some(format!("{label} {value}."))
+    });
+    let text = sentences.collect::<Vec<_>>().join(" ");
+    page.line(format_args!("<p>{} {NOT_VERIFIED}</p>", Text(&text)));
 }
 
 /// Adds a section whose body `add` writes. `title` is markup.
@@ -109,6 +141,8 @@ fn write_headline(
             "Records that showed a violation were retracted in {retracted}."
         ));
     }
+
+    text.extend(selection.totals.iter().flat_map(totals::objections));
 
     let has_failed = |topic| remarks(selection, topic).into_iter().any(is_failed_test);
     let is_unfair = has_failed(Topic::Fairness);
@@ -180,7 +214,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
         vec![
             cell(&format!("{name}, version {version}")),
             number(*cases),
-            cell(&describe_approval(&events)),
+            cell(&describe_approval(selection, &events)),
             cell(&describe_documents(&events)),
         ]
     });
@@ -219,7 +253,7 @@ fn write_models(page: &mut Html, selection: &Selection<'_>) {
     }
 }
 
-fn describe_approval(events: &[&Entry]) -> String {
+fn describe_approval(selection: &Selection<'_>, events: &[&Entry]) -> String {
     let approvals = events
         .iter()
         .filter_map(|entry| Record::of(entry))
@@ -229,9 +263,11 @@ fn describe_approval(events: &[&Entry]) -> String {
         return "No approval is recorded".to_owned();
     };
 
-    let approval = format!("{}, by {}", day(latest.occurred()), latest.entry.actor);
+    let approved = day(selection.local(latest.occurred()));
+    let approval = format!("{approved}, by {}", latest.entry.actor);
     if latest.is_late() {
-        format!("{approval} (logged {})", day(latest.entry.time))
+        let logged = day(selection.local(latest.entry.time));
+        format!("{approval} (logged {logged})")
     } else {
         approval
     }
@@ -262,7 +298,7 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         let when = violation
             .case
             .main_record()
-            .map(|record| day(record.occurred()));
+            .map(|record| day(selection.local(record.occurred())));
         let id = truncate(violation.case.id, NAME_CHARS_MAX);
         vec![
             format!("{}<br>{}", Text(&id), when.unwrap_or_default()),

@@ -1,5 +1,6 @@
 //! The order of a report's parts in each layout.
 
+use candor_ledger::time::Micros;
 use candor_records::view::Revision;
 
 use super::exceptions::{self, Violation};
@@ -8,6 +9,7 @@ use super::transcript::TRANSCRIPT_STYLE;
 use super::{front, person, sections, timelines};
 use crate::bundle::{Bundle, DATA_END, DATA_START};
 use crate::cases::Selection;
+use crate::issuer::DAY;
 
 const HEAD: &str = "<!doctype html>
 <html lang=\"en\">
@@ -68,6 +70,19 @@ fn title(bundle: &Bundle) -> String {
     let mut scope = bundle.scope.clone();
     scope.model = scope.model.map(|name| bundle.display_name(&name));
     scope.version = scope.version.map(|name| bundle.display_name(&name));
+
+    // Whole days of the report's time zone are stored with their offset, and read as dates.
+    if let Some((zone, period)) = bundle.zone().zip(scope.period()) {
+        let date = |time: Micros| time.to_string().chars().take("YYYY-MM-DD".len()).collect();
+        let first = zone.wall_time(*period.start());
+        let last = zone.wall_time(*period.end());
+        if scope.since.is_some() && first.0.is_multiple_of(DAY) {
+            scope.since = Some(date(first));
+        }
+        if scope.until.is_some() && (last.0 + 1).is_multiple_of(DAY) {
+            scope.until = Some(date(last));
+        }
+    }
     format!("Report: {scope}")
 }
 
@@ -110,5 +125,6 @@ fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
 
     timelines::write_other_entries(page, selection);
     timelines::write_approvals(page, selection);
+    sections::write_tokens(page, selection.bundle);
     sections::write_annexes(page, selection.bundle);
 }

@@ -13,6 +13,7 @@ use crate::cases::Selection;
 use crate::entries::Entries;
 use crate::judge::judge_cases;
 
+mod accuracy;
 mod decisions;
 mod exceptions;
 mod front;
@@ -22,12 +23,14 @@ mod layouts;
 mod person;
 mod sections;
 mod timelines;
+mod totals;
 mod transcript;
 mod words;
 
 pub(crate) use layouts::render;
 pub(crate) use sections::{count, id, limits};
 pub use timelines::{case_html, evidence_file_name};
+pub(crate) use totals::{objections, sentence as totals_sentence};
 pub use transcript::{TRANSCRIPT_STYLE, TranscriptView};
 
 impl Bundle {

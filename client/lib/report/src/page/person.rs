@@ -19,6 +19,7 @@ const REASONS: [&str; 4] = ["explanation", "reason", "reasons", "rationale"];
 
 pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     page.line("<div class=\"front\">");
+    front::write_issuer(page, selection);
     for case in selection.cases.iter().take(selection.detailed_max()) {
         page.line("<article>");
         write_decision(page, selection, case);
@@ -29,7 +30,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
     let about = format!(
         "It is drawn from a tamper-evident log of automated decisions, as it stood on {}, and has \
          {} about you. The annex has all of their records.",
-        day(selection.as_of),
+        day(selection.local(selection.as_of)),
         counted(selection.cases.len(), "case")
     );
     page.text("p", &about);
@@ -51,7 +52,7 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let is_shared = selection.bundle.withheld.cases.contains(case.id);
     let shows_ending = case.revision >= Revision::V3 && !is_shared;
 
-    let when = day(record.occurred());
+    let when = day(case.local(record.occurred()));
     let heading = match case.shown_result() {
         _ if case.is_retracted => format!("A record of {when}, since retracted"),
         Some(ending) if shows_ending && record.is_a(RecordKind::Decision) => {
@@ -171,8 +172,11 @@ fn describe_origin(bundle: &Bundle, record: Record<'_>) -> String {
 }
 
 /// Gives each record's description a line with its date.
-fn dated_lines<'e>(records: impl Iterator<Item = (Record<'e>, String)>) -> String {
-    let lines = records.map(|(record, text)| format!("On {}: {text}.", day(record.occurred())));
+fn dated_lines<'e>(case: &Case<'_>, records: impl Iterator<Item = (Record<'e>, String)>) -> String {
+    let lines = records.map(|(record, text)| {
+        let when = day(case.local(record.occurred()));
+        format!("On {when}: {text}.")
+    });
     match lines.collect::<Vec<_>>().join("\n") {
         text if text.is_empty() => "Nothing is recorded in this report.".to_owned(),
         text => text,
@@ -182,6 +186,7 @@ fn dated_lines<'e>(records: impl Iterator<Item = (Record<'e>, String)>) -> Strin
 fn describe_reviews(case: &Case<'_>) -> String {
     let reviews = case.shown_reviews();
     let mut text = dated_lines(
+        case,
         reviews
             .iter()
             .map(|review| (review.record, describe_review(review))),
@@ -213,10 +218,13 @@ fn describe_review(review: &Review<'_>) -> String {
 }
 
 fn describe_outcomes(case: &Case<'_>) -> String {
-    dated_lines(case.folded.records_of(RecordKind::Outcome).map(|outcome| {
-        let action = outcome.get(field::OUTCOME_ACTION).unwrap_or("an outcome");
-        (outcome, action.replace('_', " "))
-    }))
+    dated_lines(
+        case,
+        case.folded.records_of(RecordKind::Outcome).map(|outcome| {
+            let action = outcome.get(field::OUTCOME_ACTION).unwrap_or("an outcome");
+            (outcome, action.replace('_', " "))
+        }),
+    )
 }
 
 fn describe_verdict(case: &Case<'_>) -> String {

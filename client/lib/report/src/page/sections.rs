@@ -77,8 +77,15 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         (
             !unverified.tables.is_empty()
                 || !unverified.laws.is_empty()
+                || unverified.issuer.is_some()
+                || unverified.tokens.is_some()
                 || (!unverified.remarks.is_empty() && !is_layout_1(selection)),
             "the sections marked \"Not verified\", which the console computed with its queries",
+        ),
+        (
+            selection.totals.is_some(),
+            "that no event outside this report belongs in it: the console sorted those into other \
+             scopes and near matches",
         ),
         (
             !unverified.attachments.is_empty(),
@@ -317,6 +324,15 @@ pub(super) fn write_annexes(page: &mut Html, bundle: &Bundle) {
                 write_annex_table(page, table);
             }
         });
+        page.line("</section>");
+    }
+}
+
+/// Lists who issued the tokens of the report's actors, if the report states that.
+pub(super) fn write_tokens(page: &mut Html, bundle: &Bundle) {
+    if let Some(table) = &bundle.unverified.tokens {
+        page.line("<section>\n<h2>Who could act under each name</h2>");
+        write_annex_table(page, table);
         page.line("</section>");
     }
 }

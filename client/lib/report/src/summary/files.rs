@@ -20,6 +20,8 @@ use super::verdict::{Basis, Summary};
 use crate::caveats::{self, OWN_REPLAY};
 use crate::ending::{Ending, count_missing};
 use crate::evidence::own_entries;
+use crate::page;
+use crate::strays::EventTotals;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 
 /// The characters that an answer spends on a record's fields.
@@ -145,10 +147,16 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     let question = format!("Is this a genuine and complete report on {about}?");
 
     let count = verified.cases.len();
+    let objections = verified.events.as_ref().map(page::objections);
+    let objections = objections.unwrap_or_default();
+    let lead = match (objections.is_empty(), count) {
+        (true, 1) => "Yes, and there is",
+        (true, _) => "Yes, and there are",
+        (false, _) => "Genuine, but its period does not add up. It has",
+    };
     let answer = format!(
-        "Yes, and there {} exactly {}. Governed{}? {}",
-        if count == 1 { "is" } else { "are" },
-        crate::page::count(count, "case"),
+        "{lead} exactly {}. Governed{}? {}",
+        page::count(count, "case"),
         if verified.outdated.is_some() {
             " by today's rules"
         } else {
@@ -171,13 +179,35 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         summary.warnings.insert(0, warning.clone());
     }
 
+    if !objections.is_empty() {
+        let warning = objections.join(" ");
+        let warning = warning.trim_end_matches('.').to_owned();
+        summary.warnings.insert(0, warning);
+    }
+    if verified.is_uncounted {
+        summary.limit("records that are unlabelled, rejected or nearly match");
+    }
+
     add_endings(&mut summary, verified.endings.clone());
     for limit in &verified.not_proved {
         summary.limit(limit);
     }
-    summary.covers = verified.coverage.as_ref().map(Coverage::summary);
+    let persons = verified.coverage.as_ref().map(Coverage::summary);
+    summary.covers = persons.or_else(|| verified.events.as_ref().map(describe_events));
     add_own_replay(&mut summary, report);
     summary
+}
+
+/// States how a period's events add up, and which of the counts are proved.
+fn describe_events(totals: &EventTotals) -> String {
+    let proved = match totals.proved {
+        Some(proved) => format!(", and that {proved} have a date in the period"),
+        None => String::new(),
+    };
+    format!(
+        "{} Proved: those in this report{proved}. The rest is the operator's word",
+        page::totals_sentence(totals)
+    )
 }
 
 /// Returns how the cases and models among the matches ended.

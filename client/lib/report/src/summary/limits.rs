@@ -44,6 +44,7 @@ const SHORT_FORMS: &[(&str, Weight, &str)] = &[
     ("`all` means all that was recorded", Weight::Usual, ELSEWHERE),
     ("anything that was recorded after", Weight::Usual, ELSEWHERE),
     ("that a decision occurred when its record says", Weight::Usual, "when the decisions really occurred"),
+    ("that no event outside this report belongs", Weight::Usual, "how the period's other events were sorted"),
     ("that a gateway observed a call", Weight::Usual, "whether a gateway really observed the calls"),
     ("the contents, such as prompts", Weight::Usual, "the decrypted contents"),
     ("the sections marked \"Not verified\"", Weight::Usual, "sections marked \"Not verified\""),

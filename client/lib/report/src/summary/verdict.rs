@@ -62,7 +62,7 @@ pub struct Summary {
     pub(super) ending: Option<String>,
     /// The text that replaces the answer otherwise.
     pub no_answer: &'static str,
-    /// The spellings and keys that an answer about a person covers.
+    /// The spellings and keys that an answer about a person covers, or the events of a period.
     pub covers: Option<String>,
     /// Those who vouch for the answer.
     pub vouched: String,
@@ -109,8 +109,10 @@ impl Summary {
         if let Some(gap) = &basis.outside.clock_gap {
             let seq = gap.seq;
             let later = interval(gap.dated, gap.seen);
-            let limit =
-                format!("the date of entry {seq} (the first outside time is {later} later)");
+            // A file need not have the earliest head, so this says nothing about the ledger.
+            let limit = format!(
+                "the date of entry {seq} (the earliest outside time supplied is {later} later)"
+            );
             limits.push((Weight::Particular, limit));
         }
 

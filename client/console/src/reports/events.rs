@@ -1,0 +1,126 @@
+//! Counts the events of a period that are outside a report's cases.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use candor_client::{Client, RangeItem};
+use candor_ledger::entry::Entry;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::findings::violations;
+use candor_records::mandate::{Judgement, Question};
+use candor_report::Scope;
+use candor_report::strays::{EventCounter, EventCounts, StrayGroup};
+use tokio::task::block_in_place;
+
+use crate::counts::pluralize;
+use crate::findings::strays;
+use crate::governance::Judge;
+use crate::replica::Snapshot;
+
+/// The causes that a message names.
+const CAUSES_MAX: usize = 3;
+
+/// The inputs of the counts.
+pub(super) struct PeriodEvents<'a> {
+    pub(super) client: &'a Client,
+    pub(super) snapshot: &'a Snapshot,
+    pub(super) judge: &'a Judge,
+    pub(super) scope: &'a Scope,
+}
+
+impl PeriodEvents<'_> {
+    /// Counts the events up to the entry `last` that are in none of these cases.
+    pub(super) async fn count(&self, cases: &[String], last: Seq) -> anyhow::Result<EventCounts> {
+        let snapshot = self.snapshot;
+        let period = self.scope.period().context("the period is invalid")?;
+        let counter = EventCounter::new(self.scope, cases);
+        let mut counter = counter.context("the period is invalid")?;
+
+        let mut steps = block_in_place(|| {
+            for part in snapshot.parts() {
+                strays::each_possible_event(part, &period, |entry| {
+                    if entry.seq <= last {
+                        counter.add(entry);
+                    }
+                })?;
+            }
+            strays::steps(snapshot)
+        })?;
+        steps.retain(|step| step.seq <= last);
+        self.add_newer_entries(&mut counter, last).await?;
+
+        let (mut counts, suspects) = counter.finish(&steps, self.judge.models.approvals.roles());
+        counts.breaches = self.count_breaches(suspects).await?;
+
+        // Nothing occurs after it was recorded, so pruned entries matter only to an earlier period.
+        let oldest = snapshot.parts().find_map(|part| part.outline.recorded);
+        counts.is_partial =
+            snapshot.first != Seq(0) && oldest.is_none_or(|span| period.start().0 <= span.first);
+        Ok(counts)
+    }
+
+    /// Adds the entries by which the index is ahead of the replica.
+    async fn add_newer_entries(
+        &self,
+        counter: &mut EventCounter<'_>,
+        last: Seq,
+    ) -> anyhow::Result<()> {
+        let first = Seq(self.snapshot.tail.seqs.end);
+        if first > last {
+            return Ok(());
+        }
+
+        let checkpoint = self.client.checkpoint(None).await?;
+        let mut reader = self.client.range(first, last, checkpoint)?;
+        while let Some(page) = reader.page().await? {
+            for item in page {
+                let RangeItem::Entry(line) = item else {
+                    continue;
+                };
+                let entry = Entry::parse(&line)?;
+                if entry.tenant == self.client.tenant() {
+                    counter.add(&entry);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the cases that broke a mandate. A misspelt model always lacks its approval, so that
+    /// alone says nothing more.
+    async fn count_breaches(&self, cases: BTreeSet<String>) -> anyhow::Result<usize> {
+        let mut breaches = 0;
+        let count = |_: &str, _: &[&Entry], judgement: Judgement| {
+            if violations(&judgement).any(|finding| finding.question != Question::Approved) {
+                breaches += 1;
+            }
+        };
+        let ids = cases.into_iter().collect();
+        self.judge.judge_in_order(self.snapshot, ids, count).await?;
+        Ok(breaches)
+    }
+}
+
+/// Describes the strays whose finding is open, if there are any.
+pub(super) fn describe_open(counts: &EventCounts) -> Option<String> {
+    let open = counts
+        .strays
+        .iter()
+        .filter(|group| group.resolution.is_none());
+    let total: usize = open.clone().map(|group| group.count.total()).sum();
+    let describe = |group: &StrayGroup| {
+        let count = group.count.total();
+        let names = escaped(&group.names);
+        format!("{count} {} ({names})", group.reason.in_words())
+    };
+
+    let causes: Vec<_> = open.take(CAUSES_MAX).map(describe).collect();
+    (total > 0).then(|| {
+        let events = pluralize(total, "event");
+        format!(
+            "{events} may belong to this scope, such as {}",
+            causes.join("; ")
+        )
+    })
+}

@@ -1,0 +1,562 @@
+//! Reports on periods, made from a ledger in memory with its real index.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::anchoring::{AuditOptions, OutsideProofs};
+use candor_ledger::digest::sha3_256;
+use candor_ledger::entry::{Body, Entry, RecordAdd, Seal, Subject, reserved};
+use candor_ledger::export::hidden_line;
+use candor_ledger::ids::Seq;
+use candor_ledger::index::{Builder, Event, Leaf, Name, RUN_SCHEMA, Selector};
+use candor_ledger::rules::roles::{self, Roles};
+use candor_ledger::time::Micros;
+use candor_ledger::tree::leaf_hash;
+use candor_ledger::verify::Outcome;
+use candor_records::findings::{Cause, Step};
+use candor_records::json::to_canonical;
+use candor_records::mandate::Rating;
+use candor_records::zone::Zone;
+use candor_storage::index::Temporary;
+use candor_test_support::indexed::{self, Indexed};
+use candor_test_support::sample::{Sample, TENANT};
+use serde_json::{Value, json};
+
+use crate::cases::Selection;
+use crate::entries::Entries;
+use crate::judge::judge_cases;
+use crate::strays::{
+    EventCounter, EventTotals, LabelSum, Labels, Reason, StrayCause, stray_causes,
+};
+use crate::summary::{StatedQuestion, of_report};
+use crate::{Bundle, Completeness, Expected, LocalZone, Scope, Span, Verification, verify};
+
+/// A ledger under rules 4 that starts on 14 May 2025, with an approved model `scorer/1`.
+struct Ledger {
+    indexed: Indexed,
+    builder: Builder,
+}
+
+impl Ledger {
+    fn new() -> Self {
+        let mut sample = Sample::empty("periods");
+        let mut genesis = sample.genesis();
+        genesis.rules = 4;
+        sample.push("", Subject::Ledger, Body::Genesis(Box::new(genesis)));
+
+        let mut ledger = Self {
+            indexed: Indexed {
+                sample,
+                runs: Vec::new(),
+                of_ann: Vec::new(),
+            },
+            builder: Builder::open(Temporary::new()).unwrap(),
+        };
+        ledger.grant("approve", "risk");
+        let mandate = json!({
+            "requires": {"fields": ["prediction"]},
+            "bounds": [{"field": "prediction", "one_of": ["approved"]}],
+            "authorities": [{"name": "desk", "decide": ["app"]}],
+        });
+        let approval = json!({"event": "deployment_approved", "mandate": mandate});
+        ledger.add("risk", "model:scorer/1", "model", &approval);
+        ledger.indexed.sample.move_clock(60);
+        ledger
+    }
+
+    fn add(&mut self, actor: &str, subject: &str, kind: &str, fields: &Value) -> Seq {
+        let body = RecordAdd {
+            request: sha3_256(b"request"),
+            kind: kind.to_owned(),
+            schema: candor_records::schema_of(kind),
+            record: to_canonical(fields.as_object().unwrap()),
+            content: BTreeMap::new(),
+        };
+        let sample = &mut self.indexed.sample;
+        let subject = Subject::parse(subject).unwrap();
+        let mut entry = sample.next(TENANT, subject, Body::RecordAdd(Box::new(body)));
+        actor.clone_into(&mut entry.actor);
+        sample.push_entry(entry)
+    }
+
+    fn grant(&mut self, role: &str, holder: &str) -> Seq {
+        let fields = json!({"action": "grant", "role": role, "holder": holder});
+        self.add("root", "decision:candor.roles", roles::KIND, &fields)
+    }
+
+    /// Adds a decision of `scorer/1` on a loan, with these changes. `kind` is no field.
+    fn decide(&mut self, id: &str, changes: &Value) -> Seq {
+        let mut fields = json!({
+            "kind": "decision", "model": "scorer", "model_version": "1", "category": "loan",
+            "prediction": "approved",
+        });
+        let members = fields.as_object_mut().unwrap();
+        members.extend(changes.as_object().unwrap().clone());
+        members.retain(|_, value| !value.is_null());
+        let kind = members.remove("kind").unwrap();
+        let subject = format!("decision:{id}");
+        self.add("app", &subject, kind.as_str().unwrap(), &fields)
+    }
+
+    fn close(&mut self, actor: &str, finding: &str, cause: &StrayCause) {
+        let fields = json!({
+            "finding": finding, "finding_kind": "gap", "step": "resolve",
+            "basis": Cause::basis(Seq(cause.sum.newest)),
+        });
+        self.add(actor, "decision:console-findings", "finding_step", &fields);
+    }
+
+    /// Records a run up to now. Only the last seal needs a checkpoint, which is slow to sign.
+    fn index(&mut self) {
+        let sample = &mut self.indexed.sample;
+        let seal = Seal {
+            keyset: sample.keys.key_set().id(),
+            prev_seal: None,
+        };
+        sample.push("", Subject::Ledger, Body::Seal(seal));
+        for entry in &sample.entries {
+            self.builder.push(entry).unwrap();
+        }
+
+        let run = self.builder.build().unwrap().unwrap();
+        let kind = (reserved::INDEX, RUN_SCHEMA);
+        let fields = run.run().to_record();
+        let record = indexed::add(sample, reserved::TENANT, "index.v4", kind, fields);
+        self.builder.commit(run, record).unwrap();
+    }
+
+    fn finish(&mut self) {
+        self.index();
+        self.indexed.sample.seal();
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &Entry> + Clone {
+        let entries = self.indexed.sample.entries.iter();
+        entries.filter(|entry| entry.tenant == TENANT)
+    }
+
+    /// Assembles a report as the console does, without the entries in `hidden`.
+    fn report(&self, scope: &Scope, hidden: &[Seq]) -> Bundle {
+        let sample = &self.indexed.sample;
+        let period = scope.period().unwrap();
+        let mut cases = BTreeMap::from([(roles::DECISION.to_owned(), Seq(0))]);
+        for entry in self.entries().filter(|entry| scope.selects(entry, &period)) {
+            if let Subject::Decision(id) = &entry.subject {
+                cases.entry(id.clone()).or_insert(entry.seq);
+            }
+        }
+
+        let is_shown = |entry: &Entry| match &entry.subject {
+            _ if hidden.contains(&entry.seq) => false,
+            Subject::Decision(id) if entry.tenant == TENANT => cases.contains_key(id),
+            _ => true,
+        };
+        let named = |name: Name, from| (from, Leaf::bounds(TENANT, &name, &(from..=Seq(u64::MAX))));
+        let all = Selector::new(None, None, None).bounds(TENANT, &period);
+        let mut bounds = vec![
+            (Seq(0), *all.start()..=*all.start()),
+            (Seq(0), *all.end()..=*all.end()),
+            (Seq(0), scope.selector().bounds(TENANT, &period)),
+        ];
+        bounds.extend(
+            cases
+                .iter()
+                .map(|(id, from)| named(Name::decision(id), *from)),
+        );
+        for names in self
+            .entries()
+            .filter(|entry| is_shown(entry))
+            .filter_map(model_names)
+        {
+            bounds.extend(names.into_iter().map(|name| named(name, Seq(0))));
+        }
+        let cover = self.builder.cover();
+        let excerpts = cover.excerpts(bounds, u64::MAX).unwrap();
+
+        let lines = sample
+            .entries
+            .iter()
+            .zip(&sample.lines)
+            .map(|(entry, line)| {
+                if is_shown(entry) {
+                    String::from_utf8(line.clone()).unwrap()
+                } else {
+                    hidden_line(leaf_hash(line))
+                }
+            });
+        let size = sample.sealed().0;
+        let last = cover.size().last().unwrap();
+        let mut bundle = Bundle::new(TENANT, scope.clone(), last, sample.notes[&size].clone());
+        bundle.spans = vec![Span::new(Seq(0), lines.collect(), &[], &[])];
+        bundle.completeness = Completeness::excerpts(&excerpts);
+        bundle.events_after = Some(0);
+
+        let ids: Vec<_> = cases.into_keys().collect();
+        let mut counter = EventCounter::new(scope, &ids).unwrap();
+        self.entries().for_each(|entry| counter.add(entry));
+        let steps: Vec<_> = self.entries().filter_map(Step::of).collect();
+        let (counts, _) = counter.finish(&steps, &Roles::of(self.entries()));
+        bundle.unverified.events = Some(counts);
+        bundle
+    }
+
+    fn verify(&self, bundle: &Bundle) -> Verification {
+        let mut bundle = bundle.clone();
+        let mut outside = OutsideProofs::default();
+        let size = self.indexed.sample.sealed().0;
+        outside.heads.push(self.indexed.head("checker", size));
+        bundle.outside = outside.render();
+
+        let page = bundle.render().unwrap_or_default();
+        let policy = self.indexed.policy();
+        let options = AuditOptions::default();
+        verify(&page, &bundle, &policy, &Expected::default(), &options).unwrap()
+    }
+
+    fn codes(&self, bundle: &Bundle) -> Vec<&'static str> {
+        let findings = self.verify(bundle).report.findings;
+        findings.iter().map(|finding| finding.code).collect()
+    }
+
+    fn causes(&self) -> BTreeMap<String, StrayCause> {
+        let mut sums = BTreeMap::<_, LabelSum>::new();
+        for entry in self.entries() {
+            let sum = LabelSum::new(entry.seq.0, entry.subject.to_string());
+            if let Some(labels) = Labels::of(entry) {
+                sums.entry(labels)
+                    .and_modify(|all| all.add(&sum))
+                    .or_insert(sum);
+            }
+        }
+        stray_causes(&sums, &BTreeSet::from([("scorer", "1")]))
+    }
+}
+
+fn model_names(entry: &Entry) -> Option<Vec<Name>> {
+    let record = candor_records::view::Record::of(entry)?;
+    let spellings = record.model_spellings(candor_records::view::Revision::V3);
+    let name = |(name, version)| Name::lifecycle(name, version);
+    Some(spellings.into_iter().map(name).collect())
+}
+
+fn loans() -> Scope {
+    Scope {
+        model: Some("scorer".to_owned()),
+        version: Some("1".to_owned()),
+        category: Some("loan".to_owned()),
+        since: Some("2025-05-14".to_owned()),
+        ..Scope::default()
+    }
+}
+
+fn totals(bundle: &Bundle) -> EventTotals {
+    let entries = Entries::from_bundle(bundle).unwrap();
+    let selection = Selection::new(bundle, &entries).unwrap();
+    judge_cases(selection, bundle.revision()).totals.unwrap()
+}
+
+/// Changes to a decision, each with the reason why a report on [`loans`] must count it, if it must.
+fn variants() -> Vec<(Value, Option<Reason>)> {
+    let call = |model: &str, observed: &str| {
+        json!({
+            "kind": "inference", "model": model, "model_version": null, "observed_model": observed,
+        })
+    };
+    let bare = |kind: &str| {
+        json!({
+            "kind": kind, "model": null, "model_version": null, "category": null, "prediction": null,
+        })
+    };
+    vec![
+        (json!({"category": null}), Some(Reason::NoCategory)),
+        (json!({"category": ""}), Some(Reason::NoCategory)),
+        (json!({"category": "Loan"}), Some(Reason::Spelling)),
+        (json!({"category": "loan%20"}), Some(Reason::Spelling)),
+        (json!({"category": ["loan"]}), Some(Reason::Spelling)),
+        (json!({"model": "Scorer"}), Some(Reason::Spelling)),
+        (json!({"model": "lab/scorer"}), Some(Reason::Spelling)),
+        (json!({"model_version": "1.0"}), Some(Reason::Spelling)),
+        (json!({"model_version": "V01"}), Some(Reason::Spelling)),
+        (json!({"model_version": 1}), Some(Reason::Spelling)),
+        (json!({"model_version": null}), Some(Reason::NoVersion)),
+        (json!({"model": null}), Some(Reason::NoModel)),
+        (json!({"model": "scorer-1"}), Some(Reason::Alias)),
+        (call("prod", "scorer"), Some(Reason::Alias)),
+        (call("scorer", "scorer-1"), Some(Reason::Alias)),
+        (bare("unfit"), Some(Reason::Rejected)),
+        (bare("Decisions"), Some(Reason::UnknownKind)),
+        (json!({"kind": "mortgage"}), Some(Reason::UnknownKind)),
+        (json!({"kind": "log"}), Some(Reason::UnknownKind)),
+        (json!({"occurred": "1970-01-02"}), Some(Reason::Late)),
+        (json!({"category": "card"}), None),
+        (json!({"model": "other"}), None),
+        (json!({"model_version": "1.10"}), None),
+        (json!({"model_version": "10"}), None),
+        (call("scorer", "scorer-2"), None),
+        (json!({"kind": "mortgage", "model": "other"}), None),
+        (bare("tool"), None),
+    ]
+}
+
+#[test]
+fn every_kind_of_stray_is_counted_and_has_a_finding_that_only_another_actor_closes() {
+    let mut ledger = Ledger::new();
+    for number in 0..3 {
+        ledger.decide(&format!("good-{number}"), &json!({}));
+    }
+
+    let scope = loans();
+    let mut strays = 0;
+    for (number, (changes, expected)) in variants().into_iter().enumerate() {
+        ledger.decide(&format!("odd-{number}"), &changes);
+        let mut counter = EventCounter::new(&scope, &[]).unwrap();
+        counter.add(ledger.entries().last().unwrap());
+        let (counts, _) = counter.finish(&[], &Roles::default());
+
+        let group = counts.strays.first();
+        assert_eq!(group.map(|group| group.reason), expected, "{changes}");
+        let causes = ledger.causes();
+        assert!(
+            group.is_none_or(|group| causes.contains_key(&group.finding)),
+            "{changes}"
+        );
+        strays += usize::from(expected.is_some());
+    }
+
+    let close_all = |ledger: &mut Ledger, actor| {
+        for (finding, cause) in ledger.causes() {
+            ledger.close(actor, &finding, &cause);
+        }
+    };
+    close_all(&mut ledger, "app");
+    ledger.grant("resolve", "dpo");
+    close_all(&mut ledger, "intern");
+    ledger.finish();
+    let verified = ledger.verify(&ledger.report(&scope, &[]));
+    assert_eq!(
+        verified.report.outcome,
+        Outcome::Proved,
+        "{:?}",
+        verified.report.findings
+    );
+    assert_eq!(verified.rating, Some(Rating::NotEvidenced));
+    assert_eq!(verified.events.as_ref().unwrap().unplaced, strays);
+    let answer = of_report(&verified, &StatedQuestion::default()).answer;
+    assert!(!answer.contains("Yes"), "{answer}");
+
+    close_all(&mut ledger, "dpo");
+    ledger.finish();
+    let verified = ledger.verify(&ledger.report(&scope, &[]));
+    assert_eq!(
+        verified.rating,
+        Some(Rating::Yes),
+        "{:?}",
+        verified.governed
+    );
+    assert_eq!(verified.events.unwrap().resolved, strays);
+
+    // A step covers only the records that its author saw.
+    ledger.decide("again", &json!({"category": "Loan"}));
+    ledger.finish();
+    assert_eq!(totals(&ledger.report(&scope, &[])).unplaced, 1);
+}
+
+#[test]
+fn every_record_of_a_period_is_in_exactly_one_count() {
+    // xorshift64, with a fixed seed.
+    let mut state = 0x9e37_79b9_7f4a_7c15_u64;
+    let mut draw = |bound: usize| {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        usize::try_from(state >> 40).unwrap() % bound
+    };
+
+    // Each record that must be counted, with its case and the time that it states.
+    let mut ledger = Ledger::new();
+    let mut planted = Vec::new();
+    let variants = variants();
+    for number in 0..800 {
+        ledger.indexed.sample.move_clock(1_000);
+        let id = format!("case-{}", draw(500));
+        let unchanged = json!({});
+        let variant = variants.get(draw(2 * variants.len()));
+        let mut changes = variant.map_or(&unchanged, |(changes, _)| changes).clone();
+
+        let now = ledger.entries().last().unwrap().time;
+        let delay = [0, 0, 0, 2, 30, 100][draw(6)] * 3_600_000_000;
+        let stated = Micros(now.0 - delay);
+        changes["occurred"] = stated.to_string().into();
+        planted.push((ledger.decide(&id, &changes), id.clone(), stated));
+
+        // Neither of these is an event.
+        let (kind, fields) = match draw(8) {
+            0 => ("review", json!({"prediction": "declined"})),
+            1 => ("log", json!({"model": "scorer"})),
+            _ => continue,
+        };
+        ledger.add("app", &format!("decision:{id}"), kind, &fields);
+        if number > 700 {
+            ledger.index();
+        }
+    }
+    ledger.finish();
+    assert!(ledger.builder.cover().runs().len() > 1);
+
+    let findings = ledger.causes();
+    for _ in 0..24 {
+        let first = 12 + draw(12);
+        let mut scope = loans();
+        scope.since = Some(format!("2025-05-{first}"));
+        scope.until = Some(format!("2025-05-{}T12:00:00Z", first + draw(3)));
+        match draw(4) {
+            0 => scope.version = None,
+            1 => (scope.model, scope.version) = Default::default(),
+            _ => {}
+        }
+        if draw(2) == 0 {
+            scope.category = None;
+        }
+
+        let period = scope.period().unwrap();
+        let entry = |seq: &Seq| &ledger.indexed.sample.entries[usize::try_from(seq.0).unwrap()];
+        let selected = planted
+            .iter()
+            .filter(|(seq, ..)| scope.selects(entry(seq), &period));
+        let cases: BTreeSet<_> = selected.map(|(_, id, _)| id).collect();
+        let of_period = planted.iter().filter(|(seq, _, stated)| {
+            period.contains(stated) || period.contains(&entry(seq).time)
+        });
+        let events = of_period
+            .clone()
+            .filter(|(seq, ..)| Event::of(entry(seq)).is_some());
+        let here = events.clone().filter(|(_, id, _)| cases.contains(id));
+        let dated = events.filter(|(.., stated)| period.contains(stated));
+
+        let bundle = ledger.report(&scope, &[]);
+        assert_eq!(
+            bundle.outline().unwrap().lacking,
+            BTreeSet::new(),
+            "{scope}"
+        );
+        let totals = totals(&bundle);
+        let sum = totals.here + totals.other_scopes + totals.unplaced;
+        assert_eq!(sum, of_period.count(), "{scope}");
+        assert_eq!(totals.here, here.count(), "{scope}");
+        assert_eq!(totals.proved, Some(dated.count()), "{scope}");
+        assert!(totals.unaccounted == 0 && !totals.is_overstated, "{scope}");
+        for group in bundle.unverified.events.unwrap().strays {
+            assert!(findings.contains_key(&group.finding), "{scope}: {group:?}");
+        }
+    }
+}
+
+#[test]
+fn a_period_without_one_of_its_entries_or_counts_is_refused() {
+    let mut ledger = Ledger::new();
+    let earlier = ledger.add("app", "decision:kept", "hold", &json!({"action": "set"}));
+    let decision = ledger.decide("kept", &json!({}));
+    let only = ledger.decide("single", &json!({}));
+    ledger.decide("card", &json!({"category": "card"}));
+    let middle_role = ledger.grant("review", "anna");
+    ledger.index();
+    let later = ledger.add(
+        "anna",
+        "decision:kept",
+        "outcome",
+        &json!({"action": "paid"}),
+    );
+    let last_role = ledger.grant("approve", "eve");
+    let withdrawal = ledger.add(
+        "risk",
+        "model:scorer/1",
+        "model",
+        &json!({"event": "retired"}),
+    );
+    ledger.finish();
+
+    let genuine = ledger.report(&loans(), &[]);
+    assert_eq!(ledger.codes(&genuine), [""; 0]);
+    for seq in [
+        earlier,
+        decision,
+        only,
+        later,
+        withdrawal,
+        middle_role,
+        last_role,
+    ] {
+        let codes = ledger.codes(&ledger.report(&loans(), &[seq]));
+        assert!(codes.contains(&"entry-hidden"), "entry {seq}: {codes:?}");
+    }
+
+    let mut silent = genuine.clone();
+    silent
+        .unverified
+        .events
+        .as_mut()
+        .unwrap()
+        .other_scopes
+        .listed = 0;
+    assert_eq!(totals(&silent).unplaced, 1);
+    let mut padded = genuine.clone();
+    padded
+        .unverified
+        .events
+        .as_mut()
+        .unwrap()
+        .other_scopes
+        .listed = 2;
+    assert_eq!(ledger.codes(&padded), ["counts-wrong"]);
+
+    // The proof is of this scope, and of no other.
+    let mut other = genuine.clone();
+    other.scope.category = Some("card".to_owned());
+    assert!(ledger.codes(&other).contains(&"index-not-enclosed"));
+    let mut data = serde_json::to_value(&genuine).unwrap();
+    data["completeness"]["index"]["runs"][0]["excerpt"]["parts"][0][0] = 1_000.into();
+    let moved = serde_json::from_value(data).unwrap();
+    assert_eq!(ledger.codes(&moved), ["index-not-committed"]);
+    let mut older = genuine;
+    older.layout = 2;
+    assert_eq!(ledger.codes(&older), ["not-readable"]);
+}
+
+#[test]
+fn the_proof_of_a_period_does_not_grow_with_other_periods() {
+    let mut ledger = Ledger::new();
+    for number in 0..3 {
+        ledger.decide(
+            &format!("mine-{number}"),
+            &json!({"occurred": "2025-03-02"}),
+        );
+    }
+
+    let mut scope = loans();
+    scope.since = Some("2025-03-01".to_owned());
+    scope.until = Some("2025-03-04".to_owned());
+    let mut sizes = Vec::new();
+    for batch in [0..200, 200..2_000] {
+        for number in batch {
+            ledger.decide(&format!("old-{number}"), &json!({"occurred": "2024-01-05"}));
+        }
+        ledger.finish();
+        let bundle = ledger.report(&scope, &[]);
+        assert_eq!(ledger.codes(&bundle), [""; 0]);
+        sizes.push(serde_json::to_string(&bundle.completeness).unwrap().len());
+    }
+    assert!(sizes[1] < 2 * sizes[0], "{sizes:?}");
+}
+
+#[test]
+fn a_stored_zone_changes_its_offset_to_the_second() {
+    let time = |text| Micros::parse_typed(text).unwrap();
+    let zone = Zone::from_variable("PST8PDT,M3.2.0,M11.1.0").or(Zone::named("America/Los_Angeles"));
+    let stored = LocalZone::new("Pacific", &zone.unwrap(), time("2026-12-31"));
+    for (instant, wall) in [
+        ("2026-03-08T09:59:59Z", "2026-03-08T01:59:59Z"),
+        ("2026-03-08T10:00:00Z", "2026-03-08T03:00:00Z"),
+        ("2026-04-29T01:30:00Z", "2026-04-28T18:30:00Z"),
+    ] {
+        assert_eq!(stored.wall_time(time(instant)), time(wall));
+    }
+}
