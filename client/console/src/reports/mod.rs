@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -43,7 +43,7 @@ use crate::governance::Judge;
 use crate::replica::Snapshot;
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::sql::saved::{SavedQuery, time_bound};
-use crate::sql::{Engine, Scope, Tables};
+use crate::sql::{Engine, Scope, Tables, seq_condition};
 use annex::Annexes;
 use assemble::Assembler;
 use events::PeriodEvents;
@@ -236,14 +236,9 @@ impl CaseFilter {
             let (sql, params) = self.query()?;
             let ids = read_ids(&all, sql, params).await?;
             let filter = Filter::from_values(ids.iter().map(String::as_str));
-
-            let mut segments = Vec::new();
-            for segment in snapshot.segments.iter() {
-                if tokio::task::block_in_place(|| segment.may_have(KeyColumn::Decision, &filter))? {
-                    segments.push(Arc::clone(segment));
-                }
-            }
-            scope.segments = Some(segments.into());
+            let find = || snapshot.parts_with(KeyColumn::Decision, &filter, u64::MAX);
+            let parts = tokio::task::block_in_place(find)?;
+            scope.within = Some(seq_condition(parts.iter().map(|part| part.seqs.clone())));
         }
         sources.engine.tables(snapshot, tenant, Some(scope)).await
     }
@@ -287,7 +282,7 @@ impl CaseFilter {
         Ok(Scope {
             condition,
             params,
-            segments: None,
+            within: None,
         })
     }
 

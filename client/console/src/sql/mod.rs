@@ -39,7 +39,6 @@ pub(crate) mod window;
 use crate::governance::Summaries;
 use crate::replica::Snapshot;
 use crate::replica::rows::schema;
-use crate::replica::segment::Segment;
 use segments::Segments;
 pub(crate) use segments::seq_condition;
 
@@ -58,9 +57,6 @@ const VIEWS: [(&str, &str, &str); 8] = [
 
 /// The table with the `seq` of each entry in a [`Scope`].
 const SCOPE_TABLE: &str = "report_scope";
-
-/// The table with the entries of the segments that a [`Scope`] can match.
-const CANDIDATES_TABLE: &str = "report_candidates";
 
 /// The number of queries that run concurrently. Others wait.
 const CONCURRENT_QUERIES: usize = 4;
@@ -87,8 +83,8 @@ pub(crate) struct Scope {
     pub(crate) condition: String,
     /// The values of the condition's parameters.
     pub(crate) params: Vec<(String, String)>,
-    /// The only files that can have such entries, if they are known.
-    pub(crate) segments: Option<Arc<[Arc<Segment>]>>,
+    /// A [`seq_condition`] that all of these entries meet. Queries then skip the other files.
+    pub(crate) within: Option<String>,
 }
 
 /// The tables of one snapshot, ready for queries.
@@ -143,25 +139,25 @@ impl Engine {
         let is_copy = copies.call(vec![col("seq")]);
         context.register_udf(copies);
 
-        let mut entries = tenant_entries(&context, snapshot, tenant)?;
+        let mut entries = all_entries(&context, snapshot)?;
+        if let Some(tenant) = tenant {
+            entries = entries.filter(col("tenant").eq(lit(tenant)))?;
+        }
+
         let unscoped = entries.clone();
         context.register_table("ledger", unscoped.clone().into_view())?;
         if let Some(scope) = scope {
-            let mut narrowed = snapshot.clone();
-            narrowed.segments = scope.segments.unwrap_or(narrowed.segments);
-            let candidates = tenant_entries(&context, &narrowed, tenant)?;
-            context.register_table(CANDIDATES_TABLE, candidates.into_view())?;
-
             // Evaluate the condition once, and not in each of a report's queries.
-            let condition = scope.condition;
-            let sql = format!("SELECT seq FROM {CANDIDATES_TABLE} WHERE {condition}");
+            let within = scope.within.as_deref().unwrap_or("TRUE");
+            let condition = &scope.condition;
+            let sql = format!("SELECT seq FROM ledger WHERE {within} AND ({condition})");
             let seqs = context
                 .sql(&sql)
                 .await?
                 .with_param_values(param_values(scope.params))?;
             context.register_table(SCOPE_TABLE, seqs.cache().await?.into_view())?;
             let sql = format!(
-                "SELECT * FROM {CANDIDATES_TABLE} WHERE seq IN (SELECT seq FROM {SCOPE_TABLE})"
+                "SELECT * FROM ledger WHERE {within} AND seq IN (SELECT seq FROM {SCOPE_TABLE})"
             );
             entries = context.sql(&sql).await?;
         }
@@ -351,19 +347,6 @@ impl Tables {
             }
             Ok(plan)
         }
-    }
-}
-
-/// Returns the entries of one tenant, or of all.
-fn tenant_entries(
-    context: &SessionContext,
-    snapshot: &Snapshot,
-    tenant: Option<&str>,
-) -> anyhow::Result<DataFrame> {
-    let entries = all_entries(context, snapshot)?;
-    match tenant {
-        Some(tenant) => Ok(entries.filter(col("tenant").eq(lit(tenant)))?),
-        None => Ok(entries),
     }
 }
 

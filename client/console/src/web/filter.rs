@@ -80,7 +80,7 @@ impl PageFilter {
         Some(Scope {
             condition,
             params: self.params(),
-            segments: None,
+            within: None,
         })
     }
 
