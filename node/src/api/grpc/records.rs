@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
-use candor_ledger::canonical::{self, Value};
+use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{self, Body};
 use candor_ledger::ids::{Seq, TreeSize};
@@ -268,7 +268,8 @@ fn parse_record(
     value_len_max: u64,
     at: FieldPrefix,
 ) -> Result<(Operation, Option<Bytes>), ApiError> {
-    let record = match canonical::parse(item.record.as_bytes()) {
+    // The canonical text stays with the fields, for the schema check and the command.
+    let record = match Object::parse_encoded(&item.record) {
         Ok(Value::Object(record)) => record,
         Ok(other) => {
             let message = format!("expected an object, found {}", other.kind());

@@ -1,6 +1,6 @@
 //! The encoding of client and admin requests within a command.
 
-use candor_ledger::canonical::{self, Value};
+use candor_ledger::canonical::Object;
 use candor_ledger::codec::{Malformed, Reader, Writer};
 use candor_ledger::decimal::Decimal;
 use candor_ledger::digest::TaggedDigest;
@@ -273,10 +273,6 @@ fn write_record(out: &mut Writer, add: &AddRecord) {
 }
 
 fn read_record(input: &mut Reader<'_>) -> Result<AddRecord, Malformed> {
-    let object = |text: &str| match canonical::parse_canonical(text.as_bytes()) {
-        Ok(Value::Object(object)) => Some(object),
-        _ => None,
-    };
     let content = |input: &mut Reader<'_>| {
         let role = input.text()?;
         let content = Content {
@@ -291,7 +287,8 @@ fn read_record(input: &mut Reader<'_>) -> Result<AddRecord, Malformed> {
         subject: read_subject(input)?,
         kind: input.text()?,
         schema: input.text()?,
-        record: input.parsed("invalid record", object)?,
+        // The request's digest and the entry copy this text, and encode only what surrounds it.
+        record: input.parsed("invalid record", Object::from_canonical)?,
         content: input.list(content)?.into_iter().collect(),
     })
 }

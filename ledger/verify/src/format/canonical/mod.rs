@@ -14,6 +14,7 @@
 
 use core::cmp::Ordering;
 use core::fmt;
+use std::sync::Arc;
 
 mod parser;
 
@@ -53,8 +54,15 @@ pub enum Value {
 }
 
 /// A JSON object, kept in the order JCS writes it: keys ascending by UTF-16 code units.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Object(Vec<(String, Value)>);
+#[derive(Clone)]
+pub struct Object(Members);
+
+#[derive(Clone)]
+enum Members {
+    Plain(Vec<(String, Value)>),
+    /// With their canonical form. Clones share both, and a change makes the object plain again.
+    Encoded(Arc<(Vec<(String, Value)>, String)>),
+}
 
 /// Parses one JSON value. Any valid whitespace, key order and escapes are accepted.
 ///
@@ -64,7 +72,7 @@ pub struct Object(Vec<(String, Value)>);
 /// # Errors
 /// The first violation of this module's rules, with its position.
 pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
-    parser::parse(bytes)
+    parser::parse(bytes).map(|parsed| parsed.value)
 }
 
 /// Parses one JSON value and requires the bytes to be its canonical form.
@@ -72,7 +80,10 @@ pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
 /// # Errors
 /// The same as [`parse`], and [`JsonError::NotCanonical`] for a valid value in another encoding.
 pub fn parse_canonical(bytes: &[u8]) -> Result<Value, JsonError> {
-    let value = parse(bytes)?;
+    let parser::Parsed { value, is_plain } = parser::parse(bytes)?;
+    if is_plain {
+        return Ok(value);
+    }
 
     let mut canonical = String::with_capacity(bytes.len());
     value.write(&mut canonical);
@@ -195,30 +206,68 @@ impl Object {
         Self::default()
     }
 
+    /// Like [`parse`], but an object keeps its canonical form, as after [`Object::encoded`]. Text
+    /// that is evidently canonical is kept as it is.
+    ///
+    /// # Errors
+    /// The same as [`parse`].
+    #[doc(hidden)]
+    pub fn parse_encoded(text: &str) -> Result<Value, JsonError> {
+        let parser::Parsed { value, is_plain } = parser::parse(text.as_bytes())?;
+        Ok(match value {
+            Value::Object(object) if is_plain => object.with_text(text.to_owned()).into(),
+            Value::Object(object) => object.encoded().into(),
+            other => other,
+        })
+    }
+
+    /// Reads an object from its canonical form, which it keeps. Returns `None` for any other text.
+    #[doc(hidden)]
+    pub fn from_canonical(text: &str) -> Option<Self> {
+        match parse_canonical(text.as_bytes()) {
+            Ok(Value::Object(object)) => Some(object.with_text(text.to_owned())),
+            _ => None,
+        }
+    }
+
+    /// Encodes the object now. Until it is changed, writing it only copies that text, and cloning
+    /// it copies nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encoded(self) -> Self {
+        let mut text = String::with_capacity(self.text_len());
+        self.write(&mut text);
+        self.with_text(text)
+    }
+
+    fn with_text(self, canonical: String) -> Self {
+        Self(Members::Encoded(Arc::new((self.into_members(), canonical))))
+    }
+
     /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&Value> {
         let at = self.position(key).ok()?;
-        self.0.get(at).map(|(_, value)| value)
+        self.members().get(at).map(|(_, value)| value)
     }
 
     /// Sets a key and returns its previous value.
     pub fn insert(&mut self, key: String, value: Value) -> Option<Value> {
-        match self.position(&key) {
-            Ok(at) => self
-                .0
+        let position = self.position(&key);
+        self.change(|members| match position {
+            Ok(at) => members
                 .get_mut(at)
                 .map(|(_, existing)| core::mem::replace(existing, value)),
             Err(at) => {
-                self.0.insert(at, (key, value));
+                members.insert(at, (key, value));
                 None
             }
-        }
+        })
     }
 
     /// Removes a key and returns its value.
     pub fn remove(&mut self, key: &str) -> Option<Value> {
         let at = self.position(key).ok()?;
-        Some(self.0.remove(at).1)
+        Some(self.change(|members| members.remove(at).1))
     }
 
     /// Adds a member if `value` is `Some`.
@@ -234,7 +283,7 @@ impl Object {
     /// Adds all members of another object.
     #[must_use]
     pub(crate) fn and(mut self, more: Self) -> Self {
-        for (key, value) in more.0 {
+        for (key, value) in more.into_members() {
             self.insert(key, value);
         }
         self
@@ -242,22 +291,42 @@ impl Object {
 
     /// The members in canonical order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Value)> {
-        self.0.iter().map(|(key, value)| (key.as_str(), value))
+        self.members()
+            .iter()
+            .map(|(key, value)| (key.as_str(), value))
     }
 
     /// Returns the members in canonical order.
     pub(crate) fn into_members(self) -> Vec<(String, Value)> {
-        self.0
+        match self.0 {
+            Members::Plain(members) => members,
+            Members::Encoded(encoded) => Arc::unwrap_or_clone(encoded).0,
+        }
+    }
+
+    fn members(&self) -> &[(String, Value)] {
+        match &self.0 {
+            Members::Plain(members) => members,
+            Members::Encoded(encoded) => &encoded.0,
+        }
+    }
+
+    /// The only way to change the members, so that no outdated text is kept.
+    fn change<T>(&mut self, change: impl FnOnce(&mut Vec<(String, Value)>) -> T) -> T {
+        let mut members = core::mem::take(self).into_members();
+        let result = change(&mut members);
+        self.0 = Members::Plain(members);
+        result
     }
 
     /// The number of members.
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.members().len()
     }
 
     /// Whether the object has no members.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.members().is_empty()
     }
 
     /// The canonical form (RFC 8785), as text.
@@ -269,7 +338,10 @@ impl Object {
 
     /// Appends the canonical form.
     pub(crate) fn write(&self, out: &mut String) {
-        self.write_members(out, |_, value, out| value.write(out));
+        match &self.0 {
+            Members::Plain(_) => self.write_members(out, |_, value, out| value.write(out)),
+            Members::Encoded(encoded) => out.push_str(&encoded.1),
+        }
     }
 
     /// Appends the canonical form, with the value that `write` appends in place of that of `key`. A
@@ -286,7 +358,7 @@ impl Object {
     }
 
     fn write_members(&self, out: &mut String, write: impl Fn(&str, &Value, &mut String)) {
-        write_list(&self.0, ('{', '}'), out, |(key, value), out| {
+        write_list(self.members(), ('{', '}'), out, |(key, value), out| {
             write_string(key, out);
             out.push(':');
             write(key, value, out);
@@ -295,15 +367,39 @@ impl Object {
 
     /// Returns the length in bytes of the canonical form.
     pub(crate) fn text_len(&self) -> usize {
-        let members = self.0.iter();
+        if let Members::Encoded(encoded) = &self.0 {
+            return encoded.1.len();
+        }
+
+        let members = self.members().iter();
         let len = members.map(|(key, value)| string_len(key) + 1 + value.text_len());
-        list_len(self.0.len(), len.sum())
+        list_len(self.len(), len.sum())
     }
 
     /// Returns the key's position, or its insertion point as the error.
     fn position(&self, key: &str) -> Result<usize, usize> {
-        self.0
+        self.members()
             .binary_search_by(|(existing, _)| utf16_order(existing, key))
+    }
+}
+
+impl Default for Object {
+    fn default() -> Self {
+        Self(Members::Plain(Vec::new()))
+    }
+}
+
+impl PartialEq for Object {
+    fn eq(&self, other: &Self) -> bool {
+        self.members() == other.members()
+    }
+}
+
+impl Eq for Object {}
+
+impl fmt::Debug for Object {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Object").field(&self.members()).finish()
     }
 }
 
@@ -409,7 +505,7 @@ impl FromIterator<(String, Value)> for Object {
     /// The last of duplicate keys wins, as with [`Object::insert`].
     fn from_iter<I: IntoIterator<Item = (String, Value)>>(members: I) -> Self {
         let members = members.into_iter();
-        let mut object = Self(Vec::with_capacity(members.size_hint().0));
+        let mut object = Self(Members::Plain(Vec::with_capacity(members.size_hint().0)));
         for (key, value) in members {
             object.insert(key, value);
         }

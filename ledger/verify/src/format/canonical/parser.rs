@@ -1,11 +1,18 @@
 //! A recursive descent parser over valid UTF-8, at most [`DEPTH_MAX`] calls deep.
 
 use super::{
-    DEPTH_MAX, Found, INT_MAX, JsonError, NumberProblem, Object, QUOTED_CHARS_MAX, Value,
+    DEPTH_MAX, Found, INT_MAX, JsonError, Members, NumberProblem, Object, QUOTED_CHARS_MAX, Value,
     utf16_order,
 };
 
-pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
+pub(super) struct Parsed {
+    pub(super) value: Value,
+    /// Whether the text has no white space between tokens, no escape and no key out of order. The
+    /// grammar leaves no other choice of spelling, so such a text is canonical.
+    pub(super) is_plain: bool,
+}
+
+pub(super) fn parse(bytes: &[u8]) -> Result<Parsed, JsonError> {
     if bytes.starts_with("\u{feff}".as_bytes()) {
         return Err(JsonError::ByteOrderMark);
     }
@@ -16,13 +23,20 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
         JsonError::InvalidUtf8 { at, byte }
     })?;
 
-    let mut parser = Parser { text, at: 0 };
+    let mut parser = Parser {
+        text,
+        at: 0,
+        is_plain: true,
+    };
     parser.skip_space();
     let value = parser.value(0)?;
     parser.skip_space();
 
     match parser.found() {
-        Found::End => Ok(value),
+        Found::End => Ok(Parsed {
+            value,
+            is_plain: parser.is_plain,
+        }),
         found @ Found::Char(_) => Err(JsonError::Trailing {
             at: parser.at,
             found,
@@ -35,6 +49,8 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
 struct Parser<'a> {
     text: &'a str,
     at: usize,
+    /// See [`Parsed::is_plain`].
+    is_plain: bool,
 }
 
 /// An object member in input order, before sorting.
@@ -69,13 +85,35 @@ impl<'a> Parser<'a> {
         loop {
             members.push(self.member(depth)?);
             if self.take(b'}') {
-                return sort_members(members);
+                return self.sort_members(members);
             }
             if !self.take(b',') {
                 return Err(self.unexpected("`,` or `}`"));
             }
             self.skip_space();
         }
+    }
+
+    /// Sorts members by key. The sort is stable, so the later duplicate is the one reported.
+    fn sort_members(&mut self, mut members: Vec<ParsedMember>) -> Result<Object, JsonError> {
+        let order = |left: &ParsedMember, right: &ParsedMember| utf16_order(&left.key, &right.key);
+        if !members.is_sorted_by(|left, right| order(left, right).is_le()) {
+            self.is_plain = false;
+            members.sort_by(order);
+        }
+
+        if let Some([_, duplicate]) = members
+            .array_windows()
+            .find(|[left, right]| left.key == right.key)
+        {
+            return Err(JsonError::DuplicateKey {
+                at: duplicate.at,
+                key: excerpt(&duplicate.key),
+            });
+        }
+
+        let pairs = members.into_iter().map(|member| (member.key, member.value));
+        Ok(Object(Members::Plain(pairs.collect())))
     }
 
     fn member(&mut self, depth: usize) -> Result<ParsedMember, JsonError> {
@@ -198,6 +236,7 @@ impl<'a> Parser<'a> {
 
     /// Parses an escape, including both halves of a surrogate pair.
     fn escape(&mut self) -> Result<char, JsonError> {
+        self.is_plain = false;
         let at = self.at;
         self.at += 1;
         let plain = match self.peek() {
@@ -256,6 +295,7 @@ impl<'a> Parser<'a> {
 
     fn skip_space(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\n' | b'\r')) {
+            self.is_plain = false;
             self.at += 1;
         }
     }
@@ -301,21 +341,4 @@ impl<'a> Parser<'a> {
 /// Truncates quoted input, because errors are sent in responses.
 fn excerpt(text: &str) -> String {
     text.chars().take(QUOTED_CHARS_MAX).collect()
-}
-
-/// Sorts members by key. The sort is stable, so the later duplicate is the one reported.
-fn sort_members(mut members: Vec<ParsedMember>) -> Result<Object, JsonError> {
-    members.sort_by(|left, right| utf16_order(&left.key, &right.key));
-    if let Some([_, duplicate]) = members
-        .array_windows()
-        .find(|[left, right]| left.key == right.key)
-    {
-        return Err(JsonError::DuplicateKey {
-            at: duplicate.at,
-            key: excerpt(&duplicate.key),
-        });
-    }
-
-    let pairs = members.into_iter().map(|member| (member.key, member.value));
-    Ok(Object(pairs.collect()))
 }

@@ -213,6 +213,30 @@ fn an_object_holds_each_key_once() {
 }
 
 #[test]
+fn an_encoded_object_is_written_as_its_members_are_also_after_a_change() {
+    let text = r#"{"a":{"c":[1,"é"]},"b":-2}"#;
+    let encoded = Object::from_canonical(text).unwrap();
+    assert_eq!(Ok(encoded.clone().into()), parse(text.as_bytes()));
+    assert_eq!(encoded.text_len(), text.len());
+
+    let mut changed = encoded.clone();
+    changed.insert("b".into(), "\n".into());
+    assert_eq!(changed.to_text(), r#"{"a":{"c":[1,"é"]},"b":"\n"}"#);
+    let mut changed = changed.encoded();
+    changed.remove("a");
+    assert_eq!(changed.to_text(), r#"{"b":"\n"}"#);
+    assert_eq!(encoded.to_text(), text);
+
+    for other in [r#"{"a":{"d":1,"c":1}}"#, r#"{"a":"\/"}"#, r#"{"a":[ ]}"#] {
+        assert_eq!(Object::from_canonical(other), None);
+        assert_eq!(
+            Object::parse_encoded(other).unwrap().to_text(),
+            text_of(other)
+        );
+    }
+}
+
+#[test]
 fn integers_stop_where_other_readers_round() {
     let max = u64::try_from(INT_MAX).unwrap();
     assert_eq!(Value::try_from(max), Ok(Value::Int(INT_MAX)));
@@ -288,6 +312,11 @@ proptest! {
         if let Ok(read) = parse(&bytes) {
             let other: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
             prop_assert_eq!(to_serde(&read), other);
+
+            let canonical = read.to_bytes();
+            prop_assert_eq!(parse_canonical(&bytes).is_ok(), canonical == bytes);
+            let encoded = Object::parse_encoded(str::from_utf8(&bytes).unwrap()).unwrap();
+            prop_assert_eq!(encoded.to_bytes(), canonical);
         }
     }
 }
