@@ -34,7 +34,7 @@ use crate::commit::snapshots::SnapshotRegistry;
 use crate::data::position::LogPos;
 use crate::data::queries;
 use crate::data::shared_state::SharedState;
-use crate::data::state::StateError;
+use crate::data::state::{StateError, UnindexedEntries};
 use crate::data::store::{
     HashedValue, Ledger, LedgerReader, Marker, RetainedCheckpoints, StoreError, ThinningAges,
     ledger_damage,
@@ -270,15 +270,17 @@ impl<E: Env> LedgerMachine<E> {
             ..
         } = decision;
         let first = entries.first().map(|(entry, _)| entry.seq);
-        let lines: Vec<_> = entries
-            .into_iter()
-            .map(|(_, line)| Bytes::from(line))
-            .collect();
+        let mut lines = Vec::with_capacity(entries.len());
+        let mut unindexed = UnindexedEntries::default();
+        for (entry, line) in entries {
+            unindexed.push(entry, &line);
+            lines.push(Bytes::from(line));
+        }
         self.ledger.append(&lines)?;
 
         let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         self.appended = self.appended.saturating_add(count);
-        if let Err(error) = self.state.apply(&changes) {
+        if let Err(error) = self.state.apply_entries(&changes, unindexed) {
             // The entries are already in the ledger, so the rebuilt state includes them.
             self.rebuild_if_store_failed(error.into()).await?;
         }

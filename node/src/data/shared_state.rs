@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::data::holds::{HoldError, HoldIndex, Protection};
-use crate::data::state::{Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError};
+use crate::data::state::{
+    Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError, UnindexedEntries,
+};
 use crate::data::store::LedgerReader;
 use crate::env::Disk;
 
@@ -56,10 +58,19 @@ impl SharedState {
         self.0.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Applies a command's changes atomically: all of them, or on error none. Only apply calls
-    /// this.
+    /// Applies changes atomically, and adds nothing to the secondary indexes.
     pub fn apply(&self, changes: &Changes) -> Result<(), ViewError> {
-        self.write().apply(changes)?;
+        self.apply_entries(changes, UnindexedEntries::default())
+    }
+
+    /// Applies a command's changes and queues its entries for the indexes: all of them, or on error
+    /// none. Only apply calls this.
+    pub(crate) fn apply_entries(
+        &self,
+        changes: &Changes,
+        entries: UnindexedEntries,
+    ) -> Result<(), ViewError> {
+        self.write().apply_entries(changes, entries)?;
 
         let mut holds = self.0.holds.lock();
         for fact in changes.hold_facts() {
@@ -168,6 +179,9 @@ impl SharedState {
         let first_new = deferred.len();
         deferred.extend(batches);
         if self.read().can_hold_more() && FlushBatch::should_wait(&deferred, first_new) {
+            if let Some(newest) = deferred.last() {
+                newest.derive_index_keys();
+            }
             *self.0.deferred_batches.lock() = deferred;
             return Ok(());
         }

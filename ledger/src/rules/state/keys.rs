@@ -249,6 +249,39 @@ impl Key {
         bytes.first() == Some(&ERASED)
     }
 
+    /// Returns whether an encoded key or [`Prefix`] belongs to the secondary indexes, which no rule
+    /// reads and no digest covers. The changes of a register are stored among them, but do not.
+    pub fn is_secondary(bytes: &[u8]) -> bool {
+        match Self::index_of(bytes) {
+            Some(Index::Trace) => {
+                let name = bytes.get(Self::family(bytes).len()..).unwrap_or_default();
+                !name.starts_with(REGISTER_NAME.as_bytes())
+            }
+            Some(_) => true,
+            None => bytes.first() == Some(&CONTENT),
+        }
+    }
+
+    /// Returns the index of an encoded [`Key::Indexed`] or [`Prefix::indexed`].
+    pub fn index_of(bytes: &[u8]) -> Option<Index> {
+        match Self::family(bytes) {
+            [INDEXED, .., 0, code] => Index::ALL.into_iter().find(|by| index_code(*by) == *code),
+            _ => None,
+        }
+    }
+
+    /// Returns the encoded [`Key::Erased`] for the bytes that an encoded [`Key::Content`] names.
+    pub fn erasure_of(content: &[u8]) -> Option<Vec<u8>> {
+        let value = content.strip_prefix(&[CONTENT])?;
+        Some([&[ERASED], value].concat())
+    }
+
+    /// The reverse of [`Key::erasure_of`].
+    pub fn content_of(erasure: &[u8]) -> Option<Vec<u8>> {
+        let value = erasure.strip_prefix(&[ERASED])?;
+        Some([&[CONTENT], value].concat())
+    }
+
     /// Returns the start of an encoded key or [`Prefix`] that no range goes beyond: the kind, and
     /// for [`Key::Indexed`] also the tenant and the index.
     pub fn family(bytes: &[u8]) -> &[u8] {

@@ -98,8 +98,8 @@ pub trait StateView {
         register::read(self, tenant).map(Arc::new)
     }
 
-    /// Returns whether the view stores the secondary indexes, [`Key::Content`] and
-    /// [`Key::Indexed`]. Nodes use them to find entries and values; no rule reads them.
+    /// Returns whether the changes include the secondary indexes, [`Key::Content`] and
+    /// [`Key::Indexed`]. No rule reads them, and nodes derive them from the entries later.
     /// The keys that store a register are among the changes regardless.
     fn finds_again(&self) -> bool {
         true
@@ -318,19 +318,24 @@ impl MemoryState {
 
         for (bytes, (_, record)) in &changes.records {
             let before = match record {
-                Some(record) => {
-                    self.digest.add(bytes, &record.to_bytes());
-                    self.records.insert(bytes.clone(), record.clone())
-                }
+                Some(record) => self.records.insert(bytes.clone(), record.clone()),
                 None => self.records.remove(bytes),
             };
+            if Key::is_secondary(bytes) {
+                continue;
+            }
+
+            if let Some(record) = record {
+                self.digest.add(bytes, &record.to_bytes());
+            }
             if let Some(before) = before {
                 self.digest.subtract(bytes, &before.to_bytes());
             }
         }
     }
 
-    /// Returns the digest of all records. It is maintained incrementally, so this is free.
+    /// Returns the digest of all records but the secondary indexes. It is maintained incrementally,
+    /// so this is free.
     pub fn digest(&self) -> StateDigest {
         self.digest
     }

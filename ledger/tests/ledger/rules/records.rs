@@ -76,6 +76,7 @@ fn the_digest_of_a_state_does_not_depend_on_its_history() {
     let state = state();
     let mut digest = candor_ledger::rules::StateDigest::default();
     let mut records: Vec<_> = state.iter().collect();
+    records.retain(|(key, _)| !Key::is_secondary(key));
     records.reverse();
     for (key, record) in &records {
         digest.add(key, &record.to_bytes());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use candor_ledger::ids::TreeSize;
+use candor_ledger::ids::{Seq, TreeSize};
 
 use super::cached_store::CachedStore;
 use super::store::Delta;
@@ -10,6 +10,8 @@ use super::{Claim, StateStoreError};
 
 /// A marker with at least this many changes is a sign of a high write rate.
 const BUSY_CHANGES: usize = 1_024;
+/// About how many index keys a flush adds for an entry.
+const INDEX_KEYS_PER_ENTRY: usize = 8;
 /// The most entries by which held batches delay the store. A start after a crash replays them.
 const HELD_ENTRIES_MAX: u64 = 65_536;
 
@@ -20,6 +22,10 @@ pub struct FlushBatch {
     pub(super) from: Option<Claim>,
     pub(super) to: Claim,
     pub(super) changes: Vec<Delta>,
+    /// The last entry up to `to` that went into the index buffer.
+    pub(super) last_indexed: Option<Seq>,
+    /// The number of entries after `from` that did.
+    pub(super) indexed: usize,
 }
 
 impl FlushBatch {
@@ -28,7 +34,9 @@ impl FlushBatch {
     /// work than many small ones.
     pub(crate) fn should_wait(batches: &[Self], first_new: usize) -> bool {
         let latest = batches.iter().skip(first_new);
-        let changes: usize = latest.map(|batch| batch.changes.len()).sum();
+        let changes: usize = latest
+            .map(|batch| batch.changes.len() + batch.indexed * INDEX_KEYS_PER_ENTRY)
+            .sum();
 
         let stored_size = batches
             .first()
@@ -37,6 +45,11 @@ impl FlushBatch {
         let size = batches.last().map_or(0, |last| last.to.size.0);
 
         changes >= BUSY_CHANGES && size.saturating_sub(stored_size) < HELD_ENTRIES_MAX
+    }
+
+    /// Derives the index keys of the entries so far, which otherwise the next search would do.
+    pub(crate) fn derive_index_keys(&self) {
+        drop(self.store.index.keys());
     }
 
     /// Writes consecutive batches of one state to its store, as one write.
@@ -65,7 +78,7 @@ impl FlushBatch {
             previous = Some(batch.to);
         }
 
-        store.flush(&net_changes(batches), &last.to)
+        store.flush(&net_changes(batches), last.last_indexed, &last.to)
     }
 }
 

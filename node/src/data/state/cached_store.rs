@@ -4,14 +4,17 @@ use std::ops::{Bound, RangeBounds};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
-use candor_ledger::rules::{Key, Prefix, StateDigest, ViewError};
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::{Key, Prefix, ViewError};
 use parking_lot::Mutex;
 
+use super::checksums::{Checksums, IndexChecksum};
 use super::filter::{BitPositions, BloomFilter};
-use super::packing::{pack, unpack};
+use super::index_buffer::{IndexBuffer, IndexKeys};
+use super::packing::{PRESENT, index_key, pack, unpack};
 use super::store::{
-    CHECK_RECORDS, Delta, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError,
-    lower_bound, verify_checksum,
+    CHECK_RECORDS, Change, Delta, OVERHEAD_BYTES, Pair, SharedBytes, StateStore, StateStoreError,
+    add_checksum, lower_bound, verify_checksum,
 };
 use super::{Claim, MemoryLimits};
 use crate::data::cache::Cache;
@@ -24,6 +27,8 @@ type RecordCache = Cache<SharedBytes, Option<SharedBytes>>;
 /// would make this node decide differently from the others.
 pub(super) struct CachedStore {
     store: Arc<dyn StateStore>,
+    /// The index keys that the next flushes add.
+    pub(super) index: IndexBuffer,
     /// Records as the store holds them, and their absence. A key in the write buffer is never read
     /// from here.
     cache: Mutex<RecordCache>,
@@ -42,6 +47,8 @@ pub(super) struct CachedStore {
 struct FlushState {
     /// The claim of the store's contents; `None` before the first flush.
     claim: Option<Claim>,
+    /// The checksum of the store's indexes; `None` before the first flush.
+    index: Option<IndexChecksum>,
     /// Set while the store may be ahead of `claim`. Scans then pause.
     is_writing: bool,
     scans: Vec<Weak<Mutex<ScanProgress>>>,
@@ -51,8 +58,8 @@ struct FlushState {
 #[derive(Default)]
 pub(super) struct ScanProgress {
     last: Option<SharedBytes>,
-    /// The digest of the records up to `last`, as of the latest flush.
-    digest: StateDigest,
+    /// The checksums of the records up to `last`, as of the latest flush.
+    checksums: Checksums,
 }
 
 impl CachedStore {
@@ -60,6 +67,7 @@ impl CachedStore {
     pub(super) fn new(store: Arc<dyn StateStore>, limits: &MemoryLimits) -> Self {
         Self {
             store,
+            index: IndexBuffer::default(),
             cache: Mutex::new(Cache::new(limits.cache_bytes)),
             filter: BloomFilter::new(limits.filter_bytes),
             is_verified: AtomicBool::new(true),
@@ -71,7 +79,11 @@ impl CachedStore {
 
     /// Continues from a store that has contents, which are not verified yet.
     pub(super) fn start_from(&self, claim: Claim) -> Result<(), ViewError> {
-        self.flushed.lock().claim = Some(claim);
+        let index = self.guarded(IndexChecksum::read)?;
+        let mut flushed = self.flushed.lock();
+        flushed.claim = Some(claim);
+        flushed.index = index;
+        drop(flushed);
         self.is_verified.store(false, Ordering::Release);
 
         // Every content is looked up among these, and many ledgers have few.
@@ -160,9 +172,22 @@ impl CachedStore {
         self.flushed.lock().claim
     }
 
-    /// Writes changes, which are sorted by key and lead from the flushed claim to `to`.
-    pub(super) fn flush(&self, changes: &[Delta], to: &Claim) -> Result<(), StateStoreError> {
-        let stored = pack(changes);
+    /// Writes changes, which are sorted by key and lead from the flushed claim to `to`, together
+    /// with the index keys of the entries up to `last_indexed`.
+    pub(super) fn flush(
+        &self,
+        changes: &[Delta],
+        last_indexed: Option<Seq>,
+        to: &Claim,
+    ) -> Result<(), StateStoreError> {
+        let keys = self.index.keys().select(|seq| Some(seq) <= last_indexed);
+        let contents = self
+            .content_changes(&keys, changes)
+            .map_err(|error| StateStoreError(error.0))?;
+        let (mut stored, index) = self.index_changes(&keys, &contents);
+        stored.extend(changes.iter().map(to_stored));
+        stored.sort_by(|(left, _), (right, _)| left.cmp(right));
+
         let scans: Vec<_> = {
             let mut flushed = self.flushed.lock();
             flushed.is_writing = true;
@@ -171,17 +196,83 @@ impl CachedStore {
 
         let written = self.guarded(|store| store.keep(&stored, to));
         for progress in scans {
-            progress.lock().correct(changes);
+            progress
+                .lock()
+                .correct(changes.iter().chain(&contents), &keys);
         }
 
         let mut flushed = self.flushed.lock();
         flushed.claim = Some(*to);
+        flushed.index = Some(index);
         flushed.is_writing = false;
         drop(flushed);
 
         written.map_err(|error| StateStoreError(error.0))?;
         self.update_cache(changes);
+        self.update_cache(&contents);
         Ok(())
+    }
+
+    /// Returns the changes that leave a key for each content that is not erased.
+    fn content_changes(
+        &self,
+        keys: &IndexKeys,
+        changes: &[Delta],
+    ) -> Result<Vec<Delta>, ViewError> {
+        let mut deltas = Vec::new();
+        for key in keys.contents.keys() {
+            let erasure = Key::erasure_of(key).unwrap_or_default();
+            let is_erased_now = changes
+                .binary_search_by(|delta| delta.key[..].cmp(&erasure))
+                .is_ok();
+            if !is_erased_now && self.get(&erasure)?.is_none() && self.get(key)?.is_none() {
+                deltas.push(Delta {
+                    key: Arc::clone(key),
+                    before: None,
+                    after: Some(Arc::clone(&PRESENT)),
+                });
+            }
+        }
+
+        for key in changes
+            .iter()
+            .filter_map(|delta| Key::content_of(&delta.key))
+        {
+            if let Some(record) = self.get(&key)? {
+                deltas.push(Delta {
+                    key: Arc::from(key),
+                    before: Some(record),
+                    after: None,
+                });
+            }
+        }
+        Ok(deltas)
+    }
+
+    /// Returns the changes of the indexes as they are stored, and their checksum afterwards. It also
+    /// adds the keys to the Bloom filter.
+    fn index_changes(&self, keys: &IndexKeys, contents: &[Delta]) -> (Vec<Change>, IndexChecksum) {
+        let before = self.flushed.lock().index;
+        let mut checksum = before.unwrap_or_default();
+        let mut stored = Vec::new();
+        for delta in contents {
+            checksum.change(delta);
+            stored.push(to_stored(delta));
+        }
+        for (name, seqs) in &keys.lists {
+            for seq in seqs {
+                checksum.add(&index_key(name, *seq));
+            }
+            stored.extend(pack(name, seqs));
+        }
+
+        for (key, _) in &stored {
+            self.add_key(key);
+        }
+        if before != Some(checksum) {
+            stored.push(checksum.to_change());
+        }
+        (stored, checksum)
     }
 
     pub(super) fn prepare_to_close(&self) -> Result<(), StateStoreError> {
@@ -215,7 +306,7 @@ impl CachedStore {
         for (key, record) in self.range(&[], from, CHECK_RECORDS)? {
             bytes += key.len() + record.len();
             self.add_key(&key);
-            progress.digest.add(&key, &record);
+            progress.checksums.add(&key, &record);
             progress.last = Some(key);
         }
 
@@ -223,22 +314,30 @@ impl CachedStore {
             return Ok(Some(bytes));
         }
 
-        if let Some(claim) = flushed.claim {
-            self.verify_digest(claim, progress.digest)
-                .map_err(|error| ViewError(error.0))?;
-        }
+        self.compare(&flushed, progress.checksums)
+            .map_err(|error| ViewError(error.0))?;
         Ok(None)
     }
 
-    /// Compares the digest of all records, whose keys are in the filter by now, with their claim.
-    pub(super) fn verify_digest(
-        &self,
-        claim: Claim,
-        digest: StateDigest,
-    ) -> Result<(), StateStoreError> {
+    /// Compares the checksums of all records, whose keys are in the filter by now, with the stored
+    /// ones.
+    pub(super) fn verify(&self, actual: Checksums) -> Result<(), StateStoreError> {
+        self.compare(&self.flushed.lock(), actual)
+    }
+
+    fn compare(&self, flushed: &FlushState, actual: Checksums) -> Result<(), StateStoreError> {
+        let Some(claim) = flushed.claim else {
+            return Ok(());
+        };
+
+        let Checksums { digest, index } = actual;
         if claim.digest != digest {
             let actual = Claim { digest, ..claim };
             let problem = format!("the store claims {claim} but contains {actual}");
+            return Err(self.fail(StateStoreError(problem)));
+        }
+        if flushed.index != Some(index) {
+            let problem = "the indexes do not match their checksum".to_owned();
             return Err(self.fail(StateStoreError(problem)));
         }
 
@@ -303,12 +402,28 @@ impl CachedStore {
 }
 
 impl ScanProgress {
-    /// Applies the sorted changes to the keys that are already read.
-    fn correct(&mut self, changes: &[Delta]) {
-        let last = self.last.as_ref();
-        let read = changes.iter().take_while(|delta| Some(&delta.key) <= last);
-        self.digest.change_all(read.map(Delta::parts));
+    /// Applies a flush to the keys that are already read.
+    fn correct<'d>(&mut self, changes: impl Iterator<Item = &'d Delta>, keys: &IndexKeys) {
+        let Some(last) = &self.last else {
+            return;
+        };
+
+        for delta in changes.filter(|delta| delta.key <= *last) {
+            self.checksums.change(delta);
+        }
+        for (name, seqs) in keys.lists.iter().filter(|(name, _)| *name <= last) {
+            let added = seqs.iter().map(|seq| index_key(name, *seq));
+            for key in added.filter(|key| key <= last) {
+                self.checksums.index.add(&key);
+            }
+        }
     }
+}
+
+/// Returns a change as it is stored, with its checksum.
+fn to_stored(Delta { key, after, .. }: &Delta) -> Change {
+    let stored = after.as_ref().map(|record| add_checksum(key, record));
+    (Arc::clone(key), stored)
 }
 
 fn cache_record(cache: &mut RecordCache, key: &SharedBytes, record: Option<SharedBytes>) {

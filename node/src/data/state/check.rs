@@ -1,12 +1,12 @@
 //! Reads a whole store at startup, on all cores, if it is small or not atomic.
 //!
-//! The digest is a sum, so any reader may take any key range. The key distribution is unknown in
+//! The checksums are sums, so any reader may take any key range. The key distribution is unknown in
 //! advance, so an idle reader is given half of another reader's remaining range.
 
-use candor_ledger::rules::{StateDigest, StateHasher};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::cached_store::CachedStore;
+use super::checksums::Checksums;
 use super::filter::BitPositions;
 use super::packing::unpack;
 use super::store::CHECK_RECORDS;
@@ -16,11 +16,11 @@ use crate::env::on_each_core;
 /// The number of records or entries between two progress messages.
 pub(super) const PROGRESS_INTERVAL: u64 = 1_000_000;
 
-/// Returns the digest of all records in a store, and fills the Bloom filter of `cached`.
+/// Returns the checksums of all records in a store, and fills the Bloom filter of `cached`.
 pub(super) fn read_all(
     store: &dyn StateStore,
     cached: &CachedStore,
-) -> Result<StateDigest, StateStoreError> {
+) -> Result<Checksums, StateStoreError> {
     let readers = ReaderPool::new(KeyRange::default());
     on_each_core(|| {
         while let Some(reader) = readers.next() {
@@ -31,7 +31,7 @@ pub(super) fn read_all(
     let shared = readers.shared.into_inner();
     match shared.failed {
         Some(error) => Err(error),
-        None => Ok(shared.digest),
+        None => Ok(shared.checksums),
     }
 }
 
@@ -48,8 +48,8 @@ struct PoolState {
     reading: usize,
     waiting: usize,
     records: u64,
-    /// The digest of the completed ranges.
-    digest: StateDigest,
+    /// The checksums of the completed ranges.
+    checksums: Checksums,
     failed: Option<StateStoreError>,
 }
 
@@ -67,7 +67,7 @@ struct RangeReader<'a> {
     range: KeyRange,
     /// The last key read; empty before the first.
     last: Vec<u8>,
-    hasher: StateHasher,
+    checksums: Checksums,
     /// Records read since this reader last checked for idle readers.
     records: usize,
     /// The positions of those records' keys in the Bloom filter.
@@ -81,7 +81,7 @@ impl ReaderPool {
             reading: 0,
             waiting: 0,
             records: 0,
-            digest: StateDigest::default(),
+            checksums: Checksums::default(),
             failed: None,
         };
         Self {
@@ -103,7 +103,7 @@ impl ReaderPool {
                     readers: self,
                     range,
                     last: Vec::new(),
-                    hasher: StateHasher::default(),
+                    checksums: Checksums::default(),
                     records: 0,
                     positions: Vec::with_capacity(CHECK_RECORDS),
                 });
@@ -126,7 +126,7 @@ impl ReaderPool {
 }
 
 impl RangeReader<'_> {
-    /// Reads the range, and adds its digest or its error to the pool's result.
+    /// Reads the range, and adds its checksums or its error to the pool's result.
     fn read(mut self, store: &dyn StateStore, cached: &CachedStore) {
         let from = std::mem::take(&mut self.range.from);
         let mut visited = Ok(true);
@@ -138,7 +138,7 @@ impl RangeReader<'_> {
 
         let mut shared = self.readers.shared();
         match read.and(visited) {
-            Ok(_) => shared.digest.add_all(self.hasher.digest()),
+            Ok(_) => shared.checksums.add_all(self.checksums),
             Err(error) => drop(shared.failed.get_or_insert(error)),
         }
     }
@@ -159,7 +159,7 @@ impl RangeReader<'_> {
             return Err(StateStoreError("keys are out of order".to_owned()));
         }
 
-        unpack(key, stored, |key, record| self.hasher.add(key, record))?;
+        unpack(key, stored, |key, record| self.checksums.add(key, record))?;
         if let Some(positions) = cached.positions(key) {
             self.positions.push(positions);
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::Register;
-use candor_ledger::ids::TreeSize;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
     self, Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
 };
@@ -14,7 +14,9 @@ use parking_lot::Mutex;
 
 use super::cached_store::CachedStore;
 use super::check::read_all;
-use super::store::{Delta, Lookup, lower_bound};
+use super::index_buffer::UnindexedEntries;
+use super::packing::PRESENT;
+use super::store::{Change, Delta, Lookup, lower_bound};
 use super::windows::{WindowLookup, Windows};
 use super::write_buffer::WriteBuffer;
 use super::{
@@ -36,6 +38,10 @@ pub struct LiveState {
     limits: MemoryLimits,
     /// The claim of the last flush batch taken; `None` before the first.
     last_batch: Option<Claim>,
+    /// The last entry that went into the index buffer.
+    last_indexed: Option<Seq>,
+    /// The number of entries that did since the last flush batch.
+    indexed: usize,
     pub(super) size: TreeSize,
     head: ChainHash,
     digest: StateDigest,
@@ -51,6 +57,8 @@ impl LiveState {
             registers: Mutex::default(),
             limits,
             last_batch: None,
+            last_indexed: None,
+            indexed: 0,
             size: TreeSize(0),
             head: ChainHash::EMPTY,
             digest: StateDigest::default(),
@@ -68,8 +76,8 @@ impl LiveState {
         let unreadable = |error: ViewError| StateStoreError(error.0);
         state.store.start_from(claim).map_err(unreadable)?;
         if !store.is_atomic() || claim.size.0 <= limits.checked_entries_max {
-            let digest = read_all(store.as_ref(), &state.store)?;
-            state.store.verify_digest(claim, digest)?;
+            let checksums = read_all(store.as_ref(), &state.store)?;
+            state.store.verify(checksums)?;
         }
 
         let log = rules::log(&state).map_err(unreadable)?;
@@ -90,27 +98,25 @@ impl LiveState {
         Ok(state)
     }
 
-    /// Applies changes atomically: all of them, or on error none.
+    /// Applies changes atomically: all of them, or on error none. The secondary indexes follow from
+    /// entries and erasures, so their keys among the changes are ignored.
     ///
     /// # Errors
     /// [`ViewError`] if a key's previous record cannot be read.
     pub fn apply(&mut self, changes: &Changes) -> Result<(), ViewError> {
         let mut deltas = Vec::with_capacity(changes.len());
-        // Most keys have this record, and share its bytes.
-        let present = SharedBytes::from(Record::Present.to_bytes());
         for (key, record) in changes.by_bytes() {
-            // An index key of a new entry cannot exist yet, and looking it up would dominate the
-            // cost.
-            let is_new = Key::indexed_entry(key).is_some_and(|seq| seq.0 >= self.size.0);
-            let before = if is_new {
-                None
-            } else if record.is_some() {
+            if Key::is_secondary(key) {
+                continue;
+            }
+
+            let before = if record.is_some() {
                 self.find(key)?
             } else {
                 self.find_deleted(key)?
             };
             let after = record.map(|record| match record {
-                Record::Present => Arc::clone(&present),
+                Record::Present => Arc::clone(&PRESENT),
                 other => Arc::from(other.to_bytes()),
             });
 
@@ -143,6 +149,20 @@ impl LiveState {
         Ok(())
     }
 
+    /// Like [`LiveState::apply`], and queues the entries that made the changes for the indexes.
+    pub(crate) fn apply_entries(
+        &mut self,
+        changes: &Changes,
+        entries: UnindexedEntries,
+    ) -> Result<(), ViewError> {
+        self.apply(changes)?;
+        self.last_indexed = self.last_indexed.max(entries.last_seq());
+        self.indexed += entries.count();
+        self.buffer.charge(entries.bytes);
+        self.store.index.enqueue(entries);
+        Ok(())
+    }
+
     /// Returns the size, chain head and digest of the state.
     pub fn claim(&self) -> Claim {
         Claim {
@@ -152,7 +172,8 @@ impl LiveState {
         }
     }
 
-    /// Returns the digest of all records, which is equal on all nodes at the same size.
+    /// Returns the digest of the records that the rules read, which is equal on all nodes at the
+    /// same size.
     pub fn digest(&self) -> StateDigest {
         self.digest
     }
@@ -244,6 +265,8 @@ impl LiveState {
             from: self.last_batch.replace(to),
             to,
             changes,
+            last_indexed: self.last_indexed,
+            indexed: std::mem::take(&mut self.indexed),
         }
     }
 
@@ -252,10 +275,16 @@ impl LiveState {
         Arc::ptr_eq(&self.store, &batch.store)
     }
 
-    /// Releases all batches up to this flushed one from the write buffer. Drop the result without
+    /// Releases all batches up to this flushed one from both buffers. Drop the result without
     /// holding a lock, because freeing it takes long.
     pub(crate) fn release(&mut self, batch: &FlushBatch) -> Option<impl Sized + use<>> {
-        self.owns(batch).then(|| self.buffer.release(batch.number))
+        if !self.owns(batch) {
+            return None;
+        }
+
+        let changes = self.buffer.release(batch.number);
+        let index_keys = self.store.index.release(batch.last_indexed);
+        Some((changes, index_keys))
     }
 
     /// See [`StateStore::prepare_to_close`].
@@ -264,10 +293,37 @@ impl LiveState {
     }
 
     fn find(&self, key: &[u8]) -> Result<Option<SharedBytes>, ViewError> {
-        match self.buffer.get(key) {
+        let buffered = if !Key::is_secondary(key) {
+            self.buffer.get(key)
+        } else if self.is_erased_content(key)? {
+            Lookup::Nothing
+        } else if self.store.index.keys().contains(key) {
+            Lookup::Record(Arc::clone(&PRESENT))
+        } else {
+            Lookup::Unknown
+        };
+
+        match buffered {
             Lookup::Nothing => Ok(None),
             Lookup::Record(record) => Ok(Some(record)),
             Lookup::Unknown => self.store.get(key),
+        }
+    }
+
+    /// Returns whether the key is that of an erased content, which only a flush removes.
+    fn is_erased_content(&self, key: &[u8]) -> Result<bool, ViewError> {
+        match Key::erasure_of(key) {
+            Some(erasure) => Ok(self.find(&erasure)?.is_some()),
+            None => Ok(false),
+        }
+    }
+
+    /// Returns the first change with a prefix after `after` that the store may lack.
+    fn next_buffered(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
+        if Key::is_secondary(prefix) {
+            self.store.index.keys().next(prefix, after)
+        } else {
+            self.buffer.next(prefix, after)
         }
     }
 
@@ -305,7 +361,7 @@ impl LiveState {
         }
     }
 
-    /// Merges the write buffer and the store: returns up to `limit` records with a prefix after
+    /// Merges the buffers and the store: returns up to `limit` records with a prefix after
     /// `after`, and whether the range is exhausted.
     fn read_merged(
         &self,
@@ -314,7 +370,9 @@ impl LiveState {
         limit: usize,
     ) -> Result<(Vec<Pair>, bool), ViewError> {
         let mut pairs = Vec::new();
-        let mut buffer = self.buffer.range(prefix, after).peekable();
+        let first = self.next_buffered(prefix, after);
+        let following = |(key, _): &Change| self.next_buffered(prefix, Some(key));
+        let mut buffer = std::iter::successors(first, following).peekable();
         let mut from: Option<SharedBytes> = after.map(Arc::from);
         loop {
             let page_len = limit.max(READ_RECORDS_MIN);
@@ -334,12 +392,12 @@ impl LiveState {
                     buffer.next_if(|(buffered_key, _)| *buffered_key <= key)
                 {
                     is_overridden |= buffered_key == key;
-                    if push_until_full(&mut pairs, limit, &buffered_key, record.as_ref()) {
+                    if self.push_until_full(&mut pairs, limit, &buffered_key, record.as_ref())? {
                         return Ok((pairs, false));
                     }
                 }
 
-                if !is_overridden && push_until_full(&mut pairs, limit, &key, Some(&record)) {
+                if !is_overridden && self.push_until_full(&mut pairs, limit, &key, Some(&record))? {
                     return Ok((pairs, false));
                 }
                 from = Some(key);
@@ -347,7 +405,7 @@ impl LiveState {
 
             if is_last_page {
                 for (buffered_key, record) in buffer {
-                    if push_until_full(&mut pairs, limit, &buffered_key, record.as_ref()) {
+                    if self.push_until_full(&mut pairs, limit, &buffered_key, record.as_ref())? {
                         return Ok((pairs, false));
                     }
                 }
@@ -355,19 +413,22 @@ impl LiveState {
             }
         }
     }
-}
 
-/// Adds a key unless it is deleted, and returns whether `limit` is reached.
-fn push_until_full(
-    pairs: &mut Vec<Pair>,
-    limit: usize,
-    key: &SharedBytes,
-    record: Option<&SharedBytes>,
-) -> bool {
-    if let Some(record) = record {
-        pairs.push((Arc::clone(key), Arc::clone(record)));
+    /// Adds a key unless it is deleted or erased, and returns whether `limit` is reached.
+    fn push_until_full(
+        &self,
+        pairs: &mut Vec<Pair>,
+        limit: usize,
+        key: &SharedBytes,
+        record: Option<&SharedBytes>,
+    ) -> Result<bool, ViewError> {
+        if let Some(record) = record
+            && !self.is_erased_content(key)?
+        {
+            pairs.push((Arc::clone(key), Arc::clone(record)));
+        }
+        Ok(pairs.len() >= limit)
     }
-    pairs.len() >= limit
 }
 
 impl StateView for LiveState {
@@ -388,6 +449,11 @@ impl StateView for LiveState {
             None => Ok(None),
             Some((key, record)) => Ok(Some((Key::from_bytes(&key)?, Record::from_bytes(&record)?))),
         }
+    }
+
+    /// The index buffer derives the index keys, off the path of apply.
+    fn finds_again(&self) -> bool {
+        false
     }
 
     fn register(&self, tenant: &str) -> Result<Arc<Register>, ViewError> {

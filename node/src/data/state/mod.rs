@@ -10,6 +10,10 @@
 //! store          the state as of the last flushed batch                    on disk
 //! ```
 //!
+//! The secondary indexes, by which searches find entries and values, are in the same store, and are
+//! flushed together with the state. But apply does not make their keys: it queues its entries in
+//! the index buffer, which takes the write buffer's place for them.
+//!
 //! A flush batch is taken when a marker is drafted. Once that marker is durable, the batch is
 //! written in the background, together with a [`Claim`] of the store's resulting contents. At a high
 //! write rate, the batches of several markers are held back and written as one. Their keys leave
@@ -21,18 +25,20 @@
 //! ```
 //!
 //! Startup compares the claim's size and chain head with the ledger. All records are compared with
-//! the claim's digest: at startup if the store is small or not atomic, and otherwise by a
-//! [`StoreScan`] in the background. After any mismatch, panic or read error, the node stops reading
-//! the store, deletes it, and rebuilds the state from the first entry.
+//! the claim's digest and the indexes' checksum: at startup if the store is small or not atomic, and
+//! otherwise by a [`StoreScan`] in the background. After any mismatch, panic or read error, the node
+//! stops reading the store, deletes it, and rebuilds the state from the first entry.
 
 mod adapter;
 mod batch;
 mod cached_store;
 mod check;
+mod checksums;
 mod claim;
 mod directory;
 mod filter;
 mod fjall;
+mod index_buffer;
 mod limits;
 mod live;
 mod memory;
@@ -40,6 +46,7 @@ mod open;
 mod packing;
 mod sled;
 mod store;
+mod upgrade;
 mod verify;
 mod windows;
 mod write_buffer;
@@ -50,6 +57,7 @@ use crate::env::Disk;
 pub use self::batch::FlushBatch;
 pub use self::claim::Claim;
 pub use self::fjall::FjallEngine;
+pub(crate) use self::index_buffer::UnindexedEntries;
 pub use self::limits::MemoryLimits;
 pub use self::live::LiveState;
 pub use self::memory::MemoryEngine;

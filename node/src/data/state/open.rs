@@ -6,7 +6,8 @@ use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
 
 use super::check::PROGRESS_INTERVAL;
 use super::store::unreadable;
-use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError};
+use super::upgrade::upgrade;
+use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError, UnindexedEntries};
 use crate::data::store::{LedgerReader, Marker, StoreError};
 use crate::env::Disk;
 
@@ -183,9 +184,14 @@ impl<D: Disk> Rebuild<D> {
             entries.push((entry, line.as_ref()));
         }
 
-        let entries = entries.iter().map(|(entry, line)| (entry, *line));
-        let changes = evolve_all(&self.state, entries)?;
-        self.state.apply(&changes)?;
+        let borrowed = entries.iter().map(|(entry, line)| (entry, *line));
+        let changes = evolve_all(&self.state, borrowed)?;
+
+        let mut unindexed = UnindexedEntries::default();
+        for (entry, line) in entries {
+            unindexed.push(entry, line);
+        }
+        self.state.apply_entries(&changes, unindexed)?;
 
         if self.state.needs_flush() && self.state.size <= self.durable {
             self.flush()?;
@@ -232,5 +238,6 @@ fn load_if_valid<D: Disk>(
         ));
     }
 
+    let claim = upgrade(store.as_ref(), claim)?;
     LiveState::load(&store, claim, limits)
 }

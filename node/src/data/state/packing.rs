@@ -9,15 +9,16 @@
 //! ```
 //!
 //! So a range read from any of the packed keys finds their list first. Lists never overlap, because
-//! index keys are written once, in the ledger's order. The digest covers the unpacked keys.
+//! index keys are written once, in the ledger's order. Checksums cover the unpacked keys.
 
 use std::sync::{Arc, LazyLock};
 
 use candor_ledger::codec::{Reader, Writer};
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Key, Record};
 
 use super::store::{
-    Change, Delta, SharedBytes, StateStoreError, add_checksum, unreadable, verify_checksum,
+    Change, SharedBytes, StateStoreError, add_checksum, unreadable, verify_checksum,
 };
 
 /// The first byte of a list. That of a record is its version.
@@ -26,15 +27,18 @@ const LIST: u8 = 0xff;
 const LIST_KEYS_MAX: usize = 256;
 
 /// The record of every index key.
-static PRESENT: LazyLock<Vec<u8>> = LazyLock::new(|| Record::Present.to_bytes());
+pub(super) static PRESENT: LazyLock<SharedBytes> =
+    LazyLock::new(|| Arc::from(Record::Present.to_bytes()));
 
-/// Returns sorted changes as they are stored, with their checksums.
-pub(super) fn pack(changes: &[Delta]) -> Vec<Change> {
-    changes
-        .chunk_by(share_a_list)
-        .flat_map(|keys| keys.chunks(LIST_KEYS_MAX))
-        .filter_map(pack_list)
-        .collect()
+/// Returns the entries under a name, given oldest first, as they are stored, with their checksums.
+pub(super) fn pack(name: &[u8], seqs: &[Seq]) -> impl Iterator<Item = Change> {
+    seqs.chunks(LIST_KEYS_MAX)
+        .filter_map(|seqs| pack_list(name, seqs))
+}
+
+/// Returns the encoded [`Key::Indexed`] of an entry under a name, given as its prefix.
+pub(super) fn index_key(name: &[u8], seq: Seq) -> SharedBytes {
+    Arc::from([name, &(u64::MAX - seq.0).to_be_bytes()].concat())
 }
 
 /// Verifies a stored record's checksum, and visits the records that it stands for, in ascending
@@ -68,38 +72,23 @@ pub(super) fn unpack(
     Ok(())
 }
 
-fn share_a_list(delta: &Delta, next: &Delta) -> bool {
-    match (new_index_key(delta), new_index_key(next)) {
-        (Some((name, _)), Some((next_name, _))) => name == next_name,
-        _ => false,
-    }
-}
-
-/// Packs index keys of one name, newest first, into one list. A single change stays unpacked.
-fn pack_list(changes: &[Delta]) -> Option<Change> {
-    let (Delta { key, after, .. }, newer) = changes.split_last()?;
+/// Packs entries into one list. A single entry stays unpacked.
+fn pack_list(name: &[u8], seqs: &[Seq]) -> Option<Change> {
+    let (oldest, newer) = seqs.split_first()?;
+    let key = index_key(name, *oldest);
     if newer.is_empty() {
-        let stored = after.as_ref().map(|record| add_checksum(key, record));
-        return Some((Arc::clone(key), stored));
+        let stored = add_checksum(&key, &PRESENT);
+        return Some((key, Some(stored)));
     }
 
-    let (_, mut previous) = split_index_key(key)?;
     let mut list = Writer::default();
     list.u8(LIST);
-    for (_, suffix) in newer.iter().rev().filter_map(new_index_key) {
-        list.varint(previous - suffix);
-        previous = suffix;
+    for (previous, seq) in seqs.iter().zip(newer) {
+        list.varint(seq.0 - previous.0);
     }
 
-    let stored: SharedBytes = add_checksum(key, &list.finish());
-    Some((Arc::clone(key), Some(stored)))
-}
-
-/// Returns the parts of the index key that a change creates; `None` for any other change.
-fn new_index_key(delta: &Delta) -> Option<(&[u8], u64)> {
-    let parts = split_index_key(&delta.key)?;
-    let is_new = delta.before.is_none() && delta.after.as_deref() == Some(&PRESENT[..]);
-    is_new.then_some(parts)
+    let stored = add_checksum(&key, &list.finish());
+    Some((key, Some(stored)))
 }
 
 /// Splits an index key into its name and the number at its end, which is lower for newer entries.

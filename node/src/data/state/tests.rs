@@ -5,18 +5,22 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use candor_ledger::canonical::Object;
 use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256};
-use candor_ledger::entry::{ClusterId, Genesis, LogKeys, Member, Metadata};
+use candor_ledger::entry::{
+    Body, ClusterId, Entry, Genesis, LogKeys, Member, Metadata, Nonce, RecordAdd, Subject,
+};
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
-use candor_ledger::ids::{NodeId, RequestId, TreeSize};
+use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::rules::{
-    Changes, Get, Item, Key, Operation, Params, Prefix, RULES_V1, Record, Request, Set, Stamp,
-    StateDigest, StateView, decide,
+    Changes, Get, Item, Key, Operation, Params, Prefix, RULES_V1, Record, Request, Ruling, Set,
+    Stamp, StateDigest, StateView, decide,
 };
 use candor_ledger::time::Micros;
 
 mod check;
 mod crash;
+mod indexes;
 mod large;
 mod layers;
 
@@ -65,19 +69,36 @@ impl<D: Disk> Node<D> {
     /// Applies the next commands, which are the same on every node.
     fn run(&mut self, commands: u64) {
         for _ in 0..commands {
-            let stamp = Stamp {
-                time: START.plus_millis(self.commands * 700),
-                seed: sha3_256(&self.commands.to_be_bytes()),
-                rules: RULES_V1,
-            };
-            let items = items(self.commands, stamp.time);
-            let closes = self.commands % 10 == 9;
-            let decision = decide(&*self.shared.read(), &stamp, &items, closes).unwrap();
-            let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
-            self.ledger.append(&lines).unwrap();
-            self.shared.apply(&decision.changes).unwrap();
-            self.commands += 1;
+            self.execute(&items(self.commands, self.now()), RULES_V1);
         }
+    }
+
+    /// Returns the time of the next command.
+    fn now(&self) -> Micros {
+        START.plus_millis(self.commands * 700)
+    }
+
+    /// Decides and applies one command.
+    fn execute(&mut self, items: &[Item], rules: u32) -> Ruling {
+        let stamp = Stamp {
+            time: self.now(),
+            seed: sha3_256(&self.commands.to_be_bytes()),
+            rules,
+        };
+        let closes = self.commands % 10 == 9;
+        let decision = decide(&*self.shared.read(), &stamp, items, closes).unwrap();
+        let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
+        self.ledger.append(&lines).unwrap();
+
+        let mut unindexed = UnindexedEntries::default();
+        for (entry, line) in &decision.entries {
+            unindexed.push(entry.clone(), line);
+        }
+        self.shared
+            .apply_entries(&decision.changes, unindexed)
+            .unwrap();
+        self.commands += 1;
+        decision
     }
 
     fn mark(&mut self) -> FlushBatch {
@@ -120,19 +141,8 @@ fn items(at: u64, now: Micros) -> Vec<Item> {
         return vec![Item::Genesis(Box::new(genesis()))];
     }
 
-    let request = |number: u64, operation| {
-        let mut id = [0; 16];
-        id[..6].copy_from_slice(&now.as_millis().to_be_bytes()[2..]);
-        id[8..].copy_from_slice(&(at * 4 + number).to_be_bytes());
-        id[6] = 0x70;
-        id[8] = 0x80;
-        Item::Client(Request {
-            tenant: ["acme", "other"][usize::try_from(at % 2).unwrap()].to_owned(),
-            actor: "service-a".to_owned(),
-            request_id: RequestId::from_bytes(id).unwrap(),
-            operation,
-        })
-    };
+    let tenant = ["acme", "other"][usize::try_from(at % 2).unwrap()];
+    let request = |number: u64, operation| client_item(tenant, now, at * 4 + number, operation);
     let set = Operation::Set(Box::new(Set {
         fields: fields(at % 13),
         output_hash: sha3_256(b"42"),
@@ -147,6 +157,49 @@ fn items(at: u64, now: Micros) -> Vec<Item> {
         semantic: None,
     });
     vec![request(1, set), request(2, get), Item::Tick]
+}
+
+/// Builds a request, whose ID `number` makes unique.
+fn client_item(tenant: &str, now: Micros, number: u64, operation: Operation) -> Item {
+    let mut id = [0; 16];
+    id[..6].copy_from_slice(&now.as_millis().to_be_bytes()[2..]);
+    id[8..].copy_from_slice(&number.to_be_bytes());
+    id[6] = 0x70;
+    id[8] = 0x80;
+    Item::Client(Request {
+        tenant: tenant.to_owned(),
+        actor: "service-a".to_owned(),
+        request_id: RequestId::from_bytes(id).unwrap(),
+        operation,
+    })
+}
+
+/// Queues a record for the indexes alone. Its actor, decision and kind are all `name`.
+fn index_record(shared: &SharedState, tenant: &str, name: &str, seq: Seq) {
+    let entry = Entry {
+        seq,
+        prev: ChainHash::EMPTY,
+        time: START,
+        tenant: tenant.to_owned(),
+        subject: Subject::Decision(name.to_owned()),
+        n: 1,
+        subject_prev: None,
+        actor: name.to_owned(),
+        request_id: None,
+        nonce: Nonce([0; 16]),
+        body: Body::RecordAdd(Box::new(RecordAdd {
+            kind: name.to_owned(),
+            schema: "s/1".to_owned(),
+            record: Object::new(),
+            content: BTreeMap::new(),
+            request: [0; 32],
+        })),
+    };
+    let mut unindexed = UnindexedEntries::default();
+    unindexed.push(entry, b"{}");
+    shared
+        .apply_entries(&Changes::default(), unindexed)
+        .unwrap();
 }
 
 fn fields(prompt: u64) -> FingerprintFields {

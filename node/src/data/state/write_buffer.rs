@@ -90,14 +90,18 @@ impl WriteBuffer {
         newest.map_or(Lookup::Unknown, |newest| Lookup::from(&newest.record))
     }
 
-    /// Iterates over the buffered changes with a prefix after `after`, in ascending order.
-    pub(super) fn range<'a>(
-        &'a self,
-        prefix: &'a [u8],
-        after: Option<&[u8]>,
-    ) -> impl Iterator<Item = Change> + use<'a> {
-        let first = self.next_change(prefix, after);
-        std::iter::successors(first, move |(key, _)| self.next_change(prefix, Some(key)))
+    /// Returns the first buffered change with a prefix after `after`.
+    pub(super) fn next(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
+        let mut orders = self.orders.lock();
+        let sorted = orders.get_mut(Key::family(prefix))?.sorted();
+        let mut keys = sorted.range::<[u8], _>((lower_bound(prefix, after), Bound::Unbounded));
+        let key = keys.next().filter(|key| key.starts_with(prefix))?;
+        Some((Arc::clone(key), self.newest.get(key)?.record.clone()))
+    }
+
+    /// Counts memory elsewhere that is in use until the next batch is stored.
+    pub(super) fn charge(&mut self, bytes: usize) {
+        self.pending_bytes += bytes;
     }
 
     /// Returns the buffer's memory use in bytes.
@@ -149,14 +153,6 @@ impl WriteBuffer {
             None => orders.entry(family.to_owned()).or_default(),
         };
         order.unsorted.push(Arc::clone(key));
-    }
-
-    fn next_change(&self, prefix: &[u8], after: Option<&[u8]>) -> Option<Change> {
-        let mut orders = self.orders.lock();
-        let sorted = orders.get_mut(Key::family(prefix))?.sorted();
-        let mut keys = sorted.range::<[u8], _>((lower_bound(prefix, after), Bound::Unbounded));
-        let key = keys.next().filter(|key| key.starts_with(prefix))?;
-        Some((Arc::clone(key), self.newest.get(key)?.record.clone()))
     }
 }
 

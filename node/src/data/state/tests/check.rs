@@ -3,6 +3,7 @@
 use super::*;
 use crate::data::state::cached_store::CachedStore;
 use crate::data::state::check::read_all;
+use crate::data::state::checksums::Checksums;
 use crate::data::state::store::add_checksum;
 
 /// Several times the number of records that a reader reads before it shares its range.
@@ -25,9 +26,9 @@ fn the_check_reads_every_record_once_for_any_key_distribution() {
     for shape in 0..=shapes.len() {
         let records = (0..RECORDS).map(|at| (of(shape, at), number(at).to_vec()));
         let records: BTreeMap<_, _> = records.collect();
-        let mut digest = StateDigest::default();
+        let mut checksums = Checksums::default();
         for (key, record) in &records {
-            digest.add(key, record);
+            checksums.add(key, record);
         }
 
         let stored = records
@@ -36,7 +37,7 @@ fn the_check_reads_every_record_once_for_any_key_distribution() {
         let mock = MockStore::default();
         mock.0.lock().unwrap().records = stored.collect();
         let cached = CachedStore::new(Arc::new(mock.clone()), &tiny());
-        assert_eq!(read_all(&mock, &cached), Ok(digest));
+        assert_eq!(read_all(&mock, &cached), Ok(checksums));
 
         // One damaged record fails the check, whichever reader finds it.
         let mut contents = mock.0.lock().unwrap();

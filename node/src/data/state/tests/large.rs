@@ -1,6 +1,5 @@
 //! Tests a store that is too large to be read at startup, and the writes of a busy node.
 
-use candor_ledger::ids::Seq;
 use candor_ledger::rules::Index;
 
 use super::*;
@@ -127,13 +126,15 @@ fn index_keys_of_one_name_are_stored_as_lists_and_read_from_any_position() {
         seq: Seq(seq),
     };
     let oldest_first: Vec<Key> = (0..1_200).map(|at| key(at * at)).collect();
-    for keys in oldest_first.chunks(600) {
-        let changes = keys.iter().map(|key| (key.clone(), Some(Record::Present)));
-        node.shared.apply(&changes.collect()).unwrap();
+    for flushed in [0..600, 600..1_200] {
+        for at in flushed {
+            index_record(&node.shared, "acme", "decision", Seq(at * at));
+        }
         node.settle().unwrap();
     }
 
-    assert_eq!(mock.0.lock().unwrap().records.len(), 6);
+    // Six lists for each of three names, and the checksum.
+    assert_eq!(mock.0.lock().unwrap().records.len(), 3 * 6 + 1);
 
     // These limits make startup compare the digest.
     let mut node = Node::open(&disk, Box::new(mock), 0);

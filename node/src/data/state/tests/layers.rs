@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 use candor_ledger::entry::Model;
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Index, Lifecycle, MemoryState};
 use rand::rngs::Xoshiro256PlusPlus as Rng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -16,6 +15,7 @@ use super::*;
 const SEEDS: u64 = 12;
 const SEEDS_ON_DISK: u64 = 2;
 const STEPS: u32 = 300;
+const INDEXES: [Index; 3] = [Index::Actor, Index::Decision, Index::Kind];
 
 /// INV-5.
 #[test]
@@ -49,7 +49,7 @@ struct Scenario {
     flushed: MemoryState,
     /// A scan that the flushes overtake.
     scan: Option<StoreScan>,
-    /// The number of index keys so far. Each is written once.
+    /// The number of indexed entries so far.
     indexed: u64,
 }
 
@@ -121,23 +121,26 @@ impl Scenario {
 
     fn index(&mut self) {
         self.indexed += 1;
-        let (tenant, by, name) = self.index_name();
-        let tenant = tenant.to_owned();
-        let name = name.to_owned();
+        let (tenant, _, name) = self.index_name();
         let seq = Seq(self.indexed);
-        let key = Key::Indexed {
-            tenant,
-            by,
-            name,
-            seq,
+        index_record(&self.shared, tenant, name, seq);
+
+        let change = |by| {
+            let key = Key::Indexed {
+                tenant: tenant.to_owned(),
+                by,
+                name: name.to_owned(),
+                seq,
+            };
+            (key, Some(Record::Present))
         };
-        self.apply(&Changes::from_iter([(key, Some(Record::Present))]));
+        self.all.apply(&Changes::from_iter(INDEXES.map(change)));
     }
 
     fn index_name(&mut self) -> (&'static str, Index, &'static str) {
         let tenant = ["a", "ab"][self.rng.random_range(0..2)];
         let name = ["a", "ab"][self.rng.random_range(0..2)];
-        let by = [Index::Actor, Index::Kind][self.rng.random_range(0..2)];
+        let by = INDEXES[self.rng.random_range(0..3)];
         (tenant, by, name)
     }
 
