@@ -129,8 +129,7 @@ impl<E: Env> Api<E> {
         let tenant = &call.principal.tenant;
         let filters = &search.filters;
 
-        // Searches for duplicates mostly name new cases. The state's Bloom filter rules those out
-        // without a scan of the index.
+        // A new case is ruled out without the index, whose newest keys may not be derived yet.
         if let Some(subject) = search.subject()
             && !self.ledger.state.read().has_subject(tenant, &subject)?
         {

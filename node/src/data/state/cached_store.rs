@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Key, Prefix, ViewError};
+use candor_ledger::rules::{Index, Key, Prefix, ViewError};
 use parking_lot::Mutex;
 
 use super::checksums::{Checksums, IndexChecksum};
@@ -32,7 +32,7 @@ pub(super) struct CachedStore {
     /// Records as the store holds them, and their absence. A key in the write buffer is never read
     /// from here.
     cache: Mutex<RecordCache>,
-    /// The keys of [`Key::is_often_absent`] that were written or scanned since the start.
+    /// The keys that were written or scanned since the start; see [`filter_key`].
     filter: BloomFilter,
     /// Whether all records were compared with the digest, which also completes the filter.
     is_verified: AtomicBool,
@@ -135,6 +135,11 @@ impl CachedStore {
         from: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<Pair>, ViewError> {
+        // Searches for duplicates mostly name new cases.
+        if is_of_a_decision(prefix) && self.is_verified() && !self.filter.may_contain(prefix) {
+            return Ok(Vec::new());
+        }
+
         self.guarded(|store| {
             let mut pairs = Vec::new();
             let mut unpacked = Ok(());
@@ -153,14 +158,14 @@ impl CachedStore {
 
     /// Adds a key to the Bloom filter if it belongs there.
     pub(super) fn add_key(&self, key: &[u8]) {
-        if Key::is_often_absent(key) {
+        if let Some(key) = filter_key(key) {
             self.filter.add(key);
         }
     }
 
     /// Returns a key's Bloom filter positions if it belongs there.
-    pub(super) fn positions(&self, key: &[u8]) -> Option<BitPositions> {
-        Key::is_often_absent(key).then(|| self.filter.positions(key))
+    pub(super) fn positions(key: &[u8]) -> Option<BitPositions> {
+        filter_key(key).map(BitPositions::of)
     }
 
     /// Adds keys to the Bloom filter by their positions.
@@ -418,6 +423,20 @@ impl ScanProgress {
             }
         }
     }
+}
+
+/// Returns what stands for a key in the Bloom filter: the key itself, or for an entry in the index of
+/// decisions the prefix of its decision.
+fn filter_key(key: &[u8]) -> Option<&[u8]> {
+    if is_of_a_decision(key) {
+        let (prefix, _) = key.split_last_chunk::<8>()?;
+        return Some(prefix);
+    }
+    Key::is_often_absent(key).then_some(key)
+}
+
+fn is_of_a_decision(key_or_prefix: &[u8]) -> bool {
+    Key::index_of(key_or_prefix) == Some(Index::Decision)
 }
 
 /// Returns a change as it is stored, with its checksum.

@@ -160,7 +160,7 @@ impl RangeReader<'_> {
         }
 
         unpack(key, stored, |key, record| self.checksums.add(key, record))?;
-        if let Some(positions) = cached.positions(key) {
+        if let Some(positions) = CachedStore::positions(key) {
             self.positions.push(positions);
         }
         self.last.clear();

@@ -2,13 +2,19 @@
 
 use std::hash::{DefaultHasher, Hasher as _};
 use std::hint::black_box;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use zerocopy::FromZeros as _;
 
-/// The number of bits set per key. At 13 bits per key (10^7 keys in 16 MiB) the false positive rate
-/// is 1 in 260; at 5 bits per key it is 1 in 10.
+/// The number of bits set per key.
 const PROBES: u32 = 5;
+
+/// A layer is full at this many bits per key. Its false positive rate is then 1 in 260.
+const BITS_PER_KEY: usize = 13;
+
+/// Each further layer doubles the filter, so it grows to eight times its first size.
+const LAYERS_MAX: usize = 4;
 
 /// The number of words in a CPU cache line. All bits of a key are in one line, because the filter
 /// is larger than the CPU cache and cache misses dominate its cost.
@@ -17,44 +23,53 @@ const LINE_WORDS: usize = 8;
 /// The number of cache lines prefetched together.
 const PREFETCH_LINES: usize = 64;
 
-/// A fixed-size Bloom filter: as it fills, its false positive rate grows, but not its memory.
+/// A Bloom filter that grows by layers. Once the last is full, its false positive rate grows
+/// instead of its memory.
 ///
 /// A deleted key stays in it, and only costs a read.
 pub(super) struct BloomFilter {
-    words: Box<[AtomicU64]>,
+    first_bytes: usize,
+    /// A layer is created when those before it are full.
+    layers: [OnceLock<Layer>; LAYERS_MAX],
 }
 
-/// The positions of a key's bits.
+struct Layer {
+    words: Box<[AtomicU64]>,
+    keys: AtomicUsize,
+}
+
+/// The positions of a key's bits, in any layer.
 #[derive(Clone, Copy)]
 pub(super) struct BitPositions {
-    /// The first word of the cache line.
-    first: usize,
+    /// Selects the cache line.
+    line: u64,
     /// Nine bits per probe, which select one of the line's 512 bits.
     bits: u64,
 }
 
 impl BloomFilter {
-    /// Creates an empty filter of about `bytes` bytes. A page takes memory only once a key is in
-    /// it.
+    /// Creates an empty filter whose first layer has about `bytes` bytes. A page takes memory only
+    /// once a key is in it.
     pub(super) fn new(bytes: usize) -> Self {
-        let words = (bytes / size_of::<u64>() / LINE_WORDS).max(1) * LINE_WORDS;
         Self {
-            words: <[AtomicU64]>::new_box_zeroed_with_elems(words)
-                .expect("invariant: allocation does not fail"),
+            first_bytes: bytes,
+            layers: Default::default(),
         }
     }
 
     pub(super) fn add(&self, key: &[u8]) {
-        self.set(self.positions(key));
+        self.set(BitPositions::of(key));
     }
 
     /// Adds many keys by their positions, several times faster than one by one.
     pub(super) fn add_all(&self, keys: &[BitPositions]) {
         for keys in keys.chunks(PREFETCH_LINES) {
             // Prefetch: each atomic update waits for its cache line, but plain loads overlap.
-            for positions in keys {
-                let word = self.words.get(positions.first);
-                black_box(word.map(|word| word.load(Ordering::Relaxed)));
+            for layer in self.layers() {
+                for positions in keys {
+                    let word = layer.line(*positions).first();
+                    black_box(word.map(|word| word.load(Ordering::Relaxed)));
+                }
             }
             for positions in keys {
                 self.set(*positions);
@@ -64,65 +79,122 @@ impl BloomFilter {
 
     /// Returns whether the key may have been added; `false` is certain.
     pub(super) fn may_contain(&self, key: &[u8]) -> bool {
-        self.positions(key).words().all(|(word, bit)| {
-            let word = self.words.get(word);
-            word.is_some_and(|word| word.load(Ordering::Relaxed) & bit != 0)
-        })
+        self.has(BitPositions::of(key))
     }
 
-    pub(super) fn positions(&self, key: &[u8]) -> BitPositions {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(key);
-        let line = hasher.finish();
-        // One more byte yields a second hash of the same key.
-        hasher.write_u8(0);
-        let bits = hasher.finish();
+    fn has(&self, positions: BitPositions) -> bool {
+        self.layers().any(|layer| layer.has(positions))
+    }
 
-        let lines = u64::try_from(self.words.len() / LINE_WORDS).unwrap_or(u64::MAX);
-        let first = usize::try_from(line % lines).unwrap_or_default() * LINE_WORDS;
-        BitPositions { first, bits }
+    fn layers(&self) -> impl Iterator<Item = &Layer> {
+        self.layers.iter().map_while(OnceLock::get)
     }
 
     fn set(&self, positions: BitPositions) {
-        for (word, bit) in positions.words() {
-            if let Some(word) = self.words.get(word) {
-                word.fetch_or(bit, Ordering::Relaxed);
+        // Each scan of the store adds all keys again, which must not fill another layer.
+        if self.has(positions) {
+            return;
+        }
+
+        for (number, layer) in self.layers.iter().enumerate() {
+            let bytes = self.first_bytes << number.saturating_sub(1);
+            let layer = layer.get_or_init(|| Layer::new(bytes));
+            if !layer.is_full() || number + 1 == LAYERS_MAX {
+                layer.set(positions);
+                return;
             }
         }
     }
 }
 
+impl Layer {
+    fn new(bytes: usize) -> Self {
+        let words = (bytes / size_of::<u64>() / LINE_WORDS).max(1) * LINE_WORDS;
+        Self {
+            words: <[AtomicU64]>::new_box_zeroed_with_elems(words)
+                .expect("invariant: allocation does not fail"),
+            keys: AtomicUsize::new(0),
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.keys.load(Ordering::Relaxed) * BITS_PER_KEY >= self.words.len() * 64
+    }
+
+    fn line(&self, positions: BitPositions) -> &[AtomicU64] {
+        let lines = u64::try_from(self.words.len() / LINE_WORDS).unwrap_or(u64::MAX);
+        let first = usize::try_from(positions.line % lines).unwrap_or_default() * LINE_WORDS;
+        self.words
+            .get(first..first + LINE_WORDS)
+            .unwrap_or_default()
+    }
+
+    fn has(&self, positions: BitPositions) -> bool {
+        let line = self.line(positions);
+        positions.words().all(|(word, bit)| {
+            let word = line.get(word);
+            word.is_some_and(|word| word.load(Ordering::Relaxed) & bit != 0)
+        })
+    }
+
+    fn set(&self, positions: BitPositions) {
+        let line = self.line(positions);
+        for (word, bit) in positions.words() {
+            if let Some(word) = line.get(word) {
+                word.fetch_or(bit, Ordering::Relaxed);
+            }
+        }
+        self.keys.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 impl BitPositions {
-    /// Returns the word index and bit mask of each probe.
+    pub(super) fn of(key: &[u8]) -> Self {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(key);
+        let line = hasher.finish();
+
+        // One more byte yields a second hash of the same key.
+        hasher.write_u8(0);
+        let bits = hasher.finish();
+        Self { line, bits }
+    }
+
+    /// Returns the word within the line, and the bit mask, of each probe.
     fn words(self) -> impl Iterator<Item = (usize, u64)> {
         (0..PROBES).map(move |probe| {
             // Of a probe's nine bits, the upper three select the word, and the lower six its bit.
             let probe_bits = self.bits >> (9 * probe);
             let word = usize::try_from(probe_bits >> 6 & 7).unwrap_or_default();
-            (self.first + word, 1 << (probe_bits & 63))
+            (word, 1 << (probe_bits & 63))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "test")]
     use super::*;
 
     #[test]
-    fn there_are_no_false_negatives_and_few_false_positives() {
-        let filter = BloomFilter::new(16 * 1024);
+    fn the_filter_grows_with_new_keys_and_has_no_false_negatives_and_few_false_positives() {
+        // The first layer takes 2,520 keys.
+        let filter = BloomFilter::new(4 * 1024);
         let key = |number: u32| number.to_be_bytes();
-        for number in 0..5_000 {
-            filter.add(&key(number));
+        for _ in 0..3 {
+            for number in 0..2_000 {
+                filter.add(&key(number));
+            }
         }
+        assert_eq!(filter.layers().count(), 1);
 
-        let others: Vec<_> = (5_000..10_000)
-            .map(|number| filter.positions(&key(number)))
+        let others: Vec<_> = (2_000..20_000)
+            .map(|number| BitPositions::of(&key(number)))
             .collect();
         filter.add_all(&others);
-        assert!((0..10_000).all(|number| filter.may_contain(&key(number))));
-        let others = (10_000..60_000).filter(|number| filter.may_contain(&key(*number)));
+        assert!((0..20_000).all(|number| filter.may_contain(&key(number))));
+
+        // One layer would answer yes for three quarters of them.
+        let others = (20_000..40_000).filter(|number| filter.may_contain(&key(*number)));
         assert!(others.count() < 500);
     }
 }

@@ -7,7 +7,7 @@ pub struct MemoryLimits {
     pub unkept_bytes: usize,
     /// The limit for the record cache.
     pub cache_bytes: usize,
-    /// The size of the Bloom filter of keys.
+    /// The first size of the Bloom filter of keys, which can grow to eight times as much.
     pub filter_bytes: usize,
     /// The limit for the storage engine.
     pub store_bytes: usize,

@@ -201,6 +201,26 @@ fn the_indexes_are_complete_at_once_during_a_flush_and_after_a_crash() {
 }
 
 #[test]
+fn a_search_for_a_new_case_reads_nothing_from_the_store() {
+    let mut compared = Compared::new();
+    compared.add(5);
+    compared.node.settle().unwrap();
+
+    // Once from the flush, and once from the check at startup.
+    for _ in 0..2 {
+        let search = |case| {
+            let within = Prefix::indexed(TENANT, Index::Decision, case);
+            compared.node.shared.read().keys(&within, None, 16).unwrap()
+        };
+        compared.store.0.lock().unwrap().scanned = 0;
+        assert_eq!(search("case-6"), []);
+        assert_eq!(compared.store.0.lock().unwrap().scanned, 0);
+        assert_eq!(search("case-5").len(), 1);
+        compared.restart();
+    }
+}
+
+#[test]
 fn a_lost_index_key_is_noticed_and_restored() {
     for within in [
         Prefix::contents(),
