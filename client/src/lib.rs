@@ -139,6 +139,8 @@ pub use record::packed::{
 };
 pub use record::person::Gap;
 pub use record::search::{NextPage, SEARCHED_KINDS, SearchPage};
+#[doc(hidden)]
+pub use record::stored_form::StoredForm;
 pub use record::waiting::{ErasureGuard, WaitingRecord};
 pub use request::fields::{
     Fields, FieldsWithParameters, FingerprintFields, ResultOnlyFields, SemanticFields,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use candor_ledger::canonical::{Object, Value};
+use candor_ledger::canonical::Object;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Content, Entry, Subject};
@@ -12,7 +12,6 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{RequestId, Seq};
 use candor_ledger::time::Micros;
 use candor_proto::{header, record_v1 as wire};
-use candor_records::digests::Keyed;
 use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::RecordKind;
@@ -20,7 +19,8 @@ use candor_records::schema::RecordKind;
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
-use crate::record::conceal::{conceal, normalize_fields, normalize_subject, write_requirements};
+use crate::record::conceal::{normalize_subject, write_requirements};
+use crate::record::stored_form::StoredForm;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
@@ -54,6 +54,7 @@ mod retraction;
 mod roles;
 mod schema;
 pub(crate) mod search;
+pub(crate) mod stored_form;
 mod transcript;
 mod turn;
 pub(crate) mod waiting;
@@ -81,11 +82,18 @@ struct PreparedRecord {
     needs: WriteRequirements,
 }
 
+/// What a record is prepared from.
+#[derive(Clone)]
+struct Draft {
+    record: NewRecord,
+    form: StoredForm,
+    packed: PackedContents,
+}
+
 /// Records that are ready for [`Client::add_prepared`].
 pub struct PreparedRecords {
-    records: Vec<NewRecord>,
-    /// One for each record.
-    packed: Vec<PackedContents>,
+    drafts: Vec<Draft>,
+    /// One for each draft.
     prepared: Vec<Result<PreparedRecord, FieldError>>,
     /// The register that they were prepared for. If it changes, they are prepared again.
     state: Arc<TenantState>,
@@ -94,12 +102,23 @@ pub struct PreparedRecords {
 
 impl PreparedRecords {
     fn new(client: &Client, records: Vec<NewRecord>, packed: Vec<PackedContents>) -> Self {
+        let drafts = records
+            .into_iter()
+            .zip(packed)
+            .map(|(record, packed)| Draft {
+                form: client.stored_form(&record),
+                record,
+                packed,
+            });
+        Self::from_drafts(client, drafts.collect())
+    }
+
+    fn from_drafts(client: &Client, drafts: Vec<Draft>) -> Self {
         // Preparing comes first, so that an invalid record causes no call and creates no register.
         let state = client.inner.register.known();
         Self {
-            prepared: client.prepare_all(&records, &packed, &state),
-            records,
-            packed,
+            prepared: client.prepare_all(&drafts, &state),
+            drafts,
             state,
             not_after: None,
         }
@@ -113,7 +132,7 @@ impl PreparedRecords {
 
     /// Returns the records as they were passed to [`Client::prepare_records`].
     pub fn into_records(self) -> Vec<NewRecord> {
-        self.records
+        self.drafts.into_iter().map(|draft| draft.record).collect()
     }
 }
 
@@ -162,6 +181,20 @@ impl Client {
         PreparedRecords::new(self, records, packed)
     }
 
+    /// Like [`Client::prepare_records`], for records with their [forms](Client::stored_form).
+    #[doc(hidden)]
+    pub fn prepare_stored(
+        &self,
+        records: impl Iterator<Item = (NewRecord, StoredForm)>,
+    ) -> PreparedRecords {
+        let drafts = records.map(|(record, form)| Draft {
+            record,
+            form,
+            packed: PackedContents::new(),
+        });
+        PreparedRecords::from_drafts(self, drafts.collect())
+    }
+
     /// Like [`Client::add_records`], for records that this client has prepared. Each call adds them
     /// anew.
     pub async fn add_prepared(
@@ -170,7 +203,7 @@ impl Client {
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
         if let Err(error) = self.inner.ensure_writer() {
-            return vec![Err(error.into()); batch.records.len()];
+            return vec![Err(error.into()); batch.drafts.len()];
         }
 
         let (state, mut outcomes) = self.add_admitted(batch, options).await;
@@ -178,13 +211,13 @@ impl Client {
         // The nodes may have rejected records that were prepared for an outdated register.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if self.changed_since(&state, errors).await.is_some() {
-            let (rejected, (records, packed)): (Vec<_>, (Vec<_>, Vec<_>)) = outcomes
+            let (rejected, drafts): (Vec<_>, Vec<_>) = outcomes
                 .iter_mut()
-                .zip(batch.records.iter().zip(&batch.packed))
+                .zip(&batch.drafts)
                 .filter(|(outcome, _)| matches!(outcome, Err(Error::Rejected { .. })))
-                .map(|(outcome, (record, packed))| (outcome, (record.clone(), packed.clone())))
+                .map(|(outcome, draft)| (outcome, draft.clone()))
                 .unzip();
-            let mut retry = PreparedRecords::new(self, records, packed);
+            let mut retry = PreparedRecords::from_drafts(self, drafts);
             retry.not_after = batch.not_after;
 
             let (_, repeated) = self.add_admitted(&retry, options).await;
@@ -197,14 +230,12 @@ impl Client {
 
     fn prepare_all(
         &self,
-        records: &[NewRecord],
-        packed: &[PackedContents],
+        drafts: &[Draft],
         state: &TenantState,
     ) -> Vec<Result<PreparedRecord, FieldError>> {
-        records
+        drafts
             .iter()
-            .zip(packed)
-            .map(|(record, packed)| self.prepare(record, packed, state))
+            .map(|draft| self.prepare(draft, state))
             .collect()
     }
 
@@ -228,7 +259,7 @@ impl Client {
         let prepared = if Arc::ptr_eq(&state, &batch.state) {
             &batch.prepared
         } else {
-            prepared_again = self.prepare_all(&batch.records, &batch.packed, &state);
+            prepared_again = self.prepare_all(&batch.drafts, &state);
             &prepared_again
         };
 
@@ -304,41 +335,21 @@ impl Client {
         )
     }
 
-    /// Spells and conceals the permanent fields of a record, and names their key.
-    fn stored_fields(
-        &self,
-        record: &NewRecord,
-        state: &TenantState,
-        needs: &WriteRequirements,
-    ) -> Object {
-        let key = self.inner.writing_key(state, needs);
-        let fold_case = state.register.folds_case();
-        let fields = normalize_fields(&record.kind, record.record.clone(), fold_case);
-        let mut fields = conceal(record, fields, key, Keyed::All);
-        if let Some(key) = key
-            && needs.is_protected
-            && state.can_register()
-        {
-            fields.insert(KEY_FIELD.to_owned(), key.id().into());
-        }
-        fields
-    }
-
-    /// Encrypts the contents, applies pseudonyms, names the key, and validates the record.
-    fn prepare(
-        &self,
-        record: &NewRecord,
-        packed: &PackedContents,
-        state: &TenantState,
-    ) -> Result<PreparedRecord, FieldError> {
+    /// Encrypts the contents of a record's form, and validates the result.
+    fn prepare(&self, draft: &Draft, state: &TenantState) -> Result<PreparedRecord, FieldError> {
+        let Draft {
+            record,
+            form,
+            packed,
+        } = draft;
         permanence::warn_once(&self.privacy, record);
         schema::check_subject(record)?;
-        let original_fields = &record.record;
-        let mut record = record.with_policy(&self.privacy);
+        let applied = form.after_policy(record);
         let is_set = |name: &&str| {
-            original_fields
+            record
+                .record
                 .get(name)
-                .or(record.record.get(name))
+                .or(applied.record.get(name))
                 .is_some()
         };
         if let Some(name) = [KEY_FIELD, PERSONS_FIELD].into_iter().find(is_set) {
@@ -346,15 +357,20 @@ impl Client {
             return Err(FieldError::new("record", problem));
         }
 
-        let needs = write_requirements(&record);
-        let key = self.inner.writing_key(state, &needs);
-        if !record.contents.is_empty() {
-            self.encrypt(&mut record.contents, packed, key)?;
+        let mut contents = applied.contents.clone();
+        if !contents.is_empty() {
+            let key = self.inner.writing_key(state, &form.needs);
+            self.encrypt(&mut contents, packed, key)?;
         }
 
-        record.subject = normalize_subject(&record.subject);
-        record.record = self.stored_fields(&record, state, &needs);
-        let text = Value::Object(record.record.clone()).to_text();
+        let record = NewRecord {
+            subject: normalize_subject(&record.subject),
+            kind: record.kind.clone(),
+            schema: record.schema.clone(),
+            record: self.fields_under(record, form, state),
+            contents,
+        };
+        let text = record.record.to_text();
         #[cfg(feature = "schemas")]
         schema::check(&record, &text)?;
 
@@ -363,7 +379,7 @@ impl Client {
             len: RECORD_BYTES + text.len() + contents.sum::<usize>(),
             record,
             text,
-            needs,
+            needs: form.needs.clone(),
         })
     }
 
@@ -422,7 +438,7 @@ impl Client {
         record: NewRecord,
         options: ChangeOptions,
     ) -> Result<Recorded, Error> {
-        let text = Value::Object(record.record.clone()).to_text();
+        let text = record.record.to_text();
         let prepared = PreparedRecord {
             len: text.len(),
             needs: WriteRequirements::default(),
@@ -678,8 +694,7 @@ impl PreparedRecord {
         check_equal("the kind", &sent.kind, &actual.kind)?;
         check_equal("the schema", &sent.schema, &actual.schema)?;
         if actual.record != sent.record {
-            let text = Value::Object(actual.record.clone()).to_text();
-            check_equal("the record", &self.text, &text)?;
+            check_equal("the record", &self.text, &actual.record.to_text())?;
         }
 
         check_equal("the contents", sent.contents.len(), actual.content.len())?;

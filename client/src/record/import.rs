@@ -1,6 +1,8 @@
 //! Compares the rows of an import with what the ledger has under their ids.
 
+use std::cell::{Cell, LazyCell};
 use std::collections::{BTreeSet, HashMap};
+use std::sync::LazyLock;
 
 use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::TaggedDigest;
@@ -15,21 +17,35 @@ use candor_records::{names, retraction};
 use super::conceal::normalize_subject;
 use super::deduplicate::{ANY_KIND, search_for};
 use super::person::stated_persons;
+use super::stored_form::StoredForm;
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::key_ring::KeyError;
 use crate::request::record::NewRecord;
 
+mod case;
 mod erased;
 mod returns;
 mod unmatched;
 
+use case::{Case, Facet};
 pub use returns::{ExportSurvey, Repetition};
 use returns::{Series, SeriesId, series_id};
 pub use unmatched::UnmatchedOutcomes;
 
 /// Cached cases and records, at about a kilobyte each. Beyond this, the ledger is searched again.
 const KNOWN_MAX: usize = 60_000;
+
+/// The records of one event among which a change looks for the most similar.
+const COMPARED_MAX: usize = 32;
+
+/// The kinds that only refer to a decision.
+const FOLLOW_UPS: [RecordKind; 4] = [
+    RecordKind::Hold,
+    RecordKind::ImportRetraction,
+    RecordKind::Outcome,
+    RecordKind::Review,
+];
 
 /// The fields that tell the steps of one case apart.
 const STEP_FIELDS: [&str; 4] = [
@@ -62,12 +78,14 @@ const LABEL_FIELDS: [&str; 3] = [
 /// is not added, start over with a new check. Retracted records count as absent.
 pub struct ImportCheck {
     client: Client,
-    cases: HashMap<Group, Vec<SeenRecord>>,
+    cases: HashMap<Group, Case>,
     /// The records that are not retracted.
     sources: SourceIndex,
     retracted_sources: SourceIndex,
     series: HashMap<SeriesId, Series>,
     len: usize,
+    /// The most that one load has added to `len`.
+    largest_load: usize,
     /// Whether searches see everything that was added before.
     is_current: bool,
     erasures: erased::Erasures,
@@ -111,6 +129,8 @@ type SourceIndex = HashMap<(Group, String, String), usize>;
 
 /// A record in the ledger, or a row that was accepted.
 struct SeenRecord {
+    /// Its position in its case.
+    position: usize,
     seq: Option<Seq>,
     kind: String,
     fields: Object,
@@ -142,6 +162,7 @@ impl ImportCheck {
             retracted_sources: HashMap::new(),
             series: HashMap::new(),
             len: 0,
+            largest_load: 0,
             is_current: false,
             erasures: erased::Erasures::default(),
         }
@@ -149,7 +170,8 @@ impl ImportCheck {
 
     /// Whether the next [`load`](Self::load) forgets the accepted rows. Add them before it.
     pub fn is_full(&self) -> bool {
-        self.len > KNOWN_MAX
+        // A case that fills the cache by itself would otherwise be read again for every batch.
+        self.len > KNOWN_MAX + 2 * self.largest_load
     }
 
     /// Forgets all rows, none of which may have been added, for another pass over the files.
@@ -158,7 +180,9 @@ impl ImportCheck {
         self.sources.clear();
         self.retracted_sources.clear();
         self.series.clear();
+        self.erasures.forget_cases();
         self.len = 0;
+        self.largest_load = 0;
     }
 
     /// Fetches what the ledger has about the subjects of these records.
@@ -183,6 +207,7 @@ impl ImportCheck {
 
         let searches: Vec<_> = groups.iter().map(search_for).collect();
         let found = self.client.find_each(&searches).await?;
+        let len_before = self.len;
         for (group, found) in groups.into_iter().zip(found) {
             let (subject, _) = &group;
             let subjects = [subject, &normalize_subject(subject)];
@@ -195,7 +220,7 @@ impl ImportCheck {
             self.ensure_keys(&entries)?;
 
             let retracted = retraction::retracted(&entries);
-            self.cases.insert(group.clone(), Vec::new());
+            self.cases.insert(group.clone(), Case::default());
             self.len += 1;
             for record in entries.into_iter().filter_map(Record::of) {
                 let seen =
@@ -203,12 +228,21 @@ impl ImportCheck {
                 self.insert(group.clone(), seen);
             }
         }
+        self.largest_load = self.largest_load.max(self.len - len_before);
         Ok(())
     }
 
     /// Whether the ledger has any record about this one's subject.
     pub fn has_records(&self, record: &NewRecord) -> bool {
-        self.case(record).iter().any(|seen| seen.seq.is_some())
+        self.case(record).first_entry().is_some()
+    }
+
+    /// Whether the ledger or an accepted row has a record of this one's subject and kind.
+    #[doc(hidden)]
+    pub fn has_kind(&self, record: &NewRecord) -> bool {
+        self.case(record)
+            .candidates(&Facet::Kind(&record.kind, None))
+            .any(|seen| seen.kind == record.kind && !seen.is_retracted)
     }
 
     /// Looks for this very row, by its `source_id`. Returns whether it is present, and its entry.
@@ -228,7 +262,7 @@ impl ImportCheck {
         let id = field::SOURCE_ID
             .read(&record.record)
             .and_then(TaggedDigest::parse_tagged)?;
-        if self.case(record).is_empty() {
+        if self.case(record).records().is_empty() {
             return None;
         }
 
@@ -245,13 +279,16 @@ impl ImportCheck {
     /// Looks for a record with exactly these fields, as releases before 0.1.0 stored the row.
     pub fn find_fields(&mut self, record: &NewRecord, fields: &Object, file: ImportedFile) -> bool {
         let case = self.case(record);
-        let position = std::cell::Cell::new(None);
+        let position = Cell::new(None);
         self.client.any_stored_form(record, fields, &|stored| {
             let is_same = |seen: &SeenRecord| {
                 let fields = seen.fields.iter().filter(|(name, _)| *name != KEY_FIELD);
                 seen.kind == record.kind && !seen.is_retracted && fields.eq(stored.iter())
             };
-            position.set(case.iter().position(is_same));
+            let same = case
+                .candidates(&Facet::Fields(&record.kind, &stored))
+                .find(|seen| is_same(seen));
+            position.set(same.map(|seen| seen.position));
             position.get().is_some()
         });
 
@@ -265,19 +302,28 @@ impl ImportCheck {
     /// Returns a record under the same id that is about another person, or that is a decision of
     /// another model. Erasing the one decision would destroy the contents of the other.
     pub fn conflict(&self, record: &NewRecord, file: ImportedFile) -> Option<RowConflict> {
-        let case = self.case(record);
-        if case.is_empty() || !matches!(record.subject, Subject::Decision(_)) {
-            return None;
-        }
+        self.case_to_compare(record)?;
+        self.conflict_in_form(record, &self.client.stored_form(record), file)
+    }
 
+    /// Like [`Self::conflict`], for a caller that keeps the record's form.
+    #[doc(hidden)]
+    pub fn conflict_in_form(
+        &self,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) -> Option<RowConflict> {
+        let case = self.case_to_compare(record)?;
         let pseudonyms = self.pseudonyms(record);
-        let with_person = || {
-            case.iter()
-                .filter(|seen| !seen.is_retracted && seen.has_person())
+        let names_somebody = |seen: &&SeenRecord| !seen.is_retracted && seen.has_person();
+        let is_named = |person: &String| {
+            case.candidates(&Facet::Person(Some(person)))
+                .any(|seen| !seen.is_retracted && seen.names_any(&pseudonyms))
         };
         if !pseudonyms.is_empty()
-            && let Some(other) = with_person().next()
-            && !with_person().any(|seen| seen.names_any(&pseudonyms))
+            && let Some(other) = case.candidates(&Facet::Person(None)).find(names_somebody)
+            && !pseudonyms.iter().any(is_named)
         {
             return Some(RowConflict {
                 entry: other.seq,
@@ -286,19 +332,32 @@ impl ImportCheck {
         }
 
         // The calls of one run may go to several models.
-        let is_call = record.kind == RecordKind::Inference && step_ids(&record.record).is_none();
-        let mut candidates = case.iter().filter(|seen| {
-            // Erasing the person of a retracted record still reaches the records that name nobody.
-            let counts = !seen.is_retracted || (seen.has_person() && pseudonyms.is_empty());
-            let needs_same_model =
-                record.kind == RecordKind::Decision || (is_call && !seen.is_from(file));
-            counts && needs_same_model && seen.kind == record.kind
-        });
+        let kind = &record.kind;
+        let is_call = *kind == RecordKind::Inference && step_ids(&record.record).is_none();
+        if !is_call && *kind != RecordKind::Decision {
+            return None;
+        }
 
-        let other = candidates.clone().next()?;
-        let fields = self.client.ledger_fields(record);
-        let model = field::MODEL.read(&fields)?;
-        if candidates.any(|seen| field::MODEL.read(&seen.fields) == Some(model)) {
+        let except = is_call.then_some(file);
+        let first_of = |model: Option<&str>| {
+            let matches = |seen: &&SeenRecord| {
+                seen.kind == *kind && (model.is_none() || field::MODEL.read(&seen.fields) == model)
+            };
+            let current = case
+                .candidates_except(&Facet::Kind(kind, model), except)
+                .find(|seen| !seen.is_retracted && matches(seen));
+            if current.is_some() || !pseudonyms.is_empty() {
+                return current;
+            }
+
+            // Erasing the person of a retracted record still reaches the records that name nobody.
+            case.candidates_except(&Facet::RetractedKind(kind, model), except)
+                .find(|seen| seen.has_person() && matches(seen))
+        };
+
+        let other = first_of(None)?;
+        let model = field::MODEL.read(form.fields())?;
+        if first_of(Some(model)).is_some() {
             return None;
         }
 
@@ -314,42 +373,50 @@ impl ImportCheck {
     /// one: the decision of the same model, the step with the same id, or else a record that differs
     /// only in its contents.
     pub fn change(&self, record: &NewRecord, file: ImportedFile) -> Option<RowChange> {
-        let is_comparable = |seen: &&SeenRecord| seen.kind == record.kind && !seen.is_retracted;
-        let mut others = self.case(record).iter().filter(is_comparable).peekable();
-        if others.peek().is_none() || !matches!(record.subject, Subject::Decision(_)) {
-            return None;
-        }
+        self.case_to_compare(record)?;
+        self.change_in_form(record, &self.client.stored_form(record), file)
+    }
 
-        let fields = self.client.ledger_fields(record);
-        let pseudonyms = self.pseudonyms(record);
+    /// Like [`Self::change`], for a caller that keeps the record's form.
+    #[doc(hidden)]
+    pub fn change_in_form(
+        &self,
+        record: &NewRecord,
+        form: &StoredForm,
+        file: ImportedFile,
+    ) -> Option<RowChange> {
+        let case = self.case_to_compare(record)?;
+        let fields = form.fields();
+        let pseudonyms = LazyCell::new(|| self.pseudonyms(record));
         let is_decision = record.kind == RecordKind::Decision;
-        let step = step_ids(&fields);
+        let step = step_ids(fields);
+        let has_identity = is_decision || step.is_some();
 
         // pandas writes `1` as `1.0` in an export with gaps. Without contents, nothing else can differ.
-        let is_bare_truth = !is_decision
-            && step.is_none()
-            && field::TRUTH.read(&fields).is_some()
-            && record.with_policy(&self.client.privacy).contents.is_empty();
-        let others = others.filter(|seen| !is_bare_truth || seen.has_contents);
+        let is_bare_truth = !has_identity
+            && field::TRUTH.read(fields).is_some()
+            && form.after_policy(record).contents.is_empty();
 
-        let changes = others.filter_map(|seen| {
-            let is_same_file = seen.is_from(file);
-            let is_same_step = step_ids(&seen.fields) == step
-                && field::MODEL.read(&seen.fields) == field::MODEL.read(&fields);
-            let is_about_same = seen.names_any(&pseudonyms);
-            let is_about_other = seen.has_person() && !pseudonyms.is_empty() && !is_about_same;
-            if !is_same_step || is_about_other || (is_same_file && !is_decision) {
+        let compare = |seen: &SeenRecord| {
+            let is_same_step = seen.kind == record.kind
+                && step_ids(&seen.fields) == step
+                && field::MODEL.read(&seen.fields) == field::MODEL.read(fields);
+            if !is_same_step || seen.is_retracted || (is_bare_truth && !seen.has_contents) {
                 return None;
             }
 
-            let mut differing = differences(&seen.fields, &fields);
-            let is_identified = !is_same_file && (is_decision || step.is_some());
+            let row_has_person = !pseudonyms.is_empty();
+            if seen.has_person() && row_has_person && !seen.names_any(&pseudonyms) {
+                return None;
+            }
+
+            let mut differing = differences(&seen.fields, fields);
+            let is_identified = has_identity && !seen.is_from(file);
             if !is_identified && differing.next().is_some() {
                 return None;
             }
 
             let mut fields: BTreeSet<_> = differing.map(str::to_owned).collect();
-            let row_has_person = !pseudonyms.is_empty();
             if seen.has_person() != row_has_person {
                 fields.insert("person".to_owned());
             }
@@ -357,16 +424,40 @@ impl ImportCheck {
                 entry: seen.seq,
                 fields: Vec::from_iter(fields),
             })
-        });
-        changes.min_by_key(|change| change.fields.len())
+        };
+
+        // A file may repeat any event but a decision.
+        let except = if is_decision { None } else { Some(file) };
+        let alike = case.alike(&record.kind, fields, except);
+        let mut changes: Vec<_> = alike.filter_map(compare).take(COMPARED_MAX).collect();
+        if has_identity {
+            let same_step = case.candidates_except(&Facet::Step(&record.kind, fields), Some(file));
+            changes.extend(same_step.filter_map(compare).take(COMPARED_MAX));
+        }
+        changes.into_iter().min_by_key(|change| change.fields.len())
+    }
+
+    /// Returns the case of a record about a decision, unless it is empty.
+    fn case_to_compare(&self, record: &NewRecord) -> Option<&Case> {
+        let case = self.case(record);
+        let is_about_decision = matches!(record.subject, Subject::Decision(_));
+        (is_about_decision && !case.records().is_empty()).then_some(case)
     }
 
     /// Notes that a row will be added.
     pub fn accept(&mut self, record: &NewRecord, file: ImportedFile) {
+        let form = self.client.stored_form(record);
+        self.accept_in_form(record, &form, file);
+    }
+
+    /// Like [`Self::accept`], for a caller that keeps the record's form.
+    #[doc(hidden)]
+    pub fn accept_in_form(&mut self, record: &NewRecord, form: &StoredForm, file: ImportedFile) {
         let seen = SeenRecord {
+            position: 0,
             seq: None,
             kind: record.kind.clone(),
-            fields: self.client.ledger_fields(record),
+            fields: form.fields().clone(),
             series: None,
             has_contents: false,
             is_imported: true,
@@ -378,7 +469,8 @@ impl ImportCheck {
 
     fn insert(&mut self, group: Group, mut seen: SeenRecord) {
         let case = self.cases.entry(group.clone()).or_default();
-        let position = case.len();
+        let position = case.records().len();
+        seen.position = position;
 
         let (subject, _) = &group;
         seen.series = series_id(subject, &seen.kind, &seen.fields);
@@ -412,15 +504,13 @@ impl ImportCheck {
         position: usize,
         file: ImportedFile,
     ) -> Option<Seq> {
-        let seen = self.cases.get_mut(&group_key(record))?.get_mut(position)?;
-        seen.file = Some(file.number);
-        seen.seq
+        let case = self.cases.get_mut(&group_key(record))?;
+        case.assign(position, file.number)?.seq
     }
 
-    fn case(&self, record: &NewRecord) -> &[SeenRecord] {
-        self.cases
-            .get(&group_key(record))
-            .map_or(&[], Vec::as_slice)
+    fn case(&self, record: &NewRecord) -> &Case {
+        static EMPTY: LazyLock<Case> = LazyLock::new(Case::default);
+        self.cases.get(&group_key(record)).unwrap_or(&EMPTY)
     }
 
     /// Returns every pseudonym that the ledger may have of a row's persons.
@@ -452,6 +542,7 @@ impl ImportCheck {
 impl SeenRecord {
     fn from_record(record: Record<'_>, is_retracted: bool) -> Self {
         Self {
+            position: 0,
             seq: Some(record.entry.seq),
             kind: record.body.kind.clone(),
             fields: record.body.record.clone(),
@@ -494,6 +585,10 @@ fn group_key(record: &NewRecord) -> Group {
         _ => &record.kind,
     };
     (record.subject.clone(), kind.to_owned())
+}
+
+fn is_follow_up(kind: &str) -> bool {
+    FOLLOW_UPS.iter().any(|follow_up| follow_up.name() == kind)
 }
 
 fn step_ids(fields: &Object) -> Option<[Option<&Value>; STEP_FIELDS.len()]> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use candor_ledger::canonical::{self, Object, Value};
+use candor_ledger::canonical::{self, Object};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
@@ -132,8 +132,8 @@ impl NewRecord {
         };
 
         // The record may still be nested too deeply.
-        let text = Value::Object(record.record.clone()).to_bytes();
-        canonical::parse(&text).map_err(|error| invalid(error.to_string()))?;
+        let text = record.record.to_text();
+        canonical::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
 
         if let Some(originals) = intake.originals() {
             record = record.with(ORIGINALS_ROLE, JSON, originals);
@@ -320,6 +320,8 @@ fn invalid(problem: String) -> FieldError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
+    use candor_ledger::canonical::Value;
+
     use super::*;
 
     fn decision(fields: &str) -> NewRecord {

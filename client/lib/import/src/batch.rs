@@ -1,11 +1,12 @@
 //! Reads and maps the rows of all files, and groups their records into batches.
 
+use std::borrow::Cow;
 use std::mem;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use candor_client::NewRecord;
-use candor_records::file::Row;
+use candor_client::{Client, NewRecord, StoredForm};
+use candor_records::file::{PackedRow, Row};
 use candor_records::schema::{RecordKind, field};
 use candor_records::{MappedRecord, MappedRow};
 use tokio::sync::mpsc;
@@ -24,7 +25,10 @@ const MODEL_EVENTS_MAX: usize = 10_000;
 const MODEL_EVENT_BYTES_MAX: usize = 8 * BATCH_BYTES;
 
 /// The number of batches that the reader may be ahead.
-const QUEUED_BATCHES_MAX: usize = 2;
+pub(crate) const QUEUED_BATCHES_MAX: usize = 2;
+
+/// A pass over all batches, and the thread that makes it.
+pub(crate) type Batches = (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>);
 
 #[derive(Default)]
 pub(crate) struct Batch {
@@ -49,33 +53,47 @@ pub(crate) struct RowStats {
 pub(crate) struct RowSource {
     pub(crate) position: Position,
     /// The row, if this is its own record and not its review or outcome.
-    pub(crate) row: Option<Row>,
+    pub(crate) row: Option<KeptRow>,
+    pub(crate) form: StoredForm,
+    /// Whether the preflight has looked in vain for the row as an earlier release read it.
+    pub(crate) lacks_earlier_form: bool,
     /// Whether the record has lost contents that were erased.
     pub(crate) is_redacted: bool,
     /// Whether an attempt to add the record has an unknown outcome.
     pub(crate) may_have_been_added: bool,
 }
 
+/// A row, which is needed again only to look for its earlier forms.
+pub(crate) enum KeptRow {
+    Parsed(Row),
+    Packed(PackedRow),
+}
+
 /// Groups records into batches. Its methods return `Break` once the receiver is gone.
 struct Batcher<'s> {
+    client: &'s Client,
     sender: &'s mpsc::Sender<Batch>,
     batch: Batch,
     model_events: Batch,
 }
 
 /// Starts a pass over all files. The thread ends with the last batch, or when the receiver is dropped.
-pub(crate) fn start_reading(
-    inputs: &Arc<[Input]>,
-) -> (mpsc::Receiver<Batch>, JoinHandle<anyhow::Result<()>>) {
+pub(crate) fn start_reading(client: &Client, inputs: &Arc<[Input]>) -> Batches {
     let (sender, batches) = mpsc::channel(QUEUED_BATCHES_MAX);
+    let client = client.clone();
     let inputs = Arc::clone(inputs);
-    let reader = tokio::task::spawn_blocking(move || read_into_batches(&inputs, &sender));
+    let reader = tokio::task::spawn_blocking(move || read_into_batches(&client, &inputs, &sender));
     (batches, reader)
 }
 
 /// Blocks while the channel is full, so only a few batches are in memory.
-fn read_into_batches(inputs: &[Input], sender: &mpsc::Sender<Batch>) -> anyhow::Result<()> {
+fn read_into_batches(
+    client: &Client,
+    inputs: &[Input],
+    sender: &mpsc::Sender<Batch>,
+) -> anyhow::Result<()> {
     let mut batcher = Batcher {
+        client,
         sender,
         batch: Batch::default(),
         model_events: Batch::default(),
@@ -103,14 +121,9 @@ impl Batcher<'_> {
         };
 
         // Only the first record gets the row: the others are its review and its outcome.
-        let mut row = Some(row);
+        let mut row = Some(KeptRow::Parsed(row));
         for record in self.batch.stats.count(position, mapped) {
-            let source = RowSource {
-                position,
-                row: row.take(),
-                is_redacted: false,
-                may_have_been_added: false,
-            };
+            let source = RowSource::new(position, row.take(), self.client.stored_form(&record));
             if record.kind == RecordKind::Model {
                 self.model_events.push(record, source);
             } else {
@@ -161,6 +174,26 @@ impl Batcher<'_> {
     }
 }
 
+impl RowSource {
+    pub(crate) fn new(position: Position, row: Option<KeptRow>, form: StoredForm) -> Self {
+        Self {
+            position,
+            row,
+            form,
+            lacks_earlier_form: false,
+            is_redacted: false,
+            may_have_been_added: false,
+        }
+    }
+
+    pub(crate) fn parsed_row(&self) -> Option<Cow<'_, Row>> {
+        match self.row.as_ref()? {
+            KeptRow::Parsed(row) => Some(Cow::Borrowed(row)),
+            KeptRow::Packed(row) => row.unpack().map(Cow::Owned),
+        }
+    }
+}
+
 impl RowStats {
     /// Counts a row, and returns its records.
     fn count(&mut self, position: Position, mapped: Result<MappedRow, String>) -> Vec<NewRecord> {
@@ -201,8 +234,12 @@ impl Batch {
 /// Estimates a record's size from its contents and its row's JSON.
 fn row_bytes(record: &NewRecord, source: &RowSource) -> usize {
     let contents = record.contents.iter().map(|content| content.value.len());
-    let json = source.row.as_ref().and_then(|row| row.json.as_ref());
-    contents.sum::<usize>() + json.map_or(0, String::len)
+    let row = match &source.row {
+        Some(KeptRow::Parsed(row)) => row.json.as_ref().map_or(0, String::len),
+        Some(KeptRow::Packed(row)) => row.0.len(),
+        None => 0,
+    };
+    contents.sum::<usize>() + row
 }
 
 fn new_records(records: &[MappedRecord]) -> Result<Vec<NewRecord>, String> {

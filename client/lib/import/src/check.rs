@@ -72,6 +72,8 @@ pub(crate) struct Checker {
     choices: Choices,
     /// The last row that is not imported. Its further records may be in the next batch.
     withheld: Option<Position>,
+    /// Whether this checker has made the preflight, so that no other import has run since.
+    has_seen_all: bool,
 }
 
 impl Checker {
@@ -82,12 +84,14 @@ impl Checker {
             inputs: Arc::clone(inputs),
             choices,
             withheld: None,
+            has_seen_all: false,
         }
     }
 
     /// Starts over with the first row. Nothing may have been added.
     pub(crate) fn rewind(&mut self) {
         self.ledger.rewind();
+        self.has_seen_all = true;
         self.withheld = None;
     }
 
@@ -100,16 +104,18 @@ impl Checker {
     ) -> Result<Vec<Disposition>, Error> {
         self.client.move_to_cases(&mut batch.records).await?;
 
-        let rows = || batch.records.iter().zip(&batch.sources);
+        let rows = batch.records.iter().zip(&batch.sources);
         // Release 0.1.0 spelled some versions differently, and they are part of a model's subject.
-        let legacy_events: Vec<_> = rows()
-            .filter(|(record, _)| is_about_a_model(record))
+        let legacy_events: Vec<_> = rows
+            .filter(|(record, source)| is_about_a_model(record) && !self.is_settled(source))
             .filter_map(|(_, source)| self.legacy_record(source))
             .collect();
         let all: Vec<_> = batch.records.iter().chain(&legacy_events).collect();
         self.ledger.load(&all).await?;
 
-        let dispositions = rows().map(|(record, source)| {
+        let rows = batch.records.iter().zip(&mut batch.sources);
+        let dispositions = rows.map(|(record, source)| {
+            self.client.update_stored_form(record, &mut source.form);
             let number = source.position.file;
             let file = ImportedFile::new(number, first_entries.get(&number).copied());
             self.decide(record, source, file, &mut pass)
@@ -121,7 +127,7 @@ impl Checker {
     fn decide(
         &mut self,
         record: &NewRecord,
-        source: &RowSource,
+        source: &mut RowSource,
         file: ImportedFile,
         pass: &mut Pass<'_>,
     ) -> Disposition {
@@ -138,12 +144,14 @@ impl Checker {
             let repeated = self.decide_repeated(record, &earlier, source, file, pass);
             return repeated.unwrap_or(Disposition::Present(None));
         }
+        source.lacks_earlier_form = true;
         if self.withheld == Some(source.position) {
             return Disposition::Withheld;
         }
 
+        let form = &source.form;
         let Choices { on_change, merge } = self.choices;
-        if !merge && let Some(conflict) = self.ledger.conflict(record, file) {
+        if !merge && let Some(conflict) = self.ledger.conflict_in_form(record, form, file) {
             self.withheld = Some(source.position);
             return Disposition::Conflict(Conflict {
                 problem: describe_conflict(record, &conflict),
@@ -152,8 +160,8 @@ impl Checker {
         }
 
         if on_change != OnChange::Add
-            && let Some(change) = self.ledger.change(record, file)
-            && !matches!(pass, Pass::Upload(survey) if self.ledger.has_new_value(survey, record, file))
+            && let Some(change) = self.ledger.change_in_form(record, form, file)
+            && !matches!(pass, Pass::Upload(survey) if self.ledger.has_new_value(survey, record, form, file))
         {
             self.withheld = if on_change == OnChange::Reject {
                 Some(source.position)
@@ -163,7 +171,7 @@ impl Checker {
             return Disposition::Changed(describe_change(record, &change));
         }
 
-        self.ledger.accept(record, file);
+        self.ledger.accept_in_form(record, form, file);
         if let Pass::Preflight(survey) = pass {
             self.ledger.survey(survey, record, file, true);
         }
@@ -195,7 +203,7 @@ impl Checker {
                 Some(Disposition::Withheld)
             }
             Repetition::Returned if may_change => {
-                self.ledger.accept(record, file);
+                self.ledger.accept_in_form(record, &source.form, file);
                 Some(Disposition::Returned)
             }
             _ => Some(Disposition::Outdated),
@@ -212,8 +220,14 @@ impl Checker {
         if !is_about_a_model(record) && !self.ledger.has_records(record) {
             return None;
         }
-        let input = self.inputs.get(source.position.file)?;
-        let row = source.row.as_ref()?;
+        if self.is_settled(source) {
+            // This import may have added the other spelling itself.
+            return self.find_respelled(record, source, file);
+        }
+
+        let inputs = Arc::clone(&self.inputs);
+        let input = inputs.get(source.position.file)?;
+        let row = &*source.parsed_row()?;
 
         if let Ok(columns) = row.columns.clone()
             && let Some(mapped) = input
@@ -225,9 +239,7 @@ impl Checker {
             return Some(earlier);
         }
 
-        if let Some(respelled) = with_respelled_truth(record, row, input)
-            && let (true, _) = self.ledger.find(&respelled, file)
-        {
+        if let Some(respelled) = self.find_respelled(record, source, file) {
             return Some(respelled);
         }
 
@@ -249,9 +261,30 @@ impl Checker {
         None
     }
 
+    /// Whether the preflight has shown that no earlier release has imported the row.
+    fn is_settled(&self, source: &RowSource) -> bool {
+        self.has_seen_all && source.lacks_earlier_form
+    }
+
+    fn find_respelled(
+        &mut self,
+        record: &NewRecord,
+        source: &RowSource,
+        file: ImportedFile,
+    ) -> Option<NewRecord> {
+        if field::TRUTH.read(&record.record).is_none() || !self.ledger.has_kind(record) {
+            return None;
+        }
+
+        let input = self.inputs.get(source.position.file)?;
+        let respelled = with_respelled_truth(&*source.parsed_row()?, input)?;
+        let (is_present, _) = self.ledger.find(&respelled, file);
+        is_present.then_some(respelled)
+    }
+
     /// Returns the record that release 0.1.0 made of the row.
     fn legacy_record(&self, source: &RowSource) -> Option<NewRecord> {
-        let columns = source.row.as_ref()?.columns.clone().ok()?;
+        let columns = source.parsed_row()?.columns.clone().ok()?;
         let mapper = &self.inputs.get(source.position.file)?.mapper;
         NewRecord::imported(&mapper.map_as_released(columns)?).ok()
     }
@@ -259,8 +292,7 @@ impl Checker {
 
 /// Returns a row with the truth `1.0` for `1`, or the reverse. pandas switches between the two
 /// whenever a column gains its first gap or loses its last.
-fn with_respelled_truth(record: &NewRecord, row: &Row, input: &Input) -> Option<NewRecord> {
-    field::TRUTH.read(&record.record)?;
+fn with_respelled_truth(row: &Row, input: &Input) -> Option<NewRecord> {
     let columns = row.columns.clone().ok()?;
     let mapped = input.mapper.map_as_typed(columns, row.as_typed.as_ref());
     let mut mapped = mapped.ok()?.records.into_iter().next()?;

@@ -1,4 +1,4 @@
-//! Opens the files of an import, and makes the first of its two passes over them.
+//! Opens the files of an import, and infers the formats of their columns.
 
 use std::fs::File;
 use std::io;

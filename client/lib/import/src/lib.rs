@@ -1,8 +1,8 @@
 //! Imports records from files, each row once: the logic of `candor record import`.
 //!
 //! An import scans its files (`input`), takes the tenant's lease (`lock`), compares every row with
-//! the ledger (`preflight`), and only then adds the new records (`upload`). `candor-records` reads
-//! the file formats, and maps columns to fields.
+//! the ledger (`preflight`), keeps the mapped rows (`spool`), and only then adds the new records
+//! (`upload`). `candor-records` reads the file formats, and maps columns to fields.
 //!
 //! This crate is internal to the `candor` program, and has no stable interface. Nothing here prints
 //! or parses a command line.
@@ -15,6 +15,7 @@ mod lock;
 mod preflight;
 mod preview;
 mod retry;
+mod spool;
 mod summary;
 mod upload;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_client::ExportSurvey;
+use candor_client::{Client, ExportSurvey};
 use candor_ledger::escape::escaped;
 use candor_records::Ambiguity;
 use candor_services::human::Count;
@@ -14,6 +14,7 @@ use crate::batch;
 use crate::check::{Checker, Conflict, Disposition, Pass};
 use crate::input::Input;
 use crate::retry::Retries;
+use crate::spool::SpoolWriter;
 use crate::summary::{Position, Summary};
 
 /// What the ledger says about the rows of one file.
@@ -27,13 +28,15 @@ struct FileStatus {
 
 /// Adds to the summary what the user must settle, and returns what the upload needs to know.
 pub(crate) async fn run(
+    client: &Client,
     inputs: &Arc<[Input]>,
     checker: &mut Checker,
+    spool: &SpoolWriter,
     retries: &mut Retries,
     summary: &mut Summary,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<ExportSurvey> {
-    let (mut batches, reader) = batch::start_reading(inputs);
+    let (mut batches, reader) = batch::start_reading(client, inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
     let mut survey = ExportSurvey::default();
@@ -57,6 +60,7 @@ pub(crate) async fn run(
             status.add(disposition, source.position);
         }
         progress.advance(batch.stats.rows);
+        spool.push(batch).await;
     }
 
     progress.finish();

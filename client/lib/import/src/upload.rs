@@ -1,6 +1,6 @@
 //! Adds the records that are not in the ledger yet.
 //!
-//! A thread reads and maps rows. While one batch is being added, the next is checked for duplicates
+//! A thread reads the spool. While one batch is being added, the next is checked for duplicates
 //! and encrypted. Only one write is in flight, so the ledger has the records in the file's order.
 //!
 //! A check holds only under the lease that it was made under, and while every write succeeds. After
@@ -24,6 +24,7 @@ use crate::input::Input;
 use crate::lock::{ImportLock, Lease};
 use crate::preflight;
 use crate::retry::Retries;
+use crate::spool::SpoolWriter;
 use crate::summary::Summary;
 use crate::{Progress, Reporter};
 
@@ -87,9 +88,12 @@ pub async fn upload(
     summary.restart_clock();
 
     let mut checker = Checker::new(client, &inputs, choices);
+    let spool = SpoolWriter::start();
     let outcome = preflight::run(
+        client,
         &inputs,
         &mut checker,
+        &spool,
         &mut retries,
         &mut summary,
         reporter.as_ref(),
@@ -101,7 +105,14 @@ pub async fn upload(
         return outcome.map(|_| summary);
     }
 
-    let (unread, reader) = batch::start_reading(&inputs);
+    let (unread, reader) = match spool.finish().await {
+        Ok(spool) => spool.start_reading(client),
+        Err(error) => {
+            let notice = "reading the files again, since no temporary file can hold their rows";
+            reporter.notice(&format!("{notice}: {error}"));
+            batch::start_reading(client, &inputs)
+        }
+    };
     let upload = Upload {
         client,
         inputs,
@@ -184,7 +195,9 @@ impl Upload<'_> {
             let check_result = self
                 .retain_new_records(&mut batch, &mut checker, &mut write)
                 .await;
-            let prepared = self.client.prepare_records(mem::take(&mut batch.records));
+            let records = mem::take(&mut batch.records).into_iter();
+            let forms = batch.sources.iter().map(|source| source.form.clone());
+            let prepared = self.client.prepare_stored(records.zip(forms));
 
             let ready = async {
                 // Even after a failed check, the outcomes of the write in flight must be counted.
@@ -281,8 +294,12 @@ impl Upload<'_> {
         }
 
         let redacted = checker.ledger.redact(&mut batch.records).await?;
-        for (source, is_redacted) in batch.sources.iter_mut().zip(redacted) {
-            source.is_redacted |= is_redacted;
+        let rows = batch.records.iter().zip(&mut batch.sources);
+        for ((record, source), is_redacted) in rows.zip(redacted) {
+            if is_redacted {
+                source.is_redacted = true;
+                source.form = self.client.stored_form(record);
+            }
         }
         Ok(())
     }

@@ -4,14 +4,16 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use candor_ledger::entry::Body;
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
+use candor_proto::ErrorCode;
 use candor_records::schema::field;
 use futures::future::try_join_all;
 
-use super::{ImportCheck, SeenRecord};
+use super::ImportCheck;
+use super::case::Facet;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
@@ -25,11 +27,21 @@ const FIRST_PAGE_SIZE: u32 = 2;
 /// Lifecycles that are read at a time.
 const READS_MAX: usize = 16;
 
-/// The tenant's erasure requests.
+/// The tenant's erasure requests, and the erasures in the cases that rows continue.
 #[derive(Default)]
 pub(super) struct Erasures {
     by_target: HashMap<String, Vec<RequestedErasure>>,
     newest: Option<Seq>,
+    cases: HashMap<Subject, CaseErasures>,
+}
+
+/// What a case's lifecycle has shown so far.
+#[derive(Default)]
+struct CaseErasures {
+    newest: Option<Seq>,
+    roles_by_digest: HashMap<[u8; 32], Vec<String>>,
+    erased_digests: BTreeSet<[u8; 32]>,
+    erased_roles: BTreeSet<String>,
 }
 
 struct RequestedErasure {
@@ -39,7 +51,57 @@ struct RequestedErasure {
     roles: Vec<String>,
 }
 
+impl CaseErasures {
+    fn add(&mut self, entry: &Entry) {
+        if Some(entry.seq) <= self.newest {
+            return;
+        }
+        self.newest = Some(entry.seq);
+
+        match &entry.body {
+            Body::RecordAdd(add) => {
+                for (role, content) in &add.content {
+                    if self.erased_digests.contains(&content.digest) {
+                        self.erased_roles.insert(role.clone());
+                    }
+                    let roles = self.roles_by_digest.entry(content.digest).or_default();
+                    roles.push(role.clone());
+                }
+            }
+            Body::Erase(erase) => {
+                self.erased_digests.insert(erase.digest);
+                let roles = self.roles_by_digest.remove(&erase.digest);
+                self.erased_roles.extend(roles.unwrap_or_default());
+            }
+            _ => {}
+        }
+    }
+}
+
 impl Erasures {
+    pub(super) fn forget_cases(&mut self) {
+        self.cases.clear();
+    }
+
+    /// Reads what is new in the lifecycles of these cases.
+    async fn refresh_cases(&mut self, client: &Client, subjects: &[Subject]) -> Result<(), Error> {
+        for subjects in subjects.chunks(READS_MAX) {
+            let mut reads = Vec::new();
+            for subject in subjects {
+                let newest = self.cases.get(subject).and_then(|case| case.newest);
+                reads.push(entries_from(client, subject, newest.unwrap_or(Seq(0))));
+            }
+
+            for (subject, entries) in subjects.iter().zip(try_join_all(reads).await?) {
+                let case = self.cases.entry(subject.clone()).or_default();
+                for entry in entries.iter().rev() {
+                    case.add(entry);
+                }
+            }
+        }
+        Ok(())
+    }
+
     async fn refresh(&mut self, client: &Client) -> Result<(), Error> {
         let search = Search {
             decision: Some(DECISION.to_owned()),
@@ -100,58 +162,48 @@ impl ImportCheck {
         }
 
         self.erasures.refresh(&self.client).await?;
-        let mut redacted = Vec::with_capacity(records.len());
-        for records in records.chunks_mut(READS_MAX) {
-            let reads: Vec<_> = records
-                .iter()
-                .map(|record| self.erased_roles(record))
-                .collect();
-            let erased_roles = try_join_all(reads).await?;
-            for (record, roles) in records.iter_mut().zip(erased_roles) {
-                if roles.is_empty() {
-                    redacted.push(false);
-                    continue;
-                }
+        let requested: Vec<_> = records
+            .iter()
+            .map(|record| self.requested_roles(record))
+            .collect();
 
-                // Before the policy, which may make a field of a content permanent, and after it,
-                // because it may also move a field into one.
-                let had_any = remove_contents(record, &roles);
-                *record = record.with_policy(&self.client.privacy);
-                redacted.push(remove_contents(record, &roles) || had_any);
+        // Erasures by digest, and those of releases before 0.1.0, leave no request.
+        let cases: Vec<_> = records
+            .iter()
+            .zip(&requested)
+            .map(|(record, roles)| {
+                let may_have_more = !roles.contains(KEY_ROLE) && self.has_similar_contents(record);
+                may_have_more.then(|| normalize_subject(&record.subject))
+            })
+            .collect();
+        let distinct: BTreeSet<_> = cases.iter().flatten().cloned().collect();
+        self.erasures
+            .refresh_cases(&self.client, &Vec::from_iter(distinct))
+            .await?;
+
+        let mut redacted = Vec::with_capacity(records.len());
+        for ((record, mut roles), case) in records.iter_mut().zip(requested).zip(cases) {
+            if let Some(case) = case.and_then(|subject| self.erasures.cases.get(&subject)) {
+                roles.extend(case.erased_roles.iter().cloned());
             }
+            if roles.is_empty() {
+                redacted.push(false);
+                continue;
+            }
+
+            // Before the policy, which may make a field of a content permanent, and after it,
+            // because it may also move a field into one.
+            let had_any = remove_contents(record, &roles);
+            *record = record.with_policy(&self.client.privacy);
+            redacted.push(remove_contents(record, &roles) || had_any);
         }
         Ok(redacted)
     }
 
-    async fn erased_roles(&self, record: &NewRecord) -> Result<BTreeSet<String>, Error> {
-        let mut roles = self.requested_roles(record);
-        let has_similar_contents =
-            |seen: &SeenRecord| seen.kind == record.kind && seen.has_contents;
-        if roles.contains(KEY_ROLE) || !self.case(record).iter().any(has_similar_contents) {
-            return Ok(roles);
-        }
-
-        // Erasures by digest, and those of releases before 0.1.0, leave no request.
-        let subject = normalize_subject(&record.subject);
-        let trail = self.client.trail_or_empty(&subject).await?;
-        let bodies = || trail.entries.iter().map(|event| &event.entry.body);
-        let erased: BTreeSet<_> = bodies()
-            .filter_map(|body| match body {
-                Body::Erase(erase) => Some(erase.digest),
-                _ => None,
-            })
-            .collect();
-
-        for body in bodies() {
-            if let Body::RecordAdd(add) = body {
-                for (role, content) in &add.content {
-                    if erased.contains(&content.digest) {
-                        roles.insert(role.clone());
-                    }
-                }
-            }
-        }
-        Ok(roles)
+    fn has_similar_contents(&self, record: &NewRecord) -> bool {
+        self.case(record)
+            .candidates(&Facet::Contents(&record.kind))
+            .any(|seen| seen.kind == record.kind && seen.has_contents)
     }
 
     fn requested_roles(&self, record: &NewRecord) -> BTreeSet<String> {
@@ -163,11 +215,11 @@ impl ImportCheck {
         let mut persons = self.pseudonyms(record);
         if persons.is_empty() {
             // Erasing a person also erases those records of their decisions that name nobody.
-            persons.extend(case.iter().flat_map(SeenRecord::persons).map(str::to_owned));
+            persons = case.persons();
         }
 
         let occurred = field::OCCURRED.read(&record.record);
-        let first_seq = case.iter().find_map(|seen| seen.seq);
+        let first_seq = case.first_entry();
         let is_covered = |erased: &&RequestedErasure| {
             occurred.is_none_or(|time| time <= erased.time)
                 || first_seq.is_some_and(|seq| seq < erased.seq)
@@ -180,6 +232,18 @@ impl ImportCheck {
             .chain(self.erasures.for_targets(&decisions))
             .flat_map(|erasure| erasure.roles.clone())
             .collect()
+    }
+}
+
+/// Returns a subject's entries from `oldest` on, newest first.
+async fn entries_from(
+    client: &Client,
+    subject: &Subject,
+    oldest: Seq,
+) -> Result<Vec<Entry>, Error> {
+    match client.entries_since(subject, oldest).await {
+        Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => Ok(Vec::new()),
+        entries => entries,
     }
 }
 

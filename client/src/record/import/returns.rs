@@ -10,6 +10,7 @@ use candor_ledger::entry::Subject;
 use candor_records::schema::{RecordKind, field};
 
 use super::{ImportCheck, ImportedFile, STEP_FIELDS, SeenRecord};
+use crate::record::stored_form::StoredForm;
 use crate::request::record::NewRecord;
 
 /// Records that differ in one of these are about different events, so neither replaces the other.
@@ -139,37 +140,38 @@ impl ImportCheck {
         &self,
         survey: &ExportSurvey,
         record: &NewRecord,
+        form: &StoredForm,
         file: ImportedFile,
     ) -> bool {
         if record.kind == RecordKind::Decision || !survey.is_later(file, &record.kind) {
             return false;
         }
 
-        let fields = self.client.ledger_fields(record);
-        let latest = series_id(&record.subject, &record.kind, &fields)
+        let fields = form.fields();
+        let latest = series_id(&record.subject, &record.kind, fields)
             .and_then(|id| self.series.get(&id))
-            .and_then(|series| self.case(record).get(series.latest));
-        super::step_ids(&fields).is_none()
+            .and_then(|series| self.case(record).records().get(series.latest));
+        super::step_ids(fields).is_none()
             && latest.is_some_and(|latest| {
                 latest.is_imported
                     && !latest.is_from(file)
-                    && super::differences(&latest.fields, &fields).next().is_some()
+                    && super::differences(&latest.fields, fields).next().is_some()
             })
     }
 
     /// Returns the position of the record that equals a row, and its series.
     fn find_series(&self, record: &NewRecord) -> Option<(usize, SeriesId, Series)> {
-        if self.case(record).len() < 2 {
+        if self.case(record).records().len() < 2 {
             return None;
         }
         let position = self.position_by_source(record)?;
-        let id = self.case(record).get(position)?.series?;
+        let id = self.case(record).records().get(position)?.series?;
         Some((position, id, *self.series.get(&id)?))
     }
 
     /// Returns the record that has replaced the one at a position of the row's case.
     fn replacement(&self, record: &NewRecord, position: usize) -> Option<&SeenRecord> {
-        let case = self.case(record);
+        let case = self.case(record).records();
         let series = self.series.get(&case.get(position)?.series?)?;
         if series.latest == position {
             return None;

@@ -7,7 +7,8 @@ use candor_ledger::escape::escaped;
 use candor_records::schema::RecordKind;
 use candor_records::{names, retraction};
 
-use super::ImportCheck;
+use super::case::Facet;
+use super::{ImportCheck, is_follow_up};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::deduplicate::{ANY_KIND, SEARCHES_MAX, search_for};
@@ -19,14 +20,6 @@ const TRACKED_MAX: usize = 100_000;
 
 /// The IDs that the warning names.
 const NAMED_MAX: usize = 5;
-
-/// The kinds that only refer to a decision.
-const FOLLOW_UPS: [RecordKind; 4] = [
-    RecordKind::Hold,
-    RecordKind::ImportRetraction,
-    RecordKind::Outcome,
-    RecordKind::Review,
-];
 
 /// The IDs that have got an outcome, and have no decision in the ledger or in the same import.
 #[derive(Debug, Default)]
@@ -47,7 +40,7 @@ impl UnmatchedOutcomes {
 
         let case = check.case(record);
         if case
-            .iter()
+            .candidates(&Facet::Substance)
             .any(|seen| !seen.is_retracted && !is_follow_up(&seen.kind))
         {
             return;
@@ -147,8 +140,4 @@ fn kind_of(entry: &Entry) -> Option<&str> {
         Body::RecordAdd(add) => Some(&add.kind),
         _ => None,
     }
-}
-
-fn is_follow_up(kind: &str) -> bool {
-    FOLLOW_UPS.iter().any(|follow_up| follow_up.name() == kind)
 }

@@ -48,7 +48,7 @@ pub(super) fn columns(value: Value) -> Result<Columns, String> {
     }
 }
 
-fn parse_row(line: u64, text: &str) -> Row {
+pub(super) fn parse_row(line: u64, text: &str) -> Row {
     let value = crate::json::parse(text).map_err(|error| format!("invalid JSON: {error}"));
     Row {
         line,

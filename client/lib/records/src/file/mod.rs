@@ -17,10 +17,13 @@ mod columns;
 mod csv;
 mod decode;
 mod json;
+mod packed;
 mod table;
 mod xlsx;
 
 pub use columns::read_columns;
+#[doc(hidden)]
+pub use packed::PackedRow;
 
 /// The largest compressed file or workbook, after decompression, and the largest temporary copy.
 /// Plain text is streamed where it is, and has no limit.
