@@ -132,6 +132,8 @@ pub use record::hold::{HoldChange, WaitingErasure};
 pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
 pub use record::import::{ImportCheck, ImportedFile, RowChange, RowConflict};
 #[doc(hidden)]
+pub use record::order::BatchSequence;
+#[doc(hidden)]
 pub use record::packed::{
     packer::Packer,
     piece::PACKED_SIZE_MAX,

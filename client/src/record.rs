@@ -15,11 +15,13 @@ use candor_proto::{header, record_v1 as wire};
 use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::RecordKind;
+use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::record::conceal::{normalize_subject, write_requirements};
+use crate::record::order::{BatchSequence, Overlap, Place};
 use crate::record::stored_form::StoredForm;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
@@ -45,6 +47,7 @@ mod erasure_request;
 pub(crate) mod hold;
 pub(crate) mod import;
 mod newer;
+pub(crate) mod order;
 pub(crate) mod packed;
 mod permanence;
 pub(crate) mod person;
@@ -98,6 +101,15 @@ pub struct PreparedRecords {
     /// The register that they were prepared for. If it changes, they are prepared again.
     state: Arc<TenantState>,
     not_after: Option<Micros>,
+    place: Option<Place>,
+}
+
+/// How a batch of a sequence is sent.
+struct OrderedCall<'p> {
+    place: &'p Place,
+    may_overlap: bool,
+    deadline: Instant,
+    not_after: Option<Micros>,
 }
 
 impl PreparedRecords {
@@ -121,6 +133,15 @@ impl PreparedRecords {
             drafts,
             state,
             not_after: None,
+            place: None,
+        }
+    }
+
+    /// Waits until no earlier batch is in flight.
+    async fn wait_alone(&self) -> Result<(), Error> {
+        match &self.place {
+            Some(place) => place.wait_for_turn(false).await,
+            None => Ok(()),
         }
     }
 
@@ -128,6 +149,13 @@ impl PreparedRecords {
     /// that holds a lease passes its end. Nodes of 0.1.0 ignore it.
     pub fn set_not_after(&mut self, time: Micros) {
         self.not_after = Some(time);
+    }
+
+    /// Makes the records follow the earlier batches of a sequence, which may still be in flight.
+    /// They can then be added only once.
+    #[doc(hidden)]
+    pub fn append_to(&mut self, sequence: &mut BatchSequence) {
+        self.place = Some(sequence.next_place());
     }
 
     /// Returns the records as they were passed to [`Client::prepare_records`].
@@ -210,7 +238,7 @@ impl Client {
 
         // The nodes may have rejected records that were prepared for an outdated register.
         let errors = outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
-        if self.changed_since(&state, errors).await.is_some() {
+        if self.changed_since(&state, errors).await.is_some() && batch.wait_alone().await.is_ok() {
             let (rejected, drafts): (Vec<_>, Vec<_>) = outcomes
                 .iter_mut()
                 .zip(&batch.drafts)
@@ -224,6 +252,10 @@ impl Client {
             for (outcome, repeated) in rejected.into_iter().zip(repeated) {
                 *outcome = repeated;
             }
+        }
+
+        if let Some(place) = &batch.place {
+            place.finish(&outcomes).await;
         }
         outcomes
     }
@@ -271,10 +303,52 @@ impl Client {
             }
             Ok(record)
         });
-        let outcomes = self
-            .add_checked(checked.collect(), options, batch.not_after)
-            .await;
+        let checked: Vec<_> = checked.collect();
+        let outcomes = match &batch.place {
+            Some(place) => {
+                let call = OrderedCall {
+                    place,
+                    may_overlap: state.orders_calls() && fits_one_call(&checked),
+                    deadline,
+                    not_after: batch.not_after,
+                };
+                Box::pin(self.add_in_order(checked, options, call)).await
+            }
+            None => self.add_checked(checked, options, batch.not_after).await,
+        };
         (state, outcomes)
+    }
+
+    /// Sends a batch of a sequence: if possible while the previous one is in flight, or else after it.
+    async fn add_in_order(
+        &self,
+        records: Vec<Result<&PreparedRecord, Error>>,
+        options: ChangeOptions,
+        call: OrderedCall<'_>,
+    ) -> Vec<Result<Recorded, Error>> {
+        let remaining = || ChangeOptions {
+            timeout: Some(call.deadline.saturating_duration_since(Instant::now())),
+            ..options
+        };
+
+        if call.may_overlap
+            && call.place.wait_for_turn(true).await.is_ok()
+            && let Some(overlap) = call.place.overlap()
+        {
+            let chunk: Vec<_> = records.iter().flatten().copied().collect();
+            let outcomes = self
+                .add_chunk(&chunk, remaining(), call.not_after, Some(&overlap))
+                .await;
+            if !overlap.was_too_early(&outcomes) {
+                return outcomes;
+            }
+            call.place.withdraw();
+        }
+
+        match call.place.wait_for_turn(false).await {
+            Ok(()) => self.add_checked(records, remaining(), call.not_after).await,
+            Err(error) => vec![Err(error); records.len()],
+        }
     }
 
     /// Sends the valid records in chunks. An error stays in its position among the outcomes.
@@ -292,14 +366,14 @@ impl Client {
         for record in valid {
             let len = record.len;
             if !chunk.is_empty() && (chunk.len() == ITEMS_MAX || bytes + len > BYTES_MAX) {
-                outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
+                outcomes.extend(self.add_chunk(&chunk, options, not_after, None).await);
                 chunk.clear();
                 bytes = 0;
             }
             bytes += len;
             chunk.push(record);
         }
-        outcomes.extend(self.add_chunk(&chunk, options, not_after).await);
+        outcomes.extend(self.add_chunk(&chunk, options, not_after, None).await);
 
         let mut outcomes = outcomes.into_iter();
         records
@@ -446,7 +520,7 @@ impl Client {
             text,
         };
 
-        let mut outcomes = self.add_chunk(&[&prepared], options, None).await;
+        let mut outcomes = self.add_chunk(&[&prepared], options, None, None).await;
         outcomes
             .pop()
             .expect("invariant: each record has an outcome")
@@ -457,6 +531,7 @@ impl Client {
         records: &[&PreparedRecord],
         options: ChangeOptions,
         not_after: Option<Micros>,
+        overlap: Option<&Overlap<'_>>,
     ) -> Vec<Result<Recorded, Error>> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, round: Round| {
@@ -474,6 +549,9 @@ impl Client {
                     .parse()
                     .expect("invariant: a time is ASCII");
                 request.metadata_mut().insert(header::NOT_AFTER, time);
+            }
+            if let Some(overlap) = overlap {
+                overlap.before_attempt(&round, request.metadata_mut());
             }
             async move { channel.records().batch_add(request).await }
         };
@@ -705,6 +783,14 @@ impl PreparedRecord {
         }
         Ok(())
     }
+}
+
+/// Whether there are records, all are valid, and one call can have them all.
+fn fits_one_call(records: &[Result<&PreparedRecord, Error>]) -> bool {
+    let bytes: usize = records.iter().flatten().map(|record| record.len).sum();
+    (1..=ITEMS_MAX).contains(&records.len())
+        && bytes <= BYTES_MAX
+        && records.iter().all(Result::is_ok)
 }
 
 fn find_content<'e>(entry: &'e Entry, role: &str) -> Result<&'e Content, Unproven> {

@@ -17,6 +17,11 @@ pub const KNOWN_WRITES: &str = "candor-known-writes-bin";
 /// request.
 pub const NOT_AFTER: &str = "candor-not-after";
 
+/// Request header: up to 256 request IDs of the same caller, each as its 16 bytes. The call waits
+/// briefly until all have an entry, and otherwise fails with `DEADLINE_PASSED`. A writer can so send a
+/// batch before it has the outcome of the last. Every node of a ledger under rules 5 obeys it.
+pub const AFTER: &str = "candor-after-bin";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

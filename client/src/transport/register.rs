@@ -18,6 +18,9 @@ const REGISTER_RULES: u32 = 4;
 /// The first version of the rules under which contents may be packed.
 const PACKING_RULES: u32 = 5;
 
+/// The first version of the rules under which every node obeys the header that orders calls.
+const ORDERING_RULES: u32 = 5;
+
 /// The time for which writes rely on a register. The nodes check it too, on every write.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -61,6 +64,10 @@ impl TenantState {
 
     pub(crate) fn allows_packing(&self) -> bool {
         self.rules >= PACKING_RULES
+    }
+
+    pub(crate) fn orders_calls(&self) -> bool {
+        self.rules >= ORDERING_RULES
     }
 
     /// Returns whether the ledger has had registers since its first entry.

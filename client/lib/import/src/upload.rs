@@ -1,18 +1,19 @@
 //! Adds the records that are not in the ledger yet.
 //!
-//! A thread reads the spool. While one batch is being added, the next is checked for duplicates
-//! and encrypted. Only one write is in flight, so the ledger has the records in the file's order.
+//! A thread reads the spool. While some batches are being added, the next is checked for duplicates
+//! and encrypted. The batches form a sequence, so the ledger has the records in the file's order.
 //!
 //! A check holds only under the lease that it was made under, and while every write succeeds. After
 //! an interruption, the records that are not known to be added are therefore checked again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use candor_client::{
-    ChangeOptions, Client, Error, ErrorCode, ExportSurvey, NewRecord, PreparedRecords, WaitFor,
+    BatchSequence, ChangeOptions, Client, Error, ErrorCode, ExportSurvey, NewRecord,
+    PreparedRecords, WaitFor,
 };
 use candor_ledger::ids::Seq;
 use tokio::sync::mpsc;
@@ -28,6 +29,9 @@ use crate::spool::SpoolWriter;
 use crate::summary::Summary;
 use crate::{Progress, Reporter};
 
+/// One batch is committed, the next waits on the node, and a third is on its way.
+const WRITES_MAX: usize = 3;
+
 struct Upload<'c> {
     client: &'c Client,
     inputs: Arc<[Input]>,
@@ -39,6 +43,8 @@ struct Upload<'c> {
     unread: mpsc::Receiver<Batch>,
     /// The batches that an interruption has left, by their number.
     postponed: BTreeMap<u64, Batch>,
+    /// The writes in flight, oldest first.
+    writes: VecDeque<PendingWrite>,
     retries: Retries,
     summary: Summary,
     reporter: &'c dyn Reporter,
@@ -122,6 +128,7 @@ pub async fn upload(
         survey: outcome?,
         unread,
         postponed: BTreeMap::new(),
+        writes: VecDeque::new(),
         retries,
         reporter: reporter.as_ref(),
         progress: reporter.start_progress("rows", summary.rows),
@@ -190,18 +197,15 @@ impl Upload<'_> {
             _ => Checker::new(self.client, &self.inputs, self.choices),
         };
 
-        let mut write = None;
+        let mut sequence = BatchSequence::default();
         while let Some(mut batch) = self.next_batch().await {
-            let check_result = self
-                .retain_new_records(&mut batch, &mut checker, &mut write)
-                .await;
+            let check_result = self.retain_new_records(&mut batch, &mut checker).await;
             let records = mem::take(&mut batch.records).into_iter();
             let forms = batch.sources.iter().map(|source| source.form.clone());
-            let prepared = self.client.prepare_stored(records.zip(forms));
+            let mut prepared = self.client.prepare_stored(records.zip(forms));
 
             let ready = async {
-                // Even after a failed check, the outcomes of the write in flight must be counted.
-                self.finish_write(write.take()).await?;
+                self.finish_writes(WRITES_MAX - 1).await?;
                 check_result?;
 
                 let lease = self.lock.wait_for_lease().await?;
@@ -211,15 +215,21 @@ impl Upload<'_> {
                 Ok(lease)
             };
             match ready.await {
-                Ok(lease) => write = Some(self.start_write(prepared, batch, lease)),
+                Ok(lease) => {
+                    prepared.append_to(&mut sequence);
+                    self.start_write(prepared, batch, lease);
+                }
                 Err(interruption) => {
                     batch.records = prepared.into_records();
                     self.postponed.insert(batch.number, batch);
+
+                    // The outcomes of the writes in flight must be counted before the next check.
+                    self.finish_writes(0).await?;
                     return Err(interruption);
                 }
             }
         }
-        Ok(self.finish_write(write).await?)
+        Ok(self.finish_writes(0).await?)
     }
 
     /// Returns the first postponed batch, or else reads a new one and counts its rows.
@@ -244,11 +254,10 @@ impl Upload<'_> {
         &mut self,
         batch: &mut Batch,
         checker: &mut Checker,
-        write: &mut Option<PendingWrite>,
     ) -> Result<(), Error> {
         if checker.ledger.is_full() {
             // It is about to forget the records in flight, so they must be in the ledger first.
-            self.finish_write(write.take()).await?;
+            self.finish_writes(0).await?;
         }
 
         let dispositions = checker
@@ -304,12 +313,7 @@ impl Upload<'_> {
         Ok(())
     }
 
-    fn start_write(
-        &self,
-        mut records: PreparedRecords,
-        batch: Batch,
-        lease: Lease,
-    ) -> PendingWrite {
+    fn start_write(&mut self, mut records: PreparedRecords, batch: Batch, lease: Lease) {
         records.set_not_after(lease.not_after);
         let client = self.client.clone();
         let task = tokio::spawn(async move {
@@ -324,15 +328,23 @@ impl Upload<'_> {
                 .map(|outcome| outcome.map(|added| added.seq()));
             (records.into_records(), outcomes.collect())
         });
-        PendingWrite { lease, batch, task }
+        self.writes.push_back(PendingWrite { lease, batch, task });
+    }
+
+    /// Waits until at most `left` writes are in flight. After a failure it waits for all of them.
+    async fn finish_writes(&mut self, left: usize) -> Result<(), Error> {
+        let mut result = Ok(());
+        while (result.is_err() || self.writes.len() > left)
+            && let Some(write) = self.writes.pop_front()
+        {
+            let finished = self.finish_write(write).await;
+            result = result.and(finished);
+        }
+        result
     }
 
     /// Waits for a write, counts its outcomes, and postpones the records that failed.
-    async fn finish_write(&mut self, write: Option<PendingWrite>) -> Result<(), Error> {
-        let Some(write) = write else {
-            return Ok(());
-        };
-
+    async fn finish_write(&mut self, write: PendingWrite) -> Result<(), Error> {
         let done = write.task.await;
         let (records, outcomes) = done.expect("invariant: a write is not cancelled");
 

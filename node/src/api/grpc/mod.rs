@@ -23,6 +23,7 @@ mod erasure;
 mod health;
 mod keys;
 mod lag;
+mod order;
 mod pages;
 mod period;
 mod policy;
@@ -362,6 +363,8 @@ impl<E: Env> Service<E> {
             .map_err(|error| api.reject(error))?;
 
         let span = call.span(method);
+        let earlier = order::earlier_requests(request.metadata())
+            .map_err(|error| span.in_scope(|| api.reject(error)))?;
         let message = request.into_inner();
         api.enforce_request_limits(&call.principal, message.encoded_len(), now)
             .map_err(|error| span.in_scope(|| api.reject(error)))?;
@@ -371,6 +374,12 @@ impl<E: Env> Service<E> {
             _ => api.require_membership(),
         };
         available.map_err(|error| span.in_scope(|| api.reject(error)))?;
+
+        if !earlier.is_empty() {
+            Box::pin(api.wait_for_requests(&call, &earlier))
+                .await
+                .map_err(|error| span.in_scope(|| api.reject(error)))?;
+        }
 
         // The handler consumes the message, which may still have to be forwarded.
         let copy = message.clone();

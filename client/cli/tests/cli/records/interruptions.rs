@@ -85,7 +85,10 @@ async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_kille
     wait_until(root, async || log_text(root).contains("is throttled")).await;
 
     // A batch has 128 cases of two records. Each case counts once, so two batches are admitted.
-    assert_eq!(subjects(&client, "decision").await, cases[..256]);
+    // The third may begin before the last cases of the second are counted.
+    let admitted = subjects(&client, "decision").await;
+    assert!((256..=384).contains(&admitted.len()), "{}", admitted.len());
+    assert_eq!(admitted, cases[..admitted.len()]);
 
     // The next leader counts from zero.
     cluster.kill(cluster.leader().await.unwrap()).unwrap();
