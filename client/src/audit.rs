@@ -403,6 +403,16 @@ impl Client {
         inner.read(None, send, verify).await
     }
 
+    /// Like [`Client::checkpoint`], but does not make the cluster seal its newest entries. It is for
+    /// programs that poll.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    #[doc(hidden)]
+    pub async fn existing_checkpoint(&self) -> Result<Arc<VerifiedCheckpoint>, Error> {
+        self.checkpoint(Some(Micros(0))).await
+    }
+
     /// Proves that a checkpoint saved by the caller, perhaps a year ago, is a prefix of the current
     /// log. Returns the old and the latest checkpoint, both verified.
     ///

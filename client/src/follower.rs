@@ -4,6 +4,9 @@
 //! covers them with [`Follower::latest`], reads what is new with [`Follower::pages`], and lets a
 //! [`Poller`] time the next round. The client accepts only checkpoints that extend one another, so
 //! stored data needs [`Follower::is_prefix`] only once after a start.
+//!
+//! Only the first round makes the cluster seal its newest entries. Later ones take the checkpoints as
+//! they come, by default at most eight seconds after an entry.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -28,6 +31,9 @@ const STALE_AFTER_MS: u64 = 120_000;
 const LAG_PAUSE: Duration = Duration::from_millis(100);
 const LAG_ATTEMPTS: u32 = 50;
 
+/// How long a person counts as present after looking at a follower's data.
+const ATTENTION: Duration = Duration::from_mins(1);
+
 /// Reads the ledger from where a program has stopped.
 pub struct Follower {
     client: Client,
@@ -35,6 +41,10 @@ pub struct Follower {
     last_probe: Mutex<Option<Instant>>,
     /// Whether a node has confirmed that the token is not limited to a period.
     is_unlimited: AtomicBool,
+    /// Whether a round has got a checkpoint.
+    has_started: AtomicBool,
+    /// When a person last looked at the derived data.
+    last_look: Mutex<Option<Instant>>,
 }
 
 /// The ledger does not continue what a follower has read: it was restored or rewritten.
@@ -60,7 +70,22 @@ impl Follower {
             client,
             last_probe: Mutex::new(None),
             is_unlimited: AtomicBool::new(false),
+            has_started: AtomicBool::new(false),
+            last_look: Mutex::new(None),
         }
+    }
+
+    /// Notes that a person looks at the derived data. For a while, each round then makes the cluster
+    /// seal its newest entries. Returns whether the rounds before did so too.
+    #[doc(hidden)]
+    pub fn keep_fresh(&self) -> bool {
+        let was_watched = self.is_watched();
+        *locked(&self.last_look) = Some(Instant::now());
+        was_watched
+    }
+
+    fn is_watched(&self) -> bool {
+        locked(&self.last_look).is_some_and(|time| time.elapsed() < ATTENTION)
     }
 
     /// Refuses a token with a period. The entries outside it would pass for those of other tenants,
@@ -156,7 +181,13 @@ impl Follower {
 
     /// Returns the latest checkpoint. If that is old, it tries the other nodes from time to time.
     async fn recent(&self, warn: impl FnOnce(String)) -> Result<Arc<VerifiedCheckpoint>, Error> {
-        let latest = self.client.checkpoint(None).await?;
+        let latest = if self.is_watched() || !self.has_started.load(Ordering::Relaxed) {
+            self.client.checkpoint(None).await?
+        } else {
+            self.client.existing_checkpoint().await?
+        };
+        self.has_started.store(true, Ordering::Relaxed);
+
         let sealed = latest.sealed();
         if sealed.plus_millis(STALE_AFTER_MS) >= self.client.inner.env.now() || !self.may_probe() {
             return Ok(latest);

@@ -87,7 +87,17 @@ impl Source {
     /// unreachable. The same holds for all other methods.
     pub async fn newest_note(&self) -> Result<Bytes, Error> {
         // Size 0 selects the latest.
-        self.note(0).await
+        self.note(0, None).await
+    }
+
+    /// Like [`Source::newest_note`], but does not make the cluster seal its newest entries. It is
+    /// for programs that poll.
+    ///
+    /// # Errors
+    /// See [`Source::newest_note`].
+    #[doc(hidden)]
+    pub async fn existing_note(&self) -> Result<Bytes, Error> {
+        self.note(0, Some(0)).await
     }
 
     /// Returns the note of the checkpoint of this size, or `None` if the node does not store it.
@@ -95,7 +105,7 @@ impl Source {
     /// # Errors
     /// See [`Source::newest_note`].
     pub async fn stored_note(&self, size: TreeSize) -> Result<Option<Bytes>, Error> {
-        match self.note(size.0).await {
+        match self.note(size.0, None).await {
             Ok(note) => Ok(Some(note)),
             Err(error) if error.error_code() == Some(ErrorCode::UnknownCheckpoint) => Ok(None),
             Err(error) => Err(error),
@@ -196,11 +206,12 @@ impl Source {
         outcome
     }
 
-    async fn note(&self, size: u64) -> Result<Bytes, Error> {
+    async fn note(&self, size: u64, min_sealed_us: Option<u64>) -> Result<Bytes, Error> {
         let response = self
             .call(|channel| {
                 let request = channel.request(wire::GetCheckpointRequest {
                     size,
+                    min_sealed: min_sealed_us.map(candor_proto::timestamp),
                     ..wire::GetCheckpointRequest::default()
                 });
                 async move { channel.audit().get_checkpoint(request).await }

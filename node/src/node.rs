@@ -61,7 +61,7 @@ pub use self::run_with_inspector as run_behind_glass;
 
 /// How long the node reports "not ready" before it refuses connections.
 const DRAIN_GRACE: Duration = Duration::from_millis(300);
-/// Maximum time that flushing the access trail may delay a shutdown.
+/// Maximum time that flushing the access trail, or sealing, may delay a shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum time to wait for a task to finish.
 const TASK_JOIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -232,6 +232,12 @@ async fn run_once<E: Env>(
     let exit_reason = running.wait_for_exit(stop).await;
     if running.config.access.trail {
         api.flush_trail(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
+            .await;
+    }
+
+    // The whole cluster may be stopping, and its files are then audited as they are.
+    if matches!(exit_reason, Ok(ExitReason::Stopped)) {
+        api.seal_newest(api.cluster.env.monotonic() + FLUSH_TIMEOUT)
             .await;
     }
 
@@ -616,6 +622,7 @@ impl<E: Env> RunningNode<E> {
             ledger: self.cluster.ledger.clone(),
             tokens,
             limits: self.config.limits.clone(),
+            sealing: self.config.sealing.clone(),
             directory: LocalDirectory::load(env.disk(), &self.cluster.ledger.reader),
             usage: Usage::load(env.disk(), &self.cluster.ledger.reader),
             administration: tokio::sync::Mutex::default(),
@@ -637,6 +644,11 @@ impl<E: Env> RunningNode<E> {
         let is_enabled = self.config.access.trail;
         let trail = async move { trail_api.run_trail(is_enabled).await };
         self.tasks.push(env.spawn("trail", trail));
+
+        let relay_api = Arc::clone(&api);
+        let relay = async move { relay_api.relay_wanted_seals().await };
+        let relay = run_until_stopped(self.readiness.stopping.clone(), relay);
+        self.tasks.push(env.spawn("seal relay", relay));
 
         let tenants = Arc::clone(&api).follow_tenants();
         self.tasks.push(env.spawn("tenants", tenants));

@@ -493,8 +493,12 @@ impl<E: Env> Cluster<E> {
     ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
         self.require_leader()?;
         let mut applying = self.ledger.applying.clone();
-        let idle = applying
-            .wait_for(|applied| applied.waiting_seal().is_none() && !applied.unsealed_entries());
+        let idle = applying.wait_for(|applied| {
+            if let Some(newest) = applied.size.last() {
+                self.proposer.want_sealed(newest);
+            }
+            applied.waiting_seal().is_none() && !applied.unsealed_entries()
+        });
         if !matches!(tokio::time::timeout_at(deadline, idle).await, Ok(Ok(_))) {
             let message = "entries were still being written and sealed at the deadline";
             return Err(ApiError::new(ErrorCode::NotSealed, message));

@@ -92,6 +92,11 @@ impl Proposer {
         });
     }
 
+    /// Returns a receiver of the newest entry that was passed to [`Self::want_sealed`].
+    pub(crate) fn wanted(&self) -> watch::Receiver<Option<Seq>> {
+        self.wanted.subscribe()
+    }
+
     /// Asks for a checkpoint, even if no entry is waiting for one. Does not wait for it.
     pub(crate) async fn request_seal(&self) -> Result<(), SubmitError> {
         self.submit(Item::Tick, None).await.map(drop)
@@ -565,6 +570,9 @@ impl<E: Env, P: Propose> ProposerTask<E, P> {
                 }
                 bytes += operation.item.cost();
                 self.group.add(operation.waits_for == WaitsFor::Seal);
+                if is_conditional {
+                    self.group.hurry();
+                }
                 // Only `request_seal` queues a tick.
                 if matches!(operation.item.item, Item::Tick) {
                     self.group.request();

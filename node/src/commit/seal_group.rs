@@ -11,6 +11,13 @@ use crate::config::{SealingSection, WAITING_INTERVAL_MS};
 /// takes, and bounds an hour's checkpoints on a machine that signs faster.
 const ALL_WAITING_INTERVAL_MS: u64 = 16;
 
+/// The seals that may follow one another at the usual interval although no writer waits for them.
+/// Occasional records so reach followers at once, and only a steady trickle is sealed seldom.
+const UNAWAITED_BURST: u32 = 5;
+
+/// A group of this many operations writes more than its seal does.
+const LARGE_GROUP: u64 = 256;
+
 /// The operations that the next seal will cover, tracked on the leader.
 pub(super) struct SealGroup {
     settings: SealingSection,
@@ -26,6 +33,11 @@ pub(super) struct SealGroup {
     is_requested: bool,
     /// Whether a call, such as a hit, waits for the checkpoint of an entry in the group.
     is_wanted: bool,
+    /// Whether the group has an erasure or another operation that takes full effect once sealed.
+    is_urgent: bool,
+    /// How far the seals without a waiting writer were ahead of one for each long interval, as of
+    /// `closed_at`.
+    advance: Duration,
     closed_at: Instant,
     sealed_at: Instant,
 }
@@ -40,6 +52,8 @@ impl SealGroup {
             callers: 0,
             is_requested: false,
             is_wanted: false,
+            is_urgent: false,
+            advance: Duration::ZERO,
             closed_at: now,
             sealed_at: now,
         }
@@ -61,6 +75,11 @@ impl SealGroup {
     /// Makes the group due without delay, even if it is empty.
     pub(super) fn request(&mut self) {
         self.is_requested = true;
+    }
+
+    /// Keeps the group from waiting for the long interval.
+    pub(super) fn hurry(&mut self) {
+        self.is_urgent = true;
     }
 
     /// Records whether a call waits for the checkpoint of an entry in the group.
@@ -95,8 +114,16 @@ impl SealGroup {
 
     /// Records that a closing command was proposed. Later operations belong to the next group.
     pub(super) fn close(&mut self, now: Instant) {
+        let elapsed = now.saturating_duration_since(self.closed_at);
+        self.advance = self.advance.saturating_sub(elapsed);
+        if self.awaited == 0 {
+            let long = self.long_interval();
+            self.advance = (self.advance + long).min(long * UNAWAITED_BURST);
+        }
+
         self.closed_at = now;
         self.operations = 0;
+        self.is_urgent = false;
         self.is_requested = false;
         self.awaited_before = std::mem::take(&mut self.awaited);
     }
@@ -115,15 +142,32 @@ impl SealGroup {
 
     /// Returns the minimum time between two seals, which is shorter if a caller is waiting.
     fn interval(&self) -> Duration {
+        if self.awaits_nothing() {
+            return self.unawaited_interval();
+        }
+
         let awaited_ms = self.settings.awaited_ms();
-        Duration::from_millis(if self.awaits_nothing() {
-            self.settings.interval_ms
-        } else if self.all_callers_wait() && awaited_ms <= WAITING_INTERVAL_MS {
-            // An operator who raises the interval wants fewer checkpoints, so it is not shortened.
-            awaited_ms.min(ALL_WAITING_INTERVAL_MS)
-        } else {
-            awaited_ms
-        })
+        Duration::from_millis(
+            if self.all_callers_wait() && awaited_ms <= WAITING_INTERVAL_MS {
+                // An operator who raises the interval wants fewer checkpoints, so it is not shortened.
+                awaited_ms.min(ALL_WAITING_INTERVAL_MS)
+            } else {
+                awaited_ms
+            },
+        )
+    }
+
+    fn unawaited_interval(&self) -> Duration {
+        let usual = Duration::from_millis(self.settings.interval_ms);
+        if self.is_urgent || self.operations >= LARGE_GROUP {
+            return usual;
+        }
+        let allowance = self.long_interval() * (UNAWAITED_BURST - 1);
+        usual.max(self.advance.saturating_sub(allowance))
+    }
+
+    fn long_interval(&self) -> Duration {
+        Duration::from_millis(self.settings.unread_ms())
     }
 
     /// Returns whether every known caller is back and waits for this group. A delay would then add

@@ -16,6 +16,10 @@ pub struct SealingSection {
     /// while all callers are waiting.
     #[serde(rename = "interval_when_waiting_ms", alias = "awaited_ms")]
     pub awaited_ms: Option<u64>,
+    /// Time between two seals while nobody waits for one or reads the new entries. Defaults to 8000,
+    /// or to `interval_ms` if that is neither 250 nor 100.
+    #[serde(rename = "interval_when_unread_ms")]
+    pub unread_ms: Option<u64>,
     /// A group is closed as soon as it has this many operations. With 1, every operation gets its
     /// own three signatures, at about 150 per second and core.
     pub group_limit: u64,
@@ -31,15 +35,29 @@ const OLD_INTERVAL_MS: u64 = 100;
 /// The default of `sealing.interval_when_waiting_ms`.
 pub(crate) const WAITING_INTERVAL_MS: u64 = 40;
 
+/// The default of `sealing.interval_when_unread_ms`. A follower that polls every second is then at
+/// most ten seconds behind.
+const UNREAD_INTERVAL_MS: u64 = 8_000;
+
 impl SealingSection {
     /// Returns `sealing.interval_when_waiting_ms`, or its default.
     pub fn awaited_ms(&self) -> u64 {
-        let default = match self.interval_ms {
-            INTERVAL_MS | OLD_INTERVAL_MS => WAITING_INTERVAL_MS,
-            // A custom interval also applies while writes are waiting.
-            other => other,
-        };
-        self.awaited_ms.unwrap_or(default)
+        self.awaited_ms
+            .unwrap_or(self.custom_interval_or(WAITING_INTERVAL_MS))
+    }
+
+    /// Returns `sealing.interval_when_unread_ms`, or its default.
+    pub fn unread_ms(&self) -> u64 {
+        self.unread_ms
+            .unwrap_or(self.custom_interval_or(UNREAD_INTERVAL_MS))
+    }
+
+    /// An operator's own interval applies whoever is waiting.
+    fn custom_interval_or(&self, default: u64) -> u64 {
+        match self.interval_ms {
+            INTERVAL_MS | OLD_INTERVAL_MS => default,
+            custom => custom,
+        }
     }
 }
 
@@ -48,6 +66,7 @@ impl Default for SealingSection {
         Self {
             interval_ms: INTERVAL_MS,
             awaited_ms: None,
+            unread_ms: None,
             group_limit: 16_384,
             max_silence_ms: 60_000,
         }

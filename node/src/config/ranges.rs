@@ -44,6 +44,13 @@ impl Config {
                 "expected 1 to 3600000",
             ),
             (
+                "sealing.interval_when_unread_ms",
+                sealing.unread_ms(),
+                1,
+                3_600_000,
+                "expected 1 to 3600000",
+            ),
+            (
                 "sealing.group_limit",
                 sealing.group_limit,
                 1,

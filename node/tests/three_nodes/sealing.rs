@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use candor_proto::audit_v1::Acknowledgement;
+use candor_proto::audit_v1::{Acknowledgement, GetCheckpointRequest};
 use candor_proto::cache_v1::{SetRequest, SetResponse, get_result};
 
 use crate::faults::ClockOffset;
-use crate::nodes::{get_retried, leader_of, set, set_request, start_cluster};
+use crate::nodes::{
+    TestNode, authorized, get_retried, leader_of, set, set_request, start_cluster, until,
+};
 
 fn is_sealed(response: SetResponse) -> bool {
     let recorded = response.result.unwrap().recorded.unwrap();
@@ -40,6 +42,56 @@ async fn a_write_is_sealed_early_only_if_its_writer_or_a_hit_waits() {
         matches!(outcome, get_result::Outcome::Hit(_)),
         "{outcome:?}"
     );
+    for node in &mut nodes {
+        node.stop().await;
+    }
+}
+
+/// Returns the size of the checkpoint that a node serves to a reader, or to one that only tails.
+async fn checkpoint_size(node: &TestNode, is_tailing: bool) -> u64 {
+    let request = GetCheckpointRequest {
+        min_sealed: is_tailing.then(|| candor_proto::timestamp(0)),
+        ..GetCheckpointRequest::default()
+    };
+    let response = node.audit().get_checkpoint(authorized(request)).await;
+    response.unwrap().into_inner().checkpoint.unwrap().size
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trickle_of_writes_is_sealed_for_a_reader_on_any_node_but_not_for_one_that_tails() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
+    for node in &mut nodes {
+        node.seal_seldom_if_unread().await;
+    }
+    assert!(is_sealed(set(&nodes[0], &set_request(0)).await));
+
+    // The first writes are sealed at the usual interval.
+    let mut number = 0;
+    let (follower, seq) = loop {
+        number += 1;
+        assert!(number < 30, "each write was sealed although nobody read it");
+        let leader = leader_of(&nodes).await;
+        let follower = &nodes[(leader + 1) % nodes.len()];
+        let committed = SetRequest {
+            wait_for: Acknowledgement::Committed.into(),
+            ..set_request(number)
+        };
+        let response = set(&nodes[leader], &committed).await;
+        let seq = response.result.unwrap().recorded.unwrap().seq;
+        until(follower, |status| status.ledger_size > seq).await;
+
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        checkpoint_size(follower, true).await;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        if checkpoint_size(follower, true).await <= seq && number > 5 {
+            break (follower, seq);
+        }
+    };
+
+    // One request is enough, even if a slow machine answers it before the seal.
+    checkpoint_size(follower, false).await;
+    until(follower, |status| status.sealed_size > seq).await;
     for node in &mut nodes {
         node.stop().await;
     }

@@ -70,7 +70,7 @@ impl Source {
     pub(super) fn newest_note(&mut self) -> Result<Vec<u8>, WatchError> {
         match self {
             Self::Nodes(nodes, runtime) => {
-                let note = runtime.block_on(nodes.newest_note());
+                let note = runtime.block_on(nodes.existing_note());
                 Ok(note.map_err(|error| request_failed(&error))?.to_vec())
             }
             Self::Directory(path, dir) => {

@@ -45,6 +45,9 @@ use store::{ReplicaMismatch, SegmentStore};
 /// The minimum interval between rewrites of the file with the newest entries.
 const TAIL_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How long the first page after a pause waits for the newest entries.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Segments on disk, followed by the most recent entries in memory.
 pub(crate) struct Replica {
     pub(crate) client: Client,
@@ -85,8 +88,12 @@ impl Replica {
             retractions: Retractions::default(),
             copies: Copies::default(),
         };
+
+        // Whoever starts the console is about to look at it.
+        let follower = Follower::new(client.clone());
+        follower.keep_fresh();
         Ok(Self {
-            follower: Follower::new(client.clone()),
+            follower,
             client,
             store,
             published: Mutex::default(),
@@ -152,6 +159,14 @@ impl Replica {
         // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
         *self.published.lock() = Some(snapshot);
         Ok(())
+    }
+
+    /// Notes that a person is looking, so that refreshes also get entries that nobody had sealed.
+    pub(crate) async fn keep_fresh(&self) {
+        if !self.follower.keep_fresh() {
+            // The regular refresh reports a failure.
+            drop(tokio::time::timeout(CATCH_UP_TIMEOUT, Box::pin(self.refresh())).await);
+        }
     }
 
     /// Extends the tail up to the checkpoint, or until it fills a segment.

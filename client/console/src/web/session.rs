@@ -308,6 +308,8 @@ impl FromRequestParts<Arc<Console>> for User {
                 return Err(PageError::SignIn);
             }
         }
+
+        console.replica.keep_fresh().await;
         Ok(Self { client, form_token })
     }
 }

@@ -95,6 +95,7 @@ impl<E: Env> Api<E> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
         let line = self.read_visible_entry(call, seq).await?;
+        self.seal_for_reader(Some(seq), call.deadline).await;
 
         let known = TreeSize(request.known_size);
         let base = self
@@ -182,6 +183,7 @@ impl<E: Env> Api<E> {
                 let newest = rules::lifecycle(&*self.ledger.state.read(), tenant, &subject)?
                     .ok_or_else(no_entries)?
                     .last;
+                self.seal_for_reader(Some(newest), call.deadline).await;
                 (self.choose_base(known, &[newest], None)?, Some(newest))
             }
             token => {
@@ -280,6 +282,8 @@ impl<E: Env> Api<E> {
             .transpose()?;
         if request.size == 0 && min_sealed.is_some() {
             self.wait_for_seal(None, min_sealed, call.deadline).await;
+        } else if request.size == 0 {
+            self.seal_newest(call.deadline).await;
         }
 
         let base = match request.size {

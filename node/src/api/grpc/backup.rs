@@ -24,9 +24,15 @@ const VALUES_BYTES_MAX: usize = 8 << 20;
 impl<E: Env> Api<E> {
     pub(super) async fn list_checkpoints(
         &self,
-        _call: &Call,
+        call: &Call,
         request: ListCheckpointsRequest,
     ) -> Result<ListCheckpointsResponse, ApiError> {
+        // A backup reads until nothing is left, and should then have the newest entries.
+        let sealed = self.ledger.applying.borrow().sealed;
+        if TreeSize(request.after_size) >= sealed {
+            self.seal_newest(call.deadline).await;
+        }
+
         let mut notes = Vec::new();
         let mut bytes = 0;
         let sizes = self.ledger.reader.checkpoints().into_iter();

@@ -20,6 +20,7 @@ pub mod call;
 mod cluster;
 mod convert;
 mod erasure;
+mod freshness;
 mod health;
 mod keys;
 mod lag;
@@ -71,7 +72,7 @@ use crate::cluster::members::Cluster;
 use crate::commit::applied::Replica;
 use crate::commit::outcome;
 use crate::commit::proposer::Readiness;
-use crate::config::LimitsSection;
+use crate::config::{LimitsSection, SealingSection};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -92,6 +93,8 @@ pub struct Api<E: Env> {
     pub tokens: Tokens,
     /// Request limits.
     pub limits: LimitsSection,
+    /// The intervals between seals.
+    pub(crate) sealing: SealingSection,
     /// The tenants and tokens that were created by command.
     pub(crate) directory: LocalDirectory,
     /// The bytes that each tenant has written.
@@ -221,6 +224,10 @@ impl<E: Env> Api<E> {
         forwarded: ForwardRequest,
         metadata: &MetadataMap,
     ) -> Result<Bytes, Status> {
+        if forwarded.method == freshness::WANT_SEALED {
+            return Ok(self.forwarded_want(&forwarded.message)?);
+        }
+
         let remaining = call::time_to_respond(call::timeout(metadata)?).unwrap_or_default();
         let call = Call {
             principal: Principal::with_scopes(forwarded.tenant, forwarded.actor, &forwarded.scopes),

@@ -36,11 +36,13 @@ impl<E: Env> Api<E> {
         deadline: Instant,
     ) -> bool {
         let mut applying = self.ledger.applying.clone();
-        let sealed = applying.borrow().sealed;
-        if let Some(seq) = seq
-            && !sealed.covers(seq)
+        let applied = *applying.borrow();
+        let is_too_old = not_before.is_some_and(|time| applied.sealed_time < time);
+        let wanted = if is_too_old { applied.size.last() } else { seq };
+        if let Some(wanted) = wanted
+            && !applied.sealed.covers(wanted)
         {
-            self.cluster.proposer.want_sealed(seq);
+            self.cluster.proposer.want_sealed(wanted);
         }
 
         let sealed_in_time = applying.wait_for(|applied| {

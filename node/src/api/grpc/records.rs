@@ -141,7 +141,7 @@ impl<E: Env> Api<E> {
         let search = SearchQuery::parse(&request)?;
         let known = TreeSize(request.known_size);
         let (base, after) = match request.page_token.as_str() {
-            "" => (self.search_base(known).await?, None),
+            "" => (self.fresh_search_base(call, &search, known).await?, None),
             token => {
                 let (base, seq) = self.resolve_page_token(token).await?;
                 (base, Some(seq))

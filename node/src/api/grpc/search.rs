@@ -83,7 +83,8 @@ impl<E: Env> Api<E> {
     ) -> Result<BatchFindResponse, ApiError> {
         let searches = parse_batch(&request.searches)?;
         let known = TreeSize(request.known_size);
-        let base = self.search_base(known).await?;
+        self.cluster.require_up_to_date().await?;
+        let base = self.search_base(known, None)?;
 
         let mut results = Vec::new();
         let mut budget = Budget::default();
@@ -108,13 +109,34 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Chooses the checkpoint for the first page of a search.
-    pub(super) async fn search_base(&self, known: TreeSize) -> Result<Option<ProofBase>, ApiError> {
+    /// Like [`Self::search_base`], after getting the newest match sealed. A batch of searches does
+    /// not do that, because it serves writers that look for duplicates.
+    pub(super) async fn fresh_search_base(
+        &self,
+        call: &Call,
+        search: &SearchQuery,
+        known: TreeSize,
+    ) -> Result<Option<ProofBase>, ApiError> {
         self.cluster.require_up_to_date().await?;
+        let mut newest = None;
+        if self.is_checkpoint_stale() {
+            let seqs = self.scan_index(&call.principal.tenant, &search.filters, None)?;
+            newest = seqs.first().copied();
+            self.seal_for_reader(newest, call.deadline).await;
+        }
+        self.search_base(known, newest)
+    }
+
+    /// Chooses the checkpoint for the first page of a search, if possible one that covers `newest`.
+    fn search_base(
+        &self,
+        known: TreeSize,
+        newest: Option<Seq>,
+    ) -> Result<Option<ProofBase>, ApiError> {
         // The results are only complete up to the checkpoint, so it must be recent.
         let now = self.cluster.env.wall();
         let recent = Micros(now.0.saturating_sub(RECENT_US));
-        self.choose_base(known, &[], Some(recent))
+        self.choose_base(known, newest.as_slice(), Some(recent))
     }
 
     /// Returns the page of a search that follows the entry `after`.

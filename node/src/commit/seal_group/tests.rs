@@ -82,3 +82,51 @@ fn lookups_use_the_long_interval_and_the_ledger_caps_the_silence() {
         "a full group is closed at once"
     );
 }
+
+/// Adds one unawaited operation a second. Returns the group, and the times at which it was closed.
+fn trickle(settings: SealingSection, start: Instant, seconds: u64) -> (SealGroup, Vec<Duration>) {
+    let mut group = SealGroup::new(settings, start);
+    let mut closed = Vec::new();
+    for tenth in 1..=10 * seconds {
+        let now = start + ms(100 * tenth);
+        if tenth.is_multiple_of(10) {
+            group.add(false);
+        }
+        if group.due_at(&ApplyStatus::default()) <= now {
+            group.close(now);
+            closed.push(now - start);
+        }
+    }
+    (group, closed)
+}
+
+#[test]
+fn a_trickle_that_nobody_awaits_is_sealed_at_once_at_first_and_then_every_eight_seconds() {
+    let start = Instant::now();
+    let (_, closed) = trickle(SealingSection::default(), start, 35);
+    let seconds = [1, 2, 3, 4, 5, 9, 17, 25, 33];
+    assert_eq!(closed, seconds.map(Duration::from_secs));
+
+    let custom = SealingSection {
+        interval_ms: 500,
+        ..SealingSection::default()
+    };
+    assert_eq!(trickle(custom, start, 35).1.len(), 35);
+}
+
+#[test]
+fn a_writer_a_reader_an_erasure_or_a_large_group_ends_the_long_interval() {
+    let start = Instant::now();
+    let due_after = |change: fn(&mut SealGroup)| {
+        let (mut group, _) = trickle(SealingSection::default(), start, 34);
+        change(&mut group);
+        group.due_at(&ApplyStatus::default()) - group.closed_at
+    };
+
+    assert_eq!(due_after(|_| {}), ms(8_000));
+    assert_eq!(due_after(|group| group.add(true)), ms(40));
+    assert_eq!(due_after(|group| group.set_wanted(true)), ms(40));
+    assert_eq!(due_after(SealGroup::hurry), ms(250));
+    let fill = |group: &mut SealGroup| (0..LARGE_GROUP).for_each(|_| group.add(false));
+    assert_eq!(due_after(fill), ms(250));
+}

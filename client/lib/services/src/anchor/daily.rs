@@ -145,8 +145,8 @@ impl DailyTask {
 impl Task for DailyTask {
     const NAME: &str = "daily";
 
-    async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
-        let checkpoint = self.client.checkpoint(None).await?;
+    async fn step(&mut self, force: bool) -> anyhow::Result<()> {
+        let checkpoint = Self::checkpoint(&self.client, force).await?;
         let sealed = checkpoint.sealed();
         require_past(sealed)?;
 

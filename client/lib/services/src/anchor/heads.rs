@@ -139,8 +139,8 @@ impl HeadsTask {
 impl Task for HeadsTask {
     const NAME: &str = "heads";
 
-    async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
-        let checkpoint = self.client.checkpoint(None).await?;
+    async fn step(&mut self, force: bool) -> anyhow::Result<()> {
+        let checkpoint = Self::checkpoint(&self.client, force).await?;
         let size = checkpoint.size();
         let target = self.update_target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;

@@ -32,6 +32,8 @@ impl Task for IndexTask {
     async fn step(&mut self, _force: bool) -> anyhow::Result<()> {
         self.builder.step().await?;
         // Runs are dated in ledger time, and so are the proofs that use them.
-        Ok(require_past(self.client.checkpoint(None).await?.sealed())?)
+        Ok(require_past(
+            self.client.existing_checkpoint().await?.sealed(),
+        )?)
     }
 }

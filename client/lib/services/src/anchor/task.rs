@@ -1,8 +1,10 @@
 //! The jobs of `candor anchor`. Each runs by itself, so that a slow one delays no other.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::bail;
+use candor_client::{Client, Error, VerifiedCheckpoint};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
 use futures::FutureExt as _;
@@ -21,6 +23,18 @@ pub(super) trait Task: Send + 'static {
     /// Does the work that is due. With `force`, it does not wait for its interval. A step may be
     /// cancelled at any point.
     fn step(&mut self, force: bool) -> impl Future<Output = anyhow::Result<()>> + Send;
+
+    /// Fetches a step's checkpoint. Only a forced step makes the cluster seal its newest entries.
+    fn checkpoint(
+        client: &Client,
+        force: bool,
+    ) -> impl Future<Output = Result<Arc<VerifiedCheckpoint>, Error>> + Send {
+        if force {
+            client.checkpoint(None).left_future()
+        } else {
+            client.existing_checkpoint().right_future()
+        }
+    }
 }
 
 /// Returns a future that runs a task for ever, or with `once` a single time. It then yields whether

@@ -41,7 +41,7 @@ impl Task for TimestampsTask {
     const NAME: &str = "timestamps";
 
     async fn step(&mut self, force: bool) -> anyhow::Result<()> {
-        let checkpoint = self.client.checkpoint(None).await?;
+        let checkpoint = Self::checkpoint(&self.client, force).await?;
         let size = checkpoint.size();
         let sealed = checkpoint.sealed();
         if let Err(ahead) = require_past(sealed) {
