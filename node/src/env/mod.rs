@@ -219,6 +219,11 @@ pub trait DiskFile: Send + Sync + 'static {
     /// Writes all bytes at a position; a gap before them reads as zeros.
     fn write_all_at(&self, buf: &[u8], offset: u64) -> io::Result<()>;
 
+    /// Writes zeros that small writes will later replace.
+    fn write_zeros_at(&self, len: usize, offset: u64) -> io::Result<()> {
+        self.write_all_at(&vec![0; len], offset)
+    }
+
     /// Makes the contents and length durable. After an error, the file's state is unknown, so the
     /// caller must exit the process and never retry.
     fn sync_data(&self) -> io::Result<()>;

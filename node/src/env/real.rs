@@ -358,6 +358,17 @@ impl DiskFile for RealFile {
             .map_err(|error| with_path(&self.path, &error))
     }
 
+    /// Linux caches one large write in large folios, and each later write dirties a whole folio.
+    fn write_zeros_at(&self, len: usize, offset: u64) -> io::Result<()> {
+        const PAGE_BYTES: usize = 4_096;
+        let zeros = vec![0; len];
+        let offsets = (offset..).step_by(PAGE_BYTES);
+        for (page, offset) in zeros.chunks(PAGE_BYTES).zip(offsets) {
+            self.write_all_at(page, offset)?;
+        }
+        Ok(())
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.counters.files.fetch_add(1, Ordering::Relaxed);
         self.file

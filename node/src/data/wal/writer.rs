@@ -385,7 +385,7 @@ impl<E: Env> WalWriter<E> {
 
         self.preallocated = space.min(PREALLOCATE_BYTES);
         let len = usize::try_from(self.preallocated).map_err(io::Error::other)?;
-        file.write_all_at(&vec![0; len], end)
+        file.write_zeros_at(len, end)
     }
 
     /// Durably truncates unused preallocated zeros, which recovery treats as damage in any segment
