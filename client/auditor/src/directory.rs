@@ -4,6 +4,7 @@
 //! ```text
 //! entries/000000065536.jsonl     entries, one per line, from that sequence number
 //! entries/000000065536.offsets   the end offset of each line, as little-endian u64
+//! entries/000000065536.jsonl.gz  those lines, compressed, in place of both files
 //! archived/000000000000-….index  stands for the entry file in the archive's 000000000000-….jsonl.gz
 //! tree/00-000000065536           leaf hashes, 32 bytes each, from that index; level 01 holds their
 //!                                parents, and so on
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 
 use candor_ledger::entry::ENTRY_LEN_MAX;
 use candor_ledger::escape::escaped;
+use flate2::read::MultiGzDecoder;
 
 use crate::read::ReadError;
 
@@ -24,6 +26,9 @@ use crate::read::ReadError;
 const INDEX_DIGITS: usize = 12;
 const LEVEL_DIGITS: usize = 2;
 const SIZE_DIGITS: usize = 16;
+
+/// About how many times longer the lines of a compressed file are.
+const COMPRESSION_RATIO: u64 = 4;
 
 const ENTRY_BUFFER_BYTES: usize = 64 << 10;
 const DERIVED_BUFFER_BYTES: usize = 32 << 10;
@@ -41,8 +46,8 @@ pub(crate) struct LedgerDir {
     pub(crate) checkpoints: Vec<u64>,
     /// Files that are not part of a ledger. They are not read.
     pub(crate) unknown_files: Vec<String>,
-    /// The total size of the entry files before anything else was listed.
-    entry_bytes_at_open: u64,
+    /// The name and length of the last plain entry file before anything else was listed.
+    end_at_open: Option<(String, u64)>,
 }
 
 impl LedgerDir {
@@ -68,17 +73,21 @@ impl LedgerDir {
             tree_files: BTreeSet::new(),
             checkpoints: Vec::new(),
             unknown_files: Vec::new(),
-            entry_bytes_at_open: 0,
+            end_at_open: None,
         };
-        folder.entry_bytes_at_open = folder.entry_bytes();
+        folder.end_at_open = folder.end();
 
         // A running node stores a checkpoint after its entries, so checkpoints are listed first.
         folder.list_checkpoints()?;
-        for name in folder.file_names("entries")? {
+
+        // One listing can miss both forms of a file that the node compresses meanwhile.
+        let mut names = BTreeSet::from_iter(folder.file_names("entries")?);
+        names.extend(folder.file_names("entries")?);
+        for name in names {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
             match (parse_padded(stem, INDEX_DIGITS), kind) {
-                (Some(first), "jsonl") => folder.entry_files.push(first),
-                (Some(_), "offsets") => (),
+                (Some(first), "jsonl" | "jsonl.gz") => folder.entry_files.push(first),
+                (Some(_), "offsets" | "jsonl.gz.tmp") => (),
                 _ => folder
                     .unknown_files
                     .push(format!("entries/{}", escaped(&name))),
@@ -151,24 +160,42 @@ impl LedgerDir {
         Ok(())
     }
 
-    /// Returns the current total size of the entry files.
+    /// Returns the name and the current length of each file in `entries` with this ending.
+    fn lengths(&self, ending: &str) -> impl Iterator<Item = (String, u64)> {
+        let mut names = self.file_names("entries").unwrap_or_default();
+        names.retain(|name| name.ends_with(ending));
+        names.into_iter().filter_map(|name| {
+            let metadata = fs::metadata(self.path("entries").join(&name)).ok()?;
+            Some((name, metadata.len()))
+        })
+    }
+
+    /// Estimates the total size of the local entries, once they are decompressed.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        self.file_names("entries")
-            .unwrap_or_default()
-            .iter()
-            .map(|name| self.path("entries").join(name))
-            .filter(|path| {
-                path.extension()
-                    .is_some_and(|extension| extension == "jsonl")
-            })
-            .flat_map(fs::metadata)
-            .map(|metadata| metadata.len())
-            .sum()
+        let total = |ending| self.lengths(ending).map(|(_, len)| len).sum::<u64>();
+        total(".jsonl") + total(".jsonl.gz") * COMPRESSION_RATIO
+    }
+
+    fn end(&self) -> Option<(String, u64)> {
+        self.lengths(".jsonl").max()
     }
 
     /// Returns whether entries were appended since the directory was opened.
     pub(crate) fn has_grown(&self) -> bool {
-        self.entry_bytes() > self.entry_bytes_at_open
+        self.end() > self.end_at_open
+    }
+
+    /// Returns whether the entry file that starts at `first` has a compressed form now.
+    pub(crate) fn is_compressed(&self, first: u64) -> bool {
+        self.path(&compressed_file(first)).exists()
+    }
+
+    /// Returns the name of the local file whose lines [`open_lines`] reads.
+    pub(crate) fn stored_file(&self, first: u64) -> String {
+        if self.is_compressed(first) && !self.path(&entry_file(first)).exists() {
+            return compressed_file(first);
+        }
+        entry_file(first)
     }
 
     pub(crate) fn has_checkpoints(&self) -> bool {
@@ -194,6 +221,21 @@ impl LedgerDir {
 
 pub(crate) fn entry_file(first: u64) -> String {
     format!("entries/{first:0INDEX_DIGITS$}.jsonl")
+}
+
+fn compressed_file(first: u64) -> String {
+    format!("{}.gz", entry_file(first))
+}
+
+/// Opens the lines of the entry file at `path`. A node deletes it only once it has compressed it.
+pub(crate) fn open_lines(path: &Path) -> io::Result<Box<dyn io::Read + Send>> {
+    match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let compressed = File::open(path.with_added_extension("gz"))?;
+            Ok(Box::new(MultiGzDecoder::new(compressed)))
+        }
+        plain => Ok(Box::new(plain?)),
+    }
 }
 
 pub(crate) fn offsets_file(first: u64) -> String {
@@ -310,7 +352,7 @@ impl DerivedFile {
         (derived, difference)
     }
 
-    /// Stands for the offsets of an archived file, which are not stored.
+    /// Stands for the offsets of an archived or compressed file, which are not stored.
     pub(crate) fn absent() -> Self {
         Self {
             name: String::new(),

@@ -1,7 +1,6 @@
 //! `candor-audit ledger`.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,8 @@ use crate::CommandResult;
 use crate::archive::Archive;
 use crate::args::{LedgerArgs, Output, VerdictArgs};
 use crate::directory::{
-    DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, tree_file,
+    DerivedFile, Difference, LedgerDir, checkpoint_file, entry_file, offsets_file, open_lines,
+    tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next, Opener};
 use crate::progress::Progress;
@@ -241,7 +241,7 @@ fn replay_directory<'a>(
         let path = folder.path(&entry_file(*first));
         match folder.archived.get(first).cloned().zip(archive.cloned()) {
             Some((object, archive)) => Box::new(move || archive.read(&object)),
-            None => Box::new(move || Ok(Box::new(File::open(path)?))),
+            None => Box::new(move || open_lines(&path)),
         }
     });
     let mut audit = DirectoryAudit {
@@ -287,7 +287,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             let size = self.replay.size();
             if *first != size.0 {
                 let expected = entry_file(size.0);
-                let found = entry_file(*first);
+                let found = self.folder.stored_file(*first);
                 let message =
                     format!("expected a file that starts at entry {size}, but found {found}");
                 self.stop_as_tampered("entries-missing", message, |finding| {
@@ -301,7 +301,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
             if let Err(error) = self.read_file(*first) {
                 let name = match self.folder.archived.get(first).zip(self.archive) {
                     Some((object, archive)) => archive.describe(object),
-                    None => entry_file(*first),
+                    None => self.folder.stored_file(*first),
                 };
                 self.report_unreadable(&name, &error);
                 // The next file would look like a gap, but nothing was shown to be tampered with.
@@ -312,12 +312,11 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
 
     /// Verifies one entry file and its offsets.
     fn read_file(&mut self, first: u64) -> io::Result<()> {
-        let (mut offsets, difference) = if self.folder.archived.contains_key(&first) {
-            (DerivedFile::absent(), None)
-        } else {
-            DerivedFile::open(self.folder, offsets_file(first))
-        };
-        if let Some(difference) = difference {
+        // In this order, because a running node may compress the file at any moment.
+        let (mut offsets, difference) = DerivedFile::open(self.folder, offsets_file(first));
+        if self.folder.archived.contains_key(&first) || self.folder.is_compressed(first) {
+            offsets = DerivedFile::absent();
+        } else if let Some(difference) = difference {
             self.report_difference(&offsets.name, &difference, |_| Seq(first));
         }
 
@@ -361,7 +360,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
 
     /// Reports that a file contains more entries than it should.
     fn report_overfull_file(&mut self, first: u64) {
-        let file = entry_file(first);
+        let file = self.folder.stored_file(first);
         let message = format!("the entry is stored in {file}, which should end before it");
         self.stop_as_tampered("entry-out-of-order", message, |finding| finding);
     }

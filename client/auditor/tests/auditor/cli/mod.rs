@@ -585,6 +585,35 @@ fn damaged_derived_files_exit_1_and_are_named() {
 }
 
 #[test]
+fn a_compressed_entry_file_is_audited_like_a_plain_one() {
+    let compress = |fixture: &Fixture| {
+        let path = fixture.path("node/ledger/entries/000000000000.jsonl");
+        let mut compressed = Vec::new();
+        for block in fs::read(&path).unwrap().chunks(30_000) {
+            let mut encoder = flate2::read::GzEncoder::new(block, flate2::Compression::fast());
+            std::io::copy(&mut encoder, &mut compressed).unwrap();
+        }
+
+        fs::write(path.with_added_extension("gz"), compressed).unwrap();
+        fs::remove_file(path.with_extension("offsets")).unwrap();
+        fs::remove_file(path).unwrap();
+    };
+
+    let fixture = Fixture::new();
+    let plain = fixture.ledger(&[]);
+    compress(&fixture);
+    let compressed = fixture.ledger(&[]);
+    assert_eq!(compressed["exit_code"], 0, "{compressed:#}");
+    assert_eq!(compressed["tests"], plain["tests"]);
+    assert_eq!(compressed["caveats"], plain["caveats"]);
+
+    let fixture = Fixture::new();
+    fixture.change("entries/000000000000.jsonl", |bytes| bytes[70_000] ^= 1);
+    compress(&fixture);
+    assert_eq!(fixture.ledger(&[])["exit_code"], 1);
+}
+
+#[test]
 fn missing_checkpoints_are_reported_and_a_torn_tail_is_tolerated() {
     let fixture = Fixture::new();
     fs::remove_file(fixture.path("node/ledger/checkpoints/0000000000000005")).unwrap();
