@@ -2,7 +2,7 @@
 
 It writes a ledger of synthetic decisions and lookups, of which 90% are eight months old, and
 compares a node that has archived those to MinIO with a copy that has not. It then kills a node at
-each step of archiving entries, and of indexing and archiving contents.
+each step of compressing and archiving entries, and of indexing, compacting and archiving contents.
 It needs `minio`, `faketime`, `strace` and the Python package `boto3`.
 """
 
@@ -63,11 +63,15 @@ def candor(arguments: str, status: int = 0, env: dict[str, str] | None = None) -
     """Runs a command, checks its exit status, and returns its output."""
     done = run(arguments, env)
     if done.returncode != status:
-        raise SystemExit(f"candor {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}")
+        raise SystemExit(
+            f"candor {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}"
+        )
     return done.stdout if status == 0 else done.stdout + done.stderr
 
 
-def run(arguments: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
+def run(
+    arguments: str, env: dict[str, str] | None = None
+) -> subprocess.CompletedProcess[str]:
     command, env = ["candor", *arguments.split()], {**os.environ, **(env or {})}
     return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
 
@@ -116,7 +120,9 @@ def running(
 
 
 @contextlib.contextmanager
-def node(name: str, archive: str = "", env: dict[str, str] | None = None) -> Iterator[None]:
+def node(
+    name: str, archive: str = "", env: dict[str, str] | None = None
+) -> Iterator[None]:
     with running(name, configure(name, archive), env) as process:
         wait_for(lambda: process.poll() is not None or status().get("leader_id"), name)
         if process.poll() is not None:
@@ -137,22 +143,32 @@ def import_decisions(numbers: range, env: dict[str, str] | None = None) -> None:
 
 def look_up(count: int, env: dict[str, str] | None = None) -> None:
     lookup = '{{"request": {{"model": "m", "prompt": "{}"}}, "model_version": "1"}}\n'
-    Path("lookups.jsonl").write_text("".join(lookup.format(n % 20_011) for n in range(count)))
+    Path("lookups.jsonl").write_text(
+        "".join(lookup.format(n % 20_011) for n in range(count))
+    )
     candor("batch lookups.jsonl", 3, env)
 
 
 def write_ledger() -> None:
     candor("keys generate --origin ledger.example/archive --out log.key")
-    token = "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
+    token = (
+        "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
+    )
     candor(token.format("ops", "operator", "operate,audit-all,backup"))
     candor(token.format("acme", "service-a", "read,write,audit"))
     Path("client.toml").write_text(CLIENT)
-    Path("backup.toml").write_text(CLIENT.replace("service-a", "operator").replace("acme", "ops"))
+    Path("backup.toml").write_text(
+        CLIENT.replace("service-a", "operator").replace("acme", "ops")
+    )
+    Path("plain").mkdir()
+    Path("plain/plain").touch()
     with running("plain", configure("plain"), EIGHT_MONTHS_AGO):
         wait_for(status, "the first start")
         candor("cluster init --policy-out policy", env=EIGHT_MONTHS_AGO)
         for number in range(FILES):
-            import_decisions(range(number * 1_000, (number + 1) * 1_000), EIGHT_MONTHS_AGO)
+            import_decisions(
+                range(number * 1_000, (number + 1) * 1_000), EIGHT_MONTHS_AGO
+            )
             look_up(FILE_ENTRIES - 1_000, EIGHT_MONTHS_AGO)
     with node("plain"):
         look_up(12_000)
@@ -163,13 +179,24 @@ def entry_file(name: str, number: int) -> Path:
     return Path(f"{name}/ledger/entries/{number * FILE_ENTRIES:012}.jsonl")
 
 
+def stored_lines(name: str, number: int) -> bytes:
+    """Reads an entry file, which a running node may compress at any moment."""
+    path = entry_file(name, number)
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return gzip.decompress(Path(f"{path}.gz").read_bytes())
+
+
 def size(path: str) -> int:
     return sum(file.stat().st_size for file in Path(path).rglob("*") if file.is_file())
 
 
 def wait_until_archived() -> None:
     def archived() -> bool:
-        return bool(status().get("storage", {}).get("archive", {}).get("objects") == FILES)
+        return bool(
+            status().get("storage", {}).get("archive", {}).get("objects") == FILES
+        )
 
     wait_for(archived, "archiving")
 
@@ -178,7 +205,10 @@ def rebuild_state(name: str, archive: str = "") -> str:
     """Starts a node without its state, and returns the digest of the state that it rebuilds."""
     shutil.rmtree(f"{name}/state")
     with running(name, configure(name, archive)):
-        log, opened = Path(f"{name}.log"), re.compile(r"ledger opened.* state=(.*) origin=Rebuilt")
+        log, opened = (
+            Path(f"{name}.log"),
+            re.compile(r"ledger opened.* state=(.*) origin=Rebuilt"),
+        )
         wait_for(lambda: opened.search(log.read_text()), "the rebuild")
         wait_for(status, name)
         return str(opened.findall(log.read_text())[0])
@@ -190,7 +220,10 @@ def evidence(name: str) -> list[str]:
     candor(f"record show loan-1500 --evidence {name}.json")
     print(f"evidence from `{name}` took {time.monotonic() - started:.2f} s")
     candor(f"audit verify {name}.json --trust policy")
-    return [entry["line"] for entry in json.loads(Path(f"{name}.json").read_text())["entries"]]
+    return [
+        entry["line"]
+        for entry in json.loads(Path(f"{name}.json").read_text())["entries"]
+    ]
 
 
 def compare_with_and_without() -> None:
@@ -205,9 +238,15 @@ def compare_with_and_without() -> None:
     check(archive["locked"], "the bucket is locked")
     count, total = archive["entries"], archive["entries"] + local
     files = [entry_file("plain", number) for number in range(FILES)]
-    print(f"bytes per entry: entry files {sum(it.stat().st_size for it in files) / count + 8:.0f},")
-    print(f"  tree {storage['tree_bytes'] / total:.0f}, state {size('cold/state') / total:.0f},")
-    print(f"  index {archive['index_bytes'] / count:.2f}, archive {archive['bytes'] / count:.0f}")
+    print(
+        f"bytes per entry: entry files {sum(it.stat().st_size for it in files) / count + 8:.0f},"
+    )
+    print(
+        f"  tree {storage['tree_bytes'] / total:.0f}, state {size('cold/state') / total:.0f},"
+    )
+    print(
+        f"  index {archive['index_bytes'] / count:.2f}, archive {archive['bytes'] / count:.0f}"
+    )
 
     # The same directory at the same size, with the original files in place of the archive.
     shutil.copytree("cold", "warm", ignore=shutil.ignore_patterns("archived"))
@@ -216,8 +255,14 @@ def compare_with_and_without() -> None:
     audit = "audit ledger {} --trust policy --output json"
     report = candor(audit.format("cold") + f" --archive {BUCKET}")
     check(report == candor(audit.format("warm")), "the audit's report is the same")
-    check("--archive" in candor(audit.format("cold"), 3), "an audit without the archive says so")
-    check(rebuild_state("cold", BUCKET) == rebuild_state("warm"), "the rebuilt state is the same")
+    check(
+        "--archive" in candor(audit.format("cold"), 3),
+        "an audit without the archive says so",
+    )
+    check(
+        rebuild_state("cold", BUCKET) == rebuild_state("warm"),
+        "the rebuilt state is the same",
+    )
     with node("warm"):
         expected = evidence("warm")
     with node("cold", BUCKET):
@@ -238,7 +283,9 @@ def change_an_object(s3: Any, key: str) -> None:
     check(key in report, "the audit names a changed object")
     with node("cold", BUCKET):
         error = candor("record show loan-1500 --timeout 10s", 3)
-        check(key in error and key in status()["trouble"][0], f"so does the node: {error}")
+        check(
+            key in error and key in status()["trouble"][0], f"so does the node: {error}"
+        )
         s3.put_object(Body=intact, **put)
         wait_for(lambda: not status()["trouble"], "the alarm to clear")
         print("ok: the alarm clears once the object is restored")
@@ -249,8 +296,70 @@ def add_a_node() -> None:
         wait_for(lambda: status(7411), "the new node")
         candor("cluster add 127.0.0.1:7411 --timeout 15m")
     for number in range(FILES):
-        same = entry_file("new", number).read_bytes() == entry_file("plain", number).read_bytes()
+        same = stored_lines("new", number) == stored_lines("plain", number)
         check(same, f"a new node has the same entry file {number}")
+
+
+def kill_at(name: str, calls: str, path: str | Path) -> bool:
+    """Starts a configured node, and returns whether it was killed at such a call on that path."""
+    start = ["candor", "node", "--config", str(Path(f"{name}.toml").resolve())]
+    # With `-o`, strace ignores SIGTERM by default, so a step that is never reached would hang.
+    trace = ["strace", "-f", "-I", "1", "-o", "strace.log", "-P", str(path)]
+    trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL"]
+    with running(name, [*trace, *start]) as process:
+        return process.wait(TIMEOUT_SECONDS) in (-signal.SIGKILL, 128 + signal.SIGKILL)
+
+
+def kill_while_compressing() -> None:
+    """Opts a copy of the ledger in to compact files, and kills it one step further each time."""
+    shutil.copytree("plain", "small")
+    Path("small/compact").touch()
+    configure("small")
+    lines = entry_file("small", 0).resolve()
+    steps: list[tuple[str, str | Path]] = [
+        ("pwrite64", f"{lines}.gz.tmp"),
+        ("rename,renameat,renameat2", f"{lines}.gz.tmp"),
+        ("unlink,unlinkat", lines.with_suffix(".offsets")),
+        ("unlink,unlinkat", lines),
+    ]
+    for calls, path in steps:
+        is_safe = kill_at("small", calls, path)
+        is_safe &= stored_lines("small", 0) == stored_lines("plain", 0)
+        check(is_safe, f"nothing is lost by kill -9 at {calls} of {Path(path).name}")
+    with node("small"):
+        wait_for(lambda: not entry_file("small", FILES - 1).exists(), "compression")
+        evidence("small")
+        check(not status()["trouble"], "the node finishes the compression")
+    candor("audit ledger small --trust policy")
+    print("ok: its ledger is proved")
+
+
+def kill_while_compacting() -> None:
+    """Opts a node with padded contents in, and kills it while it moves them to a new pack."""
+    shutil.copytree("plain", "padded")
+    rows = (
+        {"decision": f"p-{n}", "model": "m", "explanation": f"reason {n}"}
+        for n in range(200)
+    )
+    Path("padded.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    with node("padded"):
+        candor("record import padded.jsonl")
+    before = size("padded/values")
+    Path("padded/compact").touch()
+    packs = Path("padded/values/acme").resolve()
+    for calls, number in [("pwrite64", 1), ("fdatasync", 1), ("unlink,unlinkat", 0)]:
+        check(
+            kill_at("padded", calls, packs / f"{number:08}.pack"),
+            f"killed at {calls} of a pack",
+        )
+    with node("padded"):
+        wait_for(lambda: not (packs / "00000000.pack").exists(), "compaction")
+        shown = [
+            f"reason {n}" in candor(f"record show p-{n} --contents")
+            for n in (0, 99, 199)
+        ]
+        check(all(shown) and not status()["trouble"], "the contents are served")
+    check(size("padded/values") < before / 2, "they take less than half of the space")
 
 
 def kill_at_each_step(objects: list[str]) -> None:
@@ -258,7 +367,9 @@ def kill_at_each_step(objects: list[str]) -> None:
     shutil.copytree("plain", "killed")
     shelf, ledger = Path("shelf").resolve(), Path("killed/ledger").resolve()
     shelf.mkdir()
-    index = [ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects]
+    index = [
+        ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects
+    ]
     entries = [ledger / "entries" / entry_file("killed", n).name for n in range(FILES)]
     steps: list[tuple[str, str | Path]] = [
         ("fsync,fdatasync", f"{shelf / objects[0]}#1"),
@@ -278,13 +389,8 @@ def kill_at_each_step(objects: list[str]) -> None:
         ("unlink,unlinkat", entries[1]),
     ]
     configure("killed", str(shelf))
-    start = ["candor", "node", "--config", str(Path("killed.toml").resolve())]
     for calls, path in steps:
-        # With `-o`, strace ignores SIGTERM by default, so a step that is never reached would hang.
-        trace = ["strace", "-f", "-I", "1", "-o", "strace.log", "-P", str(path)]
-        trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL"]
-        with running("killed", [*trace, *start]) as process:
-            was_killed = process.wait(TIMEOUT_SECONDS) in (-signal.SIGKILL, 128 + signal.SIGKILL)
+        was_killed = kill_at("killed", calls, path)
         for number, name in enumerate(objects):
             is_archived = index[number].with_suffix("").exists()
             stored = (shelf / name if is_archived else entries[number]).read_bytes()
@@ -293,7 +399,10 @@ def kill_at_each_step(objects: list[str]) -> None:
         check(was_killed, f"nothing is lost by kill -9 at {calls} of {Path(path).name}")
     with node("killed", str(shelf)):
         wait_until_archived()
-        check(not entries[1].exists() and not status()["trouble"], "the node finishes the work")
+        check(
+            not entries[1].exists() and not status()["trouble"],
+            "the node finishes the work",
+        )
     candor(f"audit ledger killed --trust policy --archive {shelf}")
     print("ok: its ledger is proved")
 
@@ -318,16 +427,25 @@ def add_contents(cases: list[str], process: subprocess.Popen[bytes]) -> None:
         time.sleep(0.2)
 
 
-def kill_thread_at(start: list[str], thread: str, calls: str, number: int, cases: list[str]) -> str:
+def kill_thread_at(
+    start: list[str], thread: str, calls: str, number: int, cases: list[str]
+) -> str:
     """Kills a node under load when a thread makes its n-th such call, and returns that call."""
     with running("contents", start) as process:
         wait_for(lambda: thread_of(process, thread), f"the {thread} thread")
         trace = ["strace", "-y", "-s", "0", "-p", str(thread_of(process, thread))]
-        trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={number}"]
+        trace += [
+            "-e",
+            f"trace={calls}",
+            "-e",
+            f"inject={calls}:signal=KILL:when={number}",
+        ]
         with running("strace", trace) as tracer:
             add_contents(cases, process)
             tracer.wait(TIMEOUT_SECONDS)
-    return str(re.findall(r"^\w+\(.*", Path("strace.log").read_text(), re.MULTILINE)[-1])
+    return str(
+        re.findall(r"^\w+\(.*", Path("strace.log").read_text(), re.MULTILINE)[-1]
+    )
 
 
 def kill_while_contents_move() -> None:
@@ -336,7 +454,9 @@ def kill_while_contents_move() -> None:
     Path("contents-shelf").mkdir()
     start = configure("contents", "contents-shelf")
     with Path("contents.toml").open("a") as config:
-        config.write("after_s = 999999999\nvalues_after_s = 1\n[values]\nindex_pending_max = 2\n")
+        config.write(
+            "after_s = 999999999\nvalues_after_s = 1\n[values]\nindex_pending_max = 2\n"
+        )
     rename, unlink = "rename,renameat,renameat2", "unlink,unlinkat"
     # A thread also makes these calls for other files, so each step is tried at several counts.
     steps = [
@@ -352,12 +472,21 @@ def kill_while_contents_move() -> None:
     cases: list[str] = []
     for thread, calls, path in steps:
         kills = (kill_thread_at(start, thread, calls, n, cases) for n in range(1, 30))
-        check(any(re.search(path, call) for call in kills), f"killed at {calls} of {path}")
+        check(
+            any(re.search(path, call) for call in kills), f"killed at {calls} of {path}"
+        )
     with running("contents", start):
         wait_for(lambda: status().get("leader_id"), "the last start")
-        wait_for(lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving")
-        shown = [f"for {case}" in candor(f"record show {case} --contents") for case in cases]
-        check(len(shown) > 8 and all(shown), f"all {len(cases)} acknowledged contents are served")
+        wait_for(
+            lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving"
+        )
+        shown = [
+            f"for {case}" in candor(f"record show {case} --contents") for case in cases
+        ]
+        check(
+            len(shown) > 8 and all(shown),
+            f"all {len(cases)} acknowledged contents are served",
+        )
         check(not status()["trouble"], "the node reports no damage")
 
 
@@ -391,8 +520,20 @@ def main() -> None:
         MINIO_BROWSER="off",
         MINIO_UPDATE="off",
     )
-    minio = ["minio", "server", "minio", "--certs-dir", "certs", "--address", "127.0.0.1:7409"]
-    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), running("minio", minio):
+    minio = [
+        "minio",
+        "server",
+        "minio",
+        "--certs-dir",
+        "certs",
+        "--address",
+        "127.0.0.1:7409",
+    ]
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        contextlib.chdir(folder),
+        running("minio", minio),
+    ):
         write_ledger()
         s3 = locked_bucket()
         compare_with_and_without()
@@ -401,6 +542,8 @@ def main() -> None:
         add_a_node()
         kill_at_each_step([Path(key).name for key in keys])
         kill_while_contents_move()
+        kill_while_compressing()
+        kill_while_compacting()
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
 use crate::api::usage::Usage;
 use crate::cluster::archiver::{self, Archiver};
+use crate::cluster::compactor;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::identity::{Identity, IdentityError};
 use crate::cluster::invitation::Invitation;
@@ -51,7 +52,7 @@ use crate::config::Config;
 use crate::data::shared_state::SharedState;
 use crate::data::state::{self, StateError};
 use crate::data::storage::StorageHealth;
-use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError};
+use crate::data::store::{Ledger, Marker, MarkerWriter, Repairer, StoreError, make_compact_if_new};
 use crate::data::wal::{self, Recovered, Wal, WalError};
 use crate::env::{Disk, Env, Task};
 
@@ -295,6 +296,7 @@ async fn recover<E: Env>(
     let in_memory = config.keys.in_memory.as_ref();
     let (keys, key_store) = Keys::load_all(env, node, in_memory, secrets)?;
 
+    make_compact_if_new(env.disk())?;
     let opened = Ledger::open(env.disk().clone())?;
     let (opened, received) = snapshot::install::apply_staged(env.disk(), opened)?;
     if let Some(why) = opened.slot_lost {
@@ -593,9 +595,11 @@ impl<E: Env> RunningNode<E> {
         };
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
         let retired_keys = delete_retired_keys(cluster());
+        let compacting = run_until_stopped(stopping(), compactor::run(cluster()));
 
         self.tasks.extend([
             env.lane("purge", move || purger.run()),
+            env.lane("compactor", move || compacting),
             env.spawn("fetcher", run_until_stopped(stopping(), fetcher.run())),
             env.spawn("values", run_until_stopped(stopping(), values.run())),
             env.spawn("clock", watch_clocks(cluster(), clock, stopping())),
@@ -721,7 +725,9 @@ async fn listen<E: Env>(env: &E, config: &Config) -> Result<Listeners<E::Listene
 /// Runs `work`, which must be cancel-safe, until the node stops.
 async fn run_until_stopped(stopping: watch::Receiver<bool>, work: impl Future<Output = ()>) {
     tokio::select! {
-        () = work => {}
+        // Work that was blocked for long must not go on: the next start may have opened the files.
+        biased;
         () = wait_for_stop(stopping) => {}
+        () = work => {}
     }
 }

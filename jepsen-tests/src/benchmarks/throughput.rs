@@ -10,6 +10,7 @@ use crate::harness::{Cluster, Setup, directories};
 use anyhow::Context as _;
 use candor_client::Client;
 use candor_local::load::{Load, RoundContext, Workload, percentile};
+use candor_node::env::offline::line_bytes;
 use clap::Args;
 
 use super::fields;
@@ -134,7 +135,8 @@ impl WriteCounters {
             syncs: status.log_syncs,
             entries: status.entries_appended,
             seals: status.checkpoints_applied,
-            lines: bytes("ledger/entries")?,
+            // With their offsets, and before they are compressed.
+            lines: line_bytes(&cluster.folder(leader).join("ledger"))? + 8 * status.ledger_size,
             tree: bytes("ledger/tree")?,
             notes: bytes("ledger/checkpoints")?,
             values: bytes("values")?,

@@ -1,14 +1,12 @@
 //! Reconciles the acknowledged requests with the ledger, entry by entry.
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Entry, Op};
 use candor_ledger::ids::{RequestId, Seq};
-
-use crate::harness::directories;
+use candor_node::env::offline::{entry_files, read_entry_file};
 
 /// The ledger's entries, counted by origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,13 +43,8 @@ pub(crate) fn count(
     let mut has_entry = vec![false; total];
     let mut reconciliation = Reconciliation::default();
     let mut prev = ChainHash::EMPTY;
-    let folder = ledger.join("entries");
-    for name in directories::list_files(&folder)? {
-        if name.extension().is_none_or(|kind| kind != "jsonl") {
-            continue;
-        }
-
-        let bytes = fs::read(folder.join(&name))?;
+    for path in entry_files(ledger)? {
+        let bytes = read_entry_file(&path)?;
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").context("incomplete last line")?;
             let entry =

@@ -2,6 +2,7 @@
 
 pub(crate) mod archiver;
 mod bookmark;
+pub(crate) mod compactor;
 pub mod events;
 pub mod genesis;
 mod holds;

@@ -10,7 +10,9 @@ use candor_ledger::note::Note;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::redo::Redo;
 use crate::data::position::LogPos;
-use crate::data::store::{HashedValue, Ledger, MarkerWriter, StoreError};
+use crate::data::store::{
+    Compression, HashedValue, Ledger, MarkerWriter, StoreError, make_compact_if_new,
+};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
 // Old names, kept for compatibility.
@@ -31,7 +33,7 @@ const RESTORED_POSITION: LogPos = LogPos {
 };
 
 /// The names that may already exist in the target directory.
-const ALLOWED_NAMES: [&str; 2] = ["keys", "lock"];
+const ALLOWED_NAMES: [&str; 3] = ["keys", "lock", "plain"];
 
 /// The reason why a restore failed. The partly written directory is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +83,7 @@ impl<E: Env> Restore<E> {
         }
 
         disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
+        make_compact_if_new(disk)?;
         let opened = Ledger::open(disk.clone())?;
         Ok(Self {
             ledger: opened.ledger,
@@ -123,7 +126,7 @@ impl<E: Env> Restore<E> {
             .ledger
             .draft_marker(Some(RESTORED_POSITION), None, self.sealed);
         self.markers.write(draft)?;
-        Ok(())
+        Ok(Compression::run_all(&self.ledger.reader())?)
     }
 
     /// Stores the operations that the node must repeat before it serves requests.

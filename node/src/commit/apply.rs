@@ -258,9 +258,7 @@ impl<E: Env> LedgerMachine<E> {
         };
 
         self.store_values(&decision, &items, &values)?;
-        for (tenant, digest) in &decision.erased {
-            self.ledger.erase_value(tenant, digest)?;
-        }
+        self.ledger.erase_values(&decision.erased)?;
 
         let Ruling {
             entries,

@@ -16,6 +16,8 @@
 )]
 
 mod objects;
+#[doc(hidden)]
+pub mod offline;
 pub(crate) mod probe;
 pub(crate) mod process;
 pub mod real;

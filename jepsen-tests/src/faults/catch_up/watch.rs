@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use candor_client::operator::messages::{CatchUp, GetStatusResponse};
+use candor_node::env::offline::line_bytes;
 use tokio::time::Instant;
 
 use super::forgeries::FORGERS;
@@ -192,18 +193,10 @@ impl Run<'_> {
         Some(status.ledger_size)
     }
 
-    /// Returns the size of a node's entries and notes in bytes.
+    /// Returns the size of a node's entries and notes in bytes, without compression.
     fn ledger_bytes(&self, node: u64) -> u64 {
         let ledger = self.cluster.folder(node).join("ledger");
-        let lines = std::fs::read_dir(ledger.join("entries"));
-        let lines = lines.into_iter().flatten().flatten();
-        let lines = lines.filter(|file| {
-            let path = file.path();
-            path.extension().is_some_and(|kind| kind == "jsonl")
-        });
-        let lines: u64 = lines
-            .filter_map(|file| Some(file.metadata().ok()?.len()))
-            .sum();
+        let lines = line_bytes(&ledger).unwrap_or(0);
         lines + folder_bytes(&ledger.join("checkpoints"))
     }
 }

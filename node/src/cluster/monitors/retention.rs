@@ -26,6 +26,8 @@ use crate::error::{ApiError, SubmitError};
 const BOOKMARK: &str = "retention-position";
 /// Number of outputs that are marked at once, at about 100 bytes each.
 const MARKED_MAX: usize = 250_000;
+/// Number of outputs that are deleted at once, with the same syncs.
+const SWEEP_BATCH: usize = 256;
 /// Maximum time between two passes.
 const PASS_INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// Bytes of entries to read before yielding to other tasks.
@@ -160,21 +162,29 @@ impl<E: Env> Retention<E> {
 
     /// Deletes the marked outputs, which entries after `from` name.
     async fn sweep(&self, pass: &mut RetentionPass, from: TreeSize) -> Result<(), ApiError> {
-        while let Some(name) = self.repairer.first_marked_value() {
-            let (tenant, hash) = &name;
+        loop {
+            let marked = self.repairer.marked_values(SWEEP_BATCH);
+            if marked.is_empty() {
+                return Ok(());
+            }
+
             // Check at the last moment, because a hold or a record may be added during the pass.
-            if self.is_held(&name).await? {
-                pass.revisit(from);
-                self.repairer.unmark_value(tenant, hash);
-            } else if self.is_content(&name)? {
-                self.repairer.unmark_value(tenant, hash);
-            } else if self.repairer.remove_value_if_marked(&name)? {
+            for name in &marked {
+                let (tenant, hash) = name;
+                if self.is_held(name).await? {
+                    pass.revisit(from);
+                    self.repairer.unmark_value(tenant, hash);
+                } else if self.is_content(name)? {
+                    self.repairer.unmark_value(tenant, hash);
+                }
+            }
+
+            for _ in 0..self.repairer.remove_values_if_marked(marked)? {
                 pass.removed += 1;
                 self.cluster.metrics.values_removed.inc();
             }
             tokio::task::yield_now().await;
         }
-        Ok(())
     }
 
     /// Returns the outputs of the next page of entries, or of the archived file that contains

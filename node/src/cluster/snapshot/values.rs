@@ -19,6 +19,8 @@ pub(super) const WANTED: &str = "values-wanted";
 
 /// Number of results to scan while the state is locked.
 const PAGE: usize = 256;
+/// The number of values that are erased at once, with the same syncs.
+const ERASE_BATCH: usize = 4_096;
 /// The number of full packs that may wait for the archive, so that a node needs no room for all.
 const PACKS_AHEAD_MAX: usize = 2;
 /// Delay before retrying the values that no peer had.
@@ -72,17 +74,22 @@ impl<E: Env> ValueFetcher<E> {
     /// Deletes the values that were erased while this node was behind.
     fn erase(&self) -> Result<(), StoreError> {
         let mut after = None;
+        let mut stored = Vec::new();
         loop {
             let state = self.cluster.ledger.state.read();
             let next = state
                 .next(&Prefix::erased(), after.as_ref())
                 .map_err(|error| std::io::Error::other(error.to_string()))?;
+            drop(state);
             let Some((Key::Erased { tenant, digest }, _)) = &next else {
-                return Ok(());
+                return self.repairer.erase_values(&stored).map(drop);
             };
 
             if self.cluster.ledger.reader.has_value(tenant, digest) {
-                self.repairer.erase_value(tenant, digest)?;
+                stored.push((tenant.clone(), *digest));
+            }
+            if stored.len() == ERASE_BATCH {
+                self.repairer.erase_values(&std::mem::take(&mut stored))?;
             }
             after = next.map(|(key, _)| key);
         }

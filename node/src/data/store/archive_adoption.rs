@@ -230,12 +230,7 @@ impl<D: Disk> OpenedLedger<D> {
         self.marker = self.markers.newest().clone();
 
         let files = &self.ledger.files;
-        for path in [names::lines(first.0), names::offsets(first.0)] {
-            if files.disk.stat(&path)?.is_some() {
-                files.disk.remove_file(&path)?;
-            }
-        }
-        files.entries.close(first.0);
+        files.remove_plain_entries(first.0)?;
         write_notice(&files.disk)
     }
 }

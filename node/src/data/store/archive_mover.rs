@@ -110,9 +110,8 @@ impl<D: Disk> Mover<D> {
             archived.track_availability(remote, created)?;
         }
 
-        // Compression can add a little to the length.
-        let local = self.reader.files.disk.stat(&names::lines(first))?;
-        let len_max = local.map_or(0, |stat| stat.len) * 2 + 4_096;
+        // Compression can add a little to the length, and another compressor can do worse than ours.
+        let len_max = self.reader.files.stored_entry_bytes(first)? * 4 + 4_096;
         let index = self.read_back(&stem, first, &leaves, len_max).await?;
         archived.track_availability(remote, remote.objects.sync(&name).await)?;
 
@@ -250,6 +249,13 @@ impl<D: Disk> Mover<D> {
 
         let (index, _) = archived.read_index(disk, first)?;
         archived.indexes.lock().insert(&first, Arc::new(index), 1);
+
+        if files.compressed.holds(first) {
+            disk.remove_file(&names::compressed(first))?;
+            files.compressed.close(first);
+            write_notice(disk)?;
+            return Ok(disk.sync_dir(names::ENTRIES)?);
+        }
 
         disk.remove_file(&names::offsets(first))?;
         match first {

@@ -78,7 +78,7 @@ impl<D: Disk> LedgerFiles<D> {
             Ok(Some(false)) => self.tree.damaged(0, seq, quoted(computed), quoted(stored)),
             // The last entry may have no parent yet; its hash is then the marker's chain head.
             Ok(Some(true) | None) => {
-                let file = names::lines(self.entries.file_start(seq));
+                let file = self.entry_path(seq);
                 let expected = format!("an entry with leaf hash {}", quoted(stored));
                 StoreError::damaged(file, seq, expected, quoted(computed))
             }

@@ -4,14 +4,15 @@ use candor_ledger::digest::ChainHash;
 use candor_ledger::tree::NodeHash;
 use parking_lot::{Mutex, RwLock};
 
-use super::StoreError;
 use super::archive::ArchiveTier;
 use super::checkpoints::Checkpoints;
+use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
 use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
-use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, Values};
+use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, ValueId, Values};
+use super::{StoreError, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
 /// The parameters that divide the data into files. All nodes of one origin must agree on them.
@@ -35,9 +36,12 @@ impl Default for Layout {
 /// A ledger's files and their in-memory state, shared by the writer, readers and marker writer.
 pub(super) struct LedgerFiles<D: Disk> {
     pub(super) disk: D,
+    /// Whether the directory is compact (`format.rs`).
+    pub(super) is_compact: bool,
     /// The end of the ledger as readers see it. Apply updates it at the end of each append.
     pub(super) published: RwLock<PublishedTip>,
     pub(super) entries: EntryFiles<D>,
+    pub(super) compressed: CompressedFiles<D>,
     pub(super) archived: ArchiveTier,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
@@ -46,7 +50,7 @@ pub(super) struct LedgerFiles<D: Disk> {
     pub(super) packs: Mutex<PackWriter<D>>,
     pub(super) dirty: DirtyTracker<D>,
     pub(super) registry: DamageRegistry,
-    /// Held while a file is repaired in place or replaced by its index, and while a marker is written.
+    /// Held while a file is repaired or replaced, and while a marker is written.
     pub(super) repairing: Mutex<()>,
 }
 
@@ -72,16 +76,54 @@ impl<D: Disk> LedgerFiles<D> {
             .put(&self.values, &self.dirty, tenant, values)
     }
 
-    /// Erases a value; `false` if it was not stored. The Raft log may contain the bytes too, so
+    /// Erases values, and returns how many were stored. The Raft log may contain the bytes too, so
     /// this creates [`ERASED`], which remains until the log no longer does.
-    pub(super) fn erase_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
+    pub(super) fn erase_values(&self, ids: &[ValueId]) -> Result<usize, StoreError> {
+        if ids.is_empty() {
+            return Ok(0);
+        }
+
         // Callers may resubmit erased bytes repeatedly, so avoid a slow fsync if the flag exists.
         if self.disk.stat(ERASED)?.is_none() {
             self.disk.write_durable(ERASED, b"", MODE_PUBLIC)?;
         }
 
         let mut packs = self.packs.lock();
-        self.values.set_erased(tenant, hash);
-        packs.remove(&self.values, &self.dirty, tenant, hash)
+        for (tenant, hash) in ids {
+            self.values.set_erased(tenant, hash);
+        }
+        packs.remove(&self.values, &self.dirty, ids)
+    }
+
+    /// Returns the path of the local file that holds an entry.
+    pub(super) fn entry_path(&self, seq: u64) -> String {
+        let first = self.entries.file_start(seq);
+        if self.compressed.holds(first) {
+            return names::compressed(first);
+        }
+        names::lines(first)
+    }
+
+    /// Returns the length of the local file that starts at entry `first`.
+    pub(super) fn stored_entry_bytes(&self, first: u64) -> std::io::Result<u64> {
+        // In this order, because the first may be replaced by the second at any moment.
+        let stat = match self.disk.stat(&names::lines(first))? {
+            None => self.disk.stat(&names::compressed(first))?,
+            plain => plain,
+        };
+        Ok(stat.map_or(0, |stat| stat.len))
+    }
+
+    /// Deletes the offsets and the lines of a file, as far as they exist.
+    pub(super) fn remove_plain_entries(&self, first: u64) -> std::io::Result<()> {
+        for path in [names::offsets(first), names::lines(first)] {
+            if self.disk.stat(&path)?.is_some() {
+                self.disk.remove_file(&path)?;
+            }
+        }
+
+        // The space is freed when the last handle is closed.
+        self.entries.close(first);
+        Ok(())
     }
 }

@@ -134,12 +134,18 @@ impl<D: Disk> Ledger<D> {
 
     /// Overwrites a value with zeros, or its key if it is archived; `false` if it was not stored.
     ///
-    /// Cost: one write of the value's length.
+    /// Cost: one write of the value's length, and three syncs in a compact directory.
     ///
     /// # Errors
     /// [`StoreError::Io`].
     pub fn erase_value(&mut self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
-        self.write(|ledger| ledger.files.erase_value(tenant, hash))
+        Ok(self.erase_values(&[(tenant.to_owned(), *hash)])? > 0)
+    }
+
+    /// Like [`Ledger::erase_value`] for several values, which share the syncs. Returns how many
+    /// were stored.
+    pub(crate) fn erase_values(&mut self, ids: &[(String, [u8; 32])]) -> Result<usize, StoreError> {
+        self.write(|ledger| ledger.files.erase_values(ids))
     }
 
     /// Drafts a marker for the current contents, which must be the result of applying the log
@@ -163,6 +169,7 @@ impl<D: Disk> Ledger<D> {
             sealed,
             checkpoints: CheckpointIndex::default(),
             packs: self.files.values.packs.lengths(),
+            unused: None,
             tails: Vec::new(),
         };
 

@@ -7,7 +7,7 @@
 //! checkpoints. The readable slot with the highest generation is used.
 //!
 //! ```text
-//! slot   "CANDORMK" | u32 format = 3 to 5 | u32 length of the body | body | SHA3-256 of all before
+//! slot   "CANDORMK" | u32 format = 3 to 6 | u32 length of the body | body | SHA3-256 of all before
 //! body   u64 generation | u64 size | 32 bytes chain head | 32 bytes root
 //!        | u8 0, or 1 and u64 term | u64 leader | u64 index                 last applied log id
 //!        | u8 0, or 1 and u32 length | bytes                               Raft membership, opaque
@@ -20,6 +20,7 @@
 //!                                  | count x (varint number, varint length))     packs
 //!        | varint count | count x (varint length | file | varint offset
 //!                                  | varint length | bytes)                      tails (tails.rs)
+//!        | in format 6, optionally: as the packs, with a count in place of each length    unused bytes
 //! ```
 //! Integers are little-endian, and varints are minimal LEB128. A checkpoint takes 8 to 11 bytes.
 //! Thinning bounds their number, however many entries there are: those of the last hour (14,400 at
@@ -38,7 +39,7 @@ use candor_ledger::tree::{NodeHash, empty_root};
 
 use super::framed::{self, FrameError};
 use super::tails::Tail;
-use super::values::PackLengths;
+use super::values::{COPIED, PackLengths};
 use super::{CheckpointIndex, CheckpointMeta, StoreError, names};
 use crate::data::position::LogPos;
 use crate::env::{Disk, MODE_PUBLIC};
@@ -54,6 +55,9 @@ const FORMAT_ARCHIVED: u32 = 4;
 
 /// The same format, in a directory that has archived values.
 const FORMAT_ARCHIVED_VALUES: u32 = 5;
+
+/// The format of a compact directory.
+const FORMAT_COMPACT: u32 = 6;
 
 /// The durable state of a ledger. Nothing beyond it is guaranteed to survive a crash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,6 +81,8 @@ pub struct Marker {
     pub checkpoints: CheckpointIndex,
     /// The length of each pack file, by tenant and pack number.
     pub packs: PackLengths,
+    /// In a compact directory, an upper bound of the erased bytes in each local pack, or [`COPIED`].
+    pub(super) unused: Option<PackLengths>,
     /// The last, partial block of each file that is still being appended to.
     pub(super) tails: Vec<Tail>,
 }
@@ -94,6 +100,7 @@ impl Marker {
             sealed: TreeSize(0),
             checkpoints: CheckpointIndex::default(),
             packs: BTreeMap::new(),
+            unused: None,
             tails: Vec::new(),
         }
     }
@@ -117,14 +124,7 @@ impl Marker {
         body.u64_le(self.sealed.0);
         self.encode_checkpoints(&mut body);
 
-        body.varint_count(self.packs.len());
-        for (tenant, packs) in &self.packs {
-            body.varint_bytes(tenant.as_bytes());
-            body.varint_count(packs.len());
-            for (number, len) in packs {
-                body.varint(u64::from(*number)).varint(*len);
-            }
-        }
+        encode_packs(&mut body, &self.packs);
 
         body.varint_count(self.tails.len());
         for tail in &self.tails {
@@ -132,6 +132,9 @@ impl Marker {
             body.varint(tail.offset).varint_bytes(&tail.bytes);
         }
 
+        if let Some(unused) = &self.unused {
+            encode_packs(&mut body, unused);
+        }
         framed::encode(MAGIC, format, &body.finish())
     }
 
@@ -183,13 +186,15 @@ impl Marker {
 
     /// Decodes a slot. The inner error describes why it is damaged.
     fn decode(file: &str, slot: &[u8]) -> Result<Result<Self, &'static str>, StoreError> {
+        let mut format = FORMAT;
         let body = match framed::decode(slot, MAGIC, FORMAT) {
-            Err(FrameError::Format(found @ (FORMAT_ARCHIVED | FORMAT_ARCHIVED_VALUES))) => {
+            Err(FrameError::Format(found @ FORMAT_ARCHIVED..=FORMAT_COMPACT)) => {
+                format = found;
                 framed::decode(slot, MAGIC, found)
             }
             body => body,
         };
-        match body.and_then(|body| Ok(Self::decode_body(body)?)) {
+        match body.and_then(|body| Ok(Self::decode_body(body, format)?)) {
             Ok(marker) => Ok(Ok(marker)),
             Err(FrameError::Damaged(why)) => Ok(Err(why)),
             Err(FrameError::Format(found)) => Err(StoreError::FormatUnknown {
@@ -200,7 +205,7 @@ impl Marker {
         }
     }
 
-    fn decode_body(mut body: Reader<'_>) -> Result<Self, Malformed> {
+    fn decode_body(mut body: Reader<'_>, format: u32) -> Result<Self, Malformed> {
         let mut marker = Self::empty(body.u64_le()?);
         marker.size = TreeSize(body.u64_le()?);
         marker.head = ChainHash(body.array()?);
@@ -217,17 +222,7 @@ impl Marker {
         marker.membership = membership.map(Bytes::copy_from_slice);
         marker.sealed = TreeSize(body.u64_le()?);
         marker.checkpoints = Self::decode_checkpoints(&mut body)?;
-
-        for _ in 0..body.varint()? {
-            let tenant = body.varint_text()?;
-            let mut packs = BTreeMap::new();
-            for _ in 0..body.varint()? {
-                let number = u32::try_from(body.varint()?)
-                    .map_err(|_| body.refused("pack number overflows"))?;
-                packs.insert(number, body.varint()?);
-            }
-            marker.packs.insert(tenant, packs);
-        }
+        marker.packs = decode_packs(&mut body)?;
 
         for _ in 0..body.varint()? {
             marker.tails.push(Tail {
@@ -237,9 +232,38 @@ impl Marker {
             });
         }
 
+        if format == FORMAT_COMPACT && body.left() > 0 {
+            marker.unused = Some(decode_packs(&mut body)?);
+        }
         body.finish()?;
         Ok(marker)
     }
+}
+
+fn encode_packs(body: &mut Writer, tenants: &PackLengths) {
+    body.varint_count(tenants.len());
+    for (tenant, packs) in tenants {
+        body.varint_bytes(tenant.as_bytes());
+        body.varint_count(packs.len());
+        for (number, len) in packs {
+            body.varint(u64::from(*number)).varint(*len);
+        }
+    }
+}
+
+fn decode_packs(body: &mut Reader<'_>) -> Result<PackLengths, Malformed> {
+    let mut tenants = PackLengths::new();
+    for _ in 0..body.varint()? {
+        let tenant = body.varint_text()?;
+        let mut packs = BTreeMap::new();
+        for _ in 0..body.varint()? {
+            let number =
+                u32::try_from(body.varint()?).map_err(|_| body.refused("pack number overflows"))?;
+            packs.insert(number, body.varint()?);
+        }
+        tenants.insert(tenant, packs);
+    }
+    Ok(tenants)
 }
 
 /// The result of reading both slots.
@@ -285,15 +309,19 @@ pub(super) fn read<D: Disk>(disk: &D) -> Result<Option<Slots>, StoreError> {
 /// Writes a marker durably to its slot.
 pub(super) fn write<D: Disk>(disk: &D, marker: &Marker) -> Result<(), StoreError> {
     let file = slot_name(marker.generation % 2);
-    Ok(disk.write_durable(
-        &file,
-        &marker.encode_as(required_format(disk)?),
-        MODE_PUBLIC,
-    )?)
+    let format = match marker.unused {
+        Some(_) => FORMAT_COMPACT,
+        None => required_format(disk)?,
+    };
+    Ok(disk.write_durable(&file, &marker.encode_as(format), MODE_PUBLIC)?)
 }
 
 /// Returns the format version that locks out the releases that cannot use this directory.
 fn required_format<D: Disk>(disk: &D) -> Result<u32, StoreError> {
+    if disk.stat(names::COMPACT)?.is_some() {
+        return Ok(FORMAT_COMPACT);
+    }
+
     Ok(match disk.stat(names::VALUE_KEYS)? {
         Some(_) => FORMAT_ARCHIVED_VALUES,
         None if disk.stat(names::ARCHIVED)?.is_some() => FORMAT_ARCHIVED,
@@ -335,6 +363,27 @@ pub(super) fn sealed_in_both<D: Disk>(disk: &D) -> Result<TreeSize, StoreError> 
         [SlotState::Good(a), SlotState::Good(b)] => a.sealed.min(b.sealed),
         _ => TreeSize(0),
     })
+}
+
+/// Returns the size that a start reaches with either slot.
+pub(super) fn size_in_both<D: Disk>(disk: &D) -> Result<TreeSize, StoreError> {
+    Ok(match [read_slot(disk, 0)?, read_slot(disk, 1)?] {
+        [SlotState::Good(a), SlotState::Good(b)] => a.size.min(b.size),
+        _ => TreeSize(0),
+    })
+}
+
+/// Returns whether a start finds, with either slot, that a pack's values have been copied.
+pub(super) fn is_copied_in_both<D: Disk>(
+    disk: &D,
+    tenant: &str,
+    pack: u32,
+) -> Result<bool, StoreError> {
+    let unused = |slot| match slot {
+        SlotState::Good(marker) => marker.unused?.get(tenant)?.get(&pack).copied(),
+        _ => None,
+    };
+    Ok([read_slot(disk, 0)?, read_slot(disk, 1)?].map(unused) == [Some(COPIED); 2])
 }
 
 enum SlotState {

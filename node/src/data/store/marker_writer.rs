@@ -90,6 +90,7 @@ impl<D: Disk> MarkerWriter<D> {
         } = &*self.files;
         let no_repair = repairing.lock();
         next.tails = tails::capture(&self.files, next.size.0, draft.lines_end)?;
+        cover_packs(&self.files, &mut next);
 
         // Stays set if any of the following steps fails.
         self.stopped = true;
@@ -113,7 +114,8 @@ impl<D: Disk> MarkerWriter<D> {
     }
 
     /// Rewrites the newest marker into both slots in turn. It rereads the tail blocks from the
-    /// files, because they may have been repaired.
+    /// files, because they may have been repaired. In a compact directory, it also covers the
+    /// values that were stored since.
     ///
     /// # Errors
     /// As [`MarkerWriter::write`].
@@ -127,6 +129,11 @@ impl<D: Disk> MarkerWriter<D> {
 
         // Stays set if a write fails.
         self.stopped = true;
+        if self.files.is_compact {
+            cover_packs(&self.files, &mut self.newest);
+            self.files.dirty.take().sync(&self.files.disk)?;
+        }
+
         for _ in 0..2 {
             let mut next = self.newest.clone();
             next.generation += 1;
@@ -154,5 +161,16 @@ impl<D: Disk> MarkerWriter<D> {
     /// so that a start that can read only that slot still finds the log it needs.
     pub fn purgeable(&self) -> Option<LogPos> {
         self.older_applied
+    }
+}
+
+/// In a compact directory, makes a marker cover the packs as they are now, and not as they were
+/// drafted, because compaction changes them outside of apply. A replay skips the values that it finds.
+fn cover_packs<D: Disk>(files: &LedgerFiles<D>, marker: &mut Marker) {
+    if files.is_compact {
+        let mut writer = files.packs.lock();
+        writer.end_sectors();
+        marker.packs = files.values.packs.lengths();
+        marker.unused = Some(files.values.packs.unused());
     }
 }

@@ -4,12 +4,15 @@
 //! ```text
 //! ledger/entries/000000000000.jsonl      entries, one per line         (entries.rs)
 //! ledger/entries/000000000000.offsets    end offset of each line
+//! ledger/entries/000000000000.jsonl.gz   in place of both, once closed (compressed/)
 //! ledger/archived/000000000000-….index   in place of an archived file  (archive/)
 //! ledger/tree/00-000000000000            complete nodes of one level   (tree.rs)
 //! ledger/checkpoints/0000000000000042    signed notes                  (checkpoints.rs)
 //! values/<tenant>/00000000.pack          values of one tenant          (values/frame.rs)
 //! values/<tenant>/….index                where each value is           (values/run.rs)
 //! values-keys/<tenant>/00000000-…        in place of an archived pack  (values/key_table.rs)
+//! values-erasing                         the erasure in progress       (values/erasure.rs)
+//! compact                                selects the smaller files     (format.rs)
 //! marker.0, marker.1                     the durable state             (marker.rs)
 //! repair                                 the repair in progress        (redo.rs)
 //! ```
@@ -22,10 +25,10 @@
 //! Nothing is durable until a marker that covers it has been written. Startup truncates everything
 //! to the marker and replays the Raft log from there; the same commands produce the same bytes. The
 //! files under `ledger/` depend only on the entries and the retained checkpoints, so nodes with
-//! equal markers have equal directories, once they have archived the same files.
+//! equal markers have equal directories, once they have compressed and archived the same files.
 //!
 //! Calls are blocking but short, because appends and reads use the page cache. Only
-//! [`MarkerWriter::write`] waits for the device.
+//! [`MarkerWriter::write`] and erasures wait for the device.
 
 mod archive;
 mod archive_adoption;
@@ -33,11 +36,15 @@ mod archive_mover;
 mod archive_reader;
 mod checkpoint_index;
 mod checkpoints;
+mod compaction;
+mod compressed;
+mod compression;
 mod diagnose;
 mod dirty;
 mod entries;
 mod error;
 mod files;
+mod format;
 pub(crate) mod framed;
 mod install;
 mod key_history;
@@ -68,10 +75,13 @@ pub(crate) use self::archive_adoption::AdoptedFile;
 pub(crate) use self::archive_mover::Mover;
 pub(crate) use self::checkpoint_index::RetainedCheckpoints;
 pub use self::checkpoint_index::{CheckpointIndex, CheckpointMeta};
+pub(crate) use self::compaction::PackCompactor;
+pub(crate) use self::compression::Compression;
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::{ArchiveError, StoreError};
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
+pub(crate) use self::format::make_compact_if_new;
 pub use self::install::{InstallError, InstallTarget};
 pub(crate) use self::key_history::NamedKeySet;
 pub use self::ledger::Ledger;
@@ -84,7 +94,7 @@ pub use self::repair::{Chunk, Mismatch, Repairer, ScanCursor};
 pub use self::thinning::ThinningAges;
 pub(crate) use self::value_mover::ValueMover;
 pub(crate) use self::value_reader::none_if_damaged;
-pub(crate) use self::values::{ArchivedPack, LocalPack};
+pub(crate) use self::values::{ArchivedPack, LocalPack, SparsePack};
 pub use self::values::{HashedValue, PACK_BYTES_MAX};
 
 // Former names, kept for compatibility.

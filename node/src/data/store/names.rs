@@ -10,6 +10,8 @@ pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";
 pub(super) const VALUE_KEYS: &str = "values-keys";
+pub(super) const COMPACT: &str = "compact";
+pub(super) const PLAIN: &str = "plain";
 
 /// The longest escaped tenant name that is used as a directory name. File systems allow 255 bytes.
 const ESCAPED_BYTES_MAX: usize = 200;
@@ -22,6 +24,11 @@ pub(super) fn lines(first: u64) -> String {
 /// Returns the path of that file's line offsets.
 pub(super) fn offsets(first: u64) -> String {
     format!("{ENTRIES}/{first:012}.offsets")
+}
+
+/// Returns the path of the compressed file that replaces both.
+pub(super) fn compressed(first: u64) -> String {
+    format!("{}.gz", lines(first))
 }
 
 /// Returns the common name of an archived file's object and index. `root` is that of the tree at the

@@ -336,6 +336,17 @@ impl<D: Disk> LedgerFiles<D> {
         bytes_max: u64,
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         if !self.archived.holds(from) {
+            let run = self.local_run(from, until, bytes_max);
+            // The file may have been archived and deleted during the read.
+            if run.is_ok() || !self.archived.holds(from) {
+                return run;
+            }
+        }
+        self.archived_run(from, until, bytes_max)
+    }
+
+    fn local_run(&self, from: u64, until: u64, bytes_max: u64) -> Result<Vec<Vec<u8>>, StoreError> {
+        if !self.compressed.holds(from) {
             let run = self
                 .entries
                 .read_run(from, until, bytes_max)
@@ -343,12 +354,12 @@ impl<D: Disk> LedgerFiles<D> {
                     ReadError::Store(error) => error,
                     ReadError::NoLine(seq) => self.diagnose_line(seq),
                 });
-            // The file may have been archived and deleted during the read.
-            if run.is_ok() || !self.archived.holds(from) {
+            // The file may have been compressed and deleted during the read.
+            if run.is_ok() || !self.compressed.holds(from) {
                 return run;
             }
         }
-        self.archived_run(from, until, bytes_max)
+        self.compressed.file(from)?.read_run(from, until, bytes_max)
     }
 
     fn leaves(&self, from: u64, count: usize) -> Result<Vec<NodeHash>, StoreError> {

@@ -16,9 +16,11 @@ use parking_lot::{Mutex, RwLock};
 
 use super::archive::ArchiveTier;
 use super::checkpoints::Checkpoints;
+use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{EntryFiles, EntryWriter, OFFSET_BYTES};
 use super::files::{LedgerFiles, PublishedTip};
+use super::format;
 use super::marker::{self, Slots};
 use super::reader::path_error;
 use super::redo;
@@ -27,7 +29,7 @@ use super::tails;
 use super::thinning::Thinner;
 use super::tree::{self, RecentNodes, TreeFiles, TreeWriter};
 use super::truncate::truncate_dir;
-use super::values::{PackWriter, Values};
+use super::values::{PackWriter, Values, recover_erasure};
 use super::{Layout, Ledger, Marker, MarkerWriter, StoreError, names};
 use crate::env::Disk;
 
@@ -111,9 +113,17 @@ impl<D: Disk> Ledger<D> {
             check.verify_checkpoints()?;
         }
 
+        if files.is_compact {
+            format::lock_out_earlier_releases(&disk)?;
+            recover_erasure(&disk)?;
+        }
+
         files.archived.recover(&disk)?;
-        truncate_to_marker(&disk, layout, &marker, files.archived.size(), lines_end)?;
-        let values_damaged = files.values.recover(&disk, &marker.packs)?;
+        truncate_to_marker(&files, layout, &marker, lines_end)?;
+
+        // Nobody has counted the unused bytes of a directory that was plain, so all may be.
+        let unused = marker.unused.as_ref().unwrap_or(&marker.packs);
+        let values_damaged = files.values.recover(&disk, &marker.packs, unused)?;
         for damage in &values_damaged {
             files.registry.report(damage);
         }
@@ -180,14 +190,18 @@ fn open_files<D: Disk>(
         root: marker.root,
         recent: RecentNodes::default(),
     };
+    let is_compact = format::is_compact(disk, marker)?;
+    let packs = PackWriter::new(disk.clone(), layout.pack_bytes_max, is_compact);
     Ok(LedgerFiles {
+        is_compact,
         published: RwLock::new(published),
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
+        compressed: CompressedFiles::list(disk, layout.entries_per_file, marker.size.0)?,
         archived: ArchiveTier::list(disk, layout.entries_per_file, marker.size.0)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
         checkpoints: Checkpoints::new(&marker.checkpoints),
         values: Values::new(disk, layout.entries_per_file),
-        packs: Mutex::new(PackWriter::new(disk.clone(), layout.pack_bytes_max)),
+        packs: Mutex::new(packs),
         dirty: DirtyTracker::default(),
         registry: DamageRegistry::new(),
         repairing: Mutex::default(),
@@ -225,6 +239,11 @@ impl<D: Disk> StartupCheck<'_, D> {
         let archived = self.files.archived.size();
 
         for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
+            // A compressed file is verified when it is read.
+            if self.files.compressed.holds(first) {
+                continue;
+            }
+
             let count = per_file.min(size - first);
             let last = first + count - 1;
             let full = count == per_file;
@@ -389,15 +408,16 @@ fn check_len(
     Err(StoreError::damaged(file, seq, expected, found))
 }
 
-/// Removes every file under `ledger/` that the marker does not reference or that is
-/// among the first `archived` entries, and truncates the others to the marker's lengths.
+/// Removes every file under `ledger/` that the marker does not reference or that was
+/// compressed or archived, and truncates the others to the marker's lengths.
 fn truncate_to_marker<D: Disk>(
-    disk: &D,
+    files: &LedgerFiles<D>,
     layout: Layout,
     marker: &Marker,
-    archived: u64,
     lines_end: u64,
 ) -> Result<(), StoreError> {
+    let disk = &files.disk;
+    let archived = files.archived.size();
     let size = marker.size.0;
     let per_file = layout.entries_per_file;
     let mut entries = BTreeMap::new();
@@ -407,6 +427,11 @@ fn truncate_to_marker<D: Disk>(
     }
 
     for first in (archived..size).step_by(usize::try_from(per_file).unwrap_or(usize::MAX)) {
+        if files.compressed.holds(first) {
+            entries.insert(names::compressed(first), None);
+            continue;
+        }
+
         let full = size - first >= per_file;
         // A full lines file keeps whatever length it has.
         let lines_len = if full { None } else { Some(lines_end) };

@@ -5,7 +5,7 @@
 //! offset. The caller decides which entries are correct, by comparing the resulting root with a
 //! signed one. Files are repaired in place, because appends continue after the repaired region; the
 //! next start completes a repair that a crash interrupts (`redo.rs`). The replaced bytes are saved
-//! in `quarantine/`.
+//! in `quarantine/`. A compressed file is replaced as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,13 @@ use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::entries::OFFSET_BYTES;
 use super::files::LedgerFiles;
-use super::lengths::{byte_len, to_u64};
+use super::lengths::{byte_len, to_u64, to_usize};
 use super::marker;
 use super::redo::{self, RedoRecord};
 use super::registry::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
 use super::tree::{NODE_BYTES, NewNodes, grow};
-use super::values::HashedValue;
+use super::values::{HashedValue, ValueId};
 use super::{LedgerReader, StoreError, names};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
@@ -123,32 +123,33 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn remove_marked_value(&self) -> Result<bool, StoreError> {
-        while let Some(name) = self.first_marked_value() {
-            if self.remove_value_if_marked(&name)? {
+        loop {
+            let marked = self.marked_values(1);
+            if marked.is_empty() {
+                return Ok(false);
+            }
+            if self.remove_values_if_marked(marked)? > 0 {
                 return Ok(true);
             }
         }
-        Ok(false)
     }
 
-    /// Returns the tenant and hash of a marked value, if any is left.
-    pub(crate) fn first_marked_value(&self) -> Option<(String, [u8; 32])> {
-        self.files.values.first_marked()
+    /// Returns the tenants and hashes of up to `count` marked values.
+    pub(crate) fn marked_values(&self, count: usize) -> Vec<ValueId> {
+        self.files.values.marked(count)
     }
 
-    /// Removes a value from the disk; `false` if it is no longer marked.
-    pub(crate) fn remove_value_if_marked(
+    /// Removes those of these values from the disk that are still marked, and returns their number.
+    pub(crate) fn remove_values_if_marked(
         &self,
-        (tenant, hash): &(String, [u8; 32]),
-    ) -> Result<bool, StoreError> {
+        mut ids: Vec<ValueId>,
+    ) -> Result<usize, StoreError> {
         let values = &self.files.values;
         // Storing a value clears its mark under this lock, so a value stored again is not removed.
         let mut packs = self.files.packs.lock();
-        let is_marked = values.unmark(tenant, hash);
-        if is_marked {
-            packs.remove(values, &self.files.dirty, tenant, hash)?;
-        }
-        Ok(is_marked)
+        ids.retain(|(tenant, hash)| values.unmark(tenant, hash));
+        packs.remove(values, &self.files.dirty, &ids)?;
+        Ok(ids.len())
     }
 
     /// Erases a value that a ledger entry has erased; `false` if it is not stored.
@@ -156,7 +157,12 @@ impl<D: Disk> Repairer<D> {
     /// # Errors
     /// [`StoreError::Io`].
     pub fn erase_value(&self, tenant: &str, hash: &[u8; 32]) -> Result<bool, StoreError> {
-        self.files.erase_value(tenant, hash)
+        Ok(self.erase_values(&[(tenant.to_owned(), *hash)])? > 0)
+    }
+
+    /// Like [`Repairer::erase_value`] for several values. Returns how many were stored.
+    pub(crate) fn erase_values(&self, ids: &[ValueId]) -> Result<usize, StoreError> {
+        self.files.erase_values(ids)
     }
 
     /// Reads up to `bytes_max` bytes of entries from one file (at least one entry), without
@@ -171,6 +177,11 @@ impl<D: Disk> Repairer<D> {
         until: TreeSize,
         bytes_max: u64,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
+        // A pass must see what is on the disk, and not what an earlier reader has cached.
+        if from.0 == self.files.entries.file_start(from.0) && self.files.compressed.holds(from.0) {
+            self.files.reread_table(from.0)?;
+        }
+
         match self.files.unchecked_run(from.0, until.0, bytes_max) {
             Ok(entries) => Ok(Some(entries)),
             Err(error) if Damage::from_error(&error).is_some() => Ok(None),
@@ -262,7 +273,7 @@ impl<D: Disk> Repairer<D> {
     /// [`StoreError::NotRepaired`], after which the process must end; or an I/O error, with nothing
     /// written.
     pub fn repair(&self, chunk: &Chunk<'_>) -> Result<Vec<Mismatch>, StoreError> {
-        let mut repaired = Vec::new();
+        let mut repaired = Vec::from_iter(self.files.repair_compressed(chunk)?);
         for expected in std::iter::once(chunk.lines()).chain(chunk.derived()) {
             if let Some(offset) = self.files.first_difference(&expected)? {
                 self.files.overwrite(&expected)?;
@@ -476,18 +487,71 @@ impl Chunk<'_> {
 
 impl<D: Disk> LedgerFiles<D> {
     /// Returns the offset of the first byte that differs from `expected`. A missing or unreadable
-    /// file differs from the start, unless it has been archived.
+    /// file differs from the start, unless it has been replaced.
     fn first_difference(&self, expected: &ExpectedBytes) -> Result<Option<u64>, StoreError> {
         let difference = self.compare(expected);
         // Checked afterwards, because the file may be deleted during the comparison.
-        if self.is_archived(expected) {
+        if self.is_replaced(expected) {
             return Ok(None);
         }
         difference
     }
 
-    fn is_archived(&self, expected: &ExpectedBytes) -> bool {
-        !matches!(expected.kind, FileKind::Nodes { .. }) && self.archived.holds(expected.first)
+    /// Returns whether the file has been archived or compressed.
+    fn is_replaced(&self, expected: &ExpectedBytes) -> bool {
+        let first = expected.first;
+        !matches!(expected.kind, FileKind::Nodes { .. })
+            && (self.archived.holds(first) || self.compressed.holds(first))
+    }
+
+    fn is_compressed_locally(&self, seq: u64) -> bool {
+        self.compressed.holds(seq) && !self.archived.holds(seq)
+    }
+
+    /// Reads the table of a compressed file from the disk again, and rewrites it if only that is
+    /// damaged. It derives from the blocks, so this needs no peer.
+    fn reread_table(&self, first: u64) -> Result<(), StoreError> {
+        let _no_replacing = self.repairing.lock();
+        if !self.is_compressed_locally(first) {
+            return Ok(());
+        }
+
+        self.compressed.close(first);
+        if self.compressed.file(first)?.lacks_only_table {
+            self.compressed.rewrite(first, &[])?;
+            let file = names::compressed(first);
+            tracing::error!(file, "rebuilt the damaged table of a compressed file");
+        }
+        Ok(())
+    }
+
+    /// Rewrites a compressed file that does not have a chunk's entries.
+    fn repair_compressed(&self, chunk: &Chunk<'_>) -> Result<Option<Mismatch>, StoreError> {
+        let _no_replacing = self.repairing.lock();
+        if !self.is_compressed_locally(chunk.first) {
+            return Ok(None);
+        }
+
+        let compressed = self.compressed.file(chunk.first)?;
+        let until = chunk.first + to_u64(chunk.entries.len());
+        let stored = match compressed.read_run(chunk.first, until, u64::MAX) {
+            Err(StoreError::Damaged { .. }) => Vec::new(),
+            stored => stored?,
+        };
+        let intact = stored.iter().zip(chunk.entries).take_while(|(a, b)| a == b);
+        let seq = chunk.first + to_u64(intact.count());
+        if seq == until {
+            return Ok(None);
+        }
+
+        let file = self.entry_path(seq);
+        let (offset, block) = compressed.stored_block(seq)?;
+        self.quarantine(&file, offset, &block)?;
+
+        let (_, entries) = chunk.entries.split_at(to_usize(seq - chunk.first));
+        self.compressed.rewrite(seq, entries)?;
+        let seq = Seq(seq);
+        Ok(Some(Mismatch { file, offset, seq }))
     }
 
     /// Returns the offset of the first byte on disk that differs from `expected`, if any.
@@ -516,7 +580,7 @@ impl<D: Disk> LedgerFiles<D> {
     /// After a crash, the file is either unchanged, or the next start writes it again.
     fn overwrite(&self, expected: &ExpectedBytes) -> Result<(), StoreError> {
         let _no_marker = self.repairing.lock();
-        if self.is_archived(expected) {
+        if self.is_replaced(expected) {
             return Ok(());
         }
 

@@ -2,9 +2,12 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test")]
 
 mod archiving;
+mod compaction;
+mod compression;
 mod crash;
 mod damage;
 mod repairing;
+mod size;
 mod value_archiving;
 mod value_index;
 

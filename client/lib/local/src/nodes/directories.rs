@@ -21,15 +21,29 @@ pub struct DirectorySize {
 /// # Errors
 /// Reports the first file that differs or is missing from one of them.
 pub fn compare(folders: &[PathBuf]) -> anyhow::Result<DirectorySize> {
+    compare_except(folders, |_| false)
+}
+
+/// Like [`compare`], but leaves out the files whose relative path `is_skipped` accepts.
+pub(super) fn compare_except(
+    folders: &[PathBuf],
+    is_skipped: impl Fn(&Path) -> bool,
+) -> anyhow::Result<DirectorySize> {
+    let list = |folder: &Path| {
+        let mut names = list_files(folder)?;
+        names.retain(|name| !is_skipped(name));
+        anyhow::Ok(names)
+    };
+
     let (first, others) = folders.split_first().context("no directories to compare")?;
-    let names = list_files(first)?;
+    let names = list(first)?;
     let mut bytes = 0;
     for name in &names {
         bytes += u64::try_from(read(&first.join(name))?.len())?;
     }
 
     for other in others {
-        let other_names = list_files(other)?;
+        let other_names = list(other)?;
         if let Some(unmatched) = names.symmetric_difference(&other_names).next() {
             bail!(
                 "`{}` exists in only one of `{}` and `{}`",

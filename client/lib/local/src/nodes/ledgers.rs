@@ -1,7 +1,10 @@
 //! Reads the nodes' ledgers directly from their files.
 
-use anyhow::Context as _;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
 use candor_ledger::entry::Entry;
+use candor_node::env::offline::{entry_files, read_entry_file};
 
 use super::cluster::Cluster;
 use super::directories::{self, DirectorySize};
@@ -9,11 +12,38 @@ use super::directories::{self, DirectorySize};
 impl Cluster {
     /// Compares all nodes' `ledger/` directories byte by byte. Call [`Cluster::settle`] first.
     ///
+    /// Each node compresses its closed entry files in its own time, so their lines are compared.
+    ///
     /// # Errors
     /// Reports the first file that differs.
     pub fn compare_ledgers(&self) -> anyhow::Result<DirectorySize> {
         let ledgers = self.nodes().map(|node| self.folder(node).join("ledger"));
-        directories::compare(&ledgers.collect::<Vec<_>>())
+        let ledgers: Vec<_> = ledgers.collect();
+        let (first, others) = ledgers.split_first().context("there is no node")?;
+
+        let mut closed = entry_files(first)?;
+        let open = closed.pop().unwrap_or_default().with_extension("");
+        let open = open.strip_prefix(first).unwrap_or(Path::new(""));
+        let is_closed = |name: &Path| name.starts_with("entries") && name < open;
+        let mut size = directories::compare_except(&ledgers, is_closed)?;
+
+        for path in &closed {
+            let lines = read_entry_file(path)?;
+            for other in others {
+                let other = other.join(path.strip_prefix(first)?);
+                let name = other.display();
+                let other_lines =
+                    read_entry_file(&other).with_context(|| format!("cannot read `{name}`"))?;
+                ensure!(
+                    other_lines == lines,
+                    "`{name}` and `{}` differ",
+                    path.display()
+                );
+            }
+            size.files += 1;
+            size.bytes += u64::try_from(lines.len())?;
+        }
+        Ok(size)
     }
 
     /// Parses all entries in a node's files, in order. Entries that are not settled may be missing.
@@ -33,16 +63,9 @@ impl Cluster {
     /// # Errors
     /// If a file cannot be read.
     pub fn lines(&self, node: u64) -> anyhow::Result<Vec<Vec<u8>>> {
-        let folder = self.folder(node).join("ledger/entries");
         let mut lines = Vec::new();
-        for name in directories::list_files(&folder)? {
-            if name
-                .extension()
-                .is_some_and(|extension| extension == "jsonl")
-            {
-                let bytes = std::fs::read(folder.join(&name))?;
-                lines.extend(complete_lines(&bytes).map(<[u8]>::to_vec));
-            }
+        for path in entry_files(&self.folder(node).join("ledger"))? {
+            lines.extend(complete_lines(&read_entry_file(&path)?).map(<[u8]>::to_vec));
         }
         Ok(lines)
     }

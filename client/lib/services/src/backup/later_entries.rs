@@ -2,8 +2,8 @@
 //! backup.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::fs;
+use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -14,6 +14,7 @@ use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, par
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
+use candor_node::env::offline::{entry_files, open_entry_file};
 use candor_storage::Storage;
 
 use super::encoding::ValueName;
@@ -54,16 +55,7 @@ impl EntrySource {
                 genesis: Some(folder.join(GENESIS_FILE)),
                 is_archived: false,
             }
-        } else if let Ok(files) = fs::read_dir(folder.join("ledger/entries")) {
-            let mut paths = files
-                .map(|file| file.map(|file| file.path()))
-                .collect::<Result<Vec<_>, _>>()?;
-            paths.retain(|path| {
-                path.extension()
-                    .is_some_and(|extension| extension == "jsonl")
-            });
-            paths.sort();
-
+        } else if let Ok(mut paths) = entry_files(&folder.join("ledger")) {
             let from = archived_entries(folder)?;
             let first_local = folder.join(format!("ledger/entries/{from:012}.jsonl"));
             paths.retain(|path| *path >= first_local);
@@ -208,7 +200,7 @@ impl LaterEntries {
     }
 
     fn read_file(&mut self, path: &Path, cursor: &mut ReadPosition) -> anyhow::Result<()> {
-        let mut file = BufReader::new(File::open(path)?);
+        let mut file = open_entry_file(path)?;
         let mut line = Vec::new();
         while file.read_until(b'\n', &mut line)? > 0 {
             let trimmed = line

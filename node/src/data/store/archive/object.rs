@@ -1,7 +1,8 @@
 //! The format of an archived object: an entry file as a series of gzip members (RFC 1952), called
 //! blocks, each of complete lines.
 //!
-//! `gunzip` restores the entry file, and a node reads one entry by fetching one block.
+//! `gunzip` restores the entry file, and a node reads one entry by fetching one block. A node's own
+//! compressed files have the same blocks, but smaller ones.
 
 use std::io::{self, Read as _, Write as _};
 
@@ -20,11 +21,20 @@ pub(in crate::data::store) fn append_block(
     object: &mut Vec<u8>,
     entries: &[Vec<u8>],
 ) -> io::Result<()> {
+    // Entries are mostly digests, so the higher levels take longer and gain about 6%.
+    append_block_with(object, entries, Compression::new(3))
+}
+
+/// Like [`append_block`], with another level.
+pub(in crate::data::store) fn append_block_with(
+    object: &mut Vec<u8>,
+    entries: &[Vec<u8>],
+    level: Compression,
+) -> io::Result<()> {
     let mut lines = entries.join(&b'\n');
     lines.push(b'\n');
 
-    // Entries are mostly digests, so the higher levels take longer and gain about 6%.
-    let mut encoder = GzEncoder::new(object, Compression::new(3));
+    let mut encoder = GzEncoder::new(object, level);
     encoder.write_all(&lines)?;
     encoder.try_finish()
 }

@@ -36,6 +36,7 @@ fn full(generation: u64) -> Marker {
             ("acme".to_owned(), BTreeMap::from([(0, 0), (7, 1 << 50)])),
             ("b/b".to_owned(), BTreeMap::new()),
         ]),
+        unused: None,
         tails: vec![Tail {
             file: "ledger/tree/00-000000065536".to_owned(),
             offset: 1 << 21,
@@ -90,7 +91,7 @@ fn invalid_fields_are_rejected() {
     }
 
     // Other format versions describe other layouts.
-    for other in [1, 2, 6] {
+    for other in [1, 2, 7] {
         let refused = Marker::decode("marker.0", &frame(body, other)).unwrap_err();
         assert!(
             matches!(refused, StoreError::FormatUnknown { found, .. } if found == other),

@@ -7,8 +7,9 @@
 //!         | u32 CRC-32C of the 48 bytes before | the value        integers little-endian
 //! ```
 //!
-//! Each frame starts at a multiple of 512 bytes, after zero padding, so a torn write cannot damage
-//! a sector of an earlier frame. An erased value is overwritten with zeros, and so is its hash.
+//! A torn append must not damage a sector of a durable frame. So the first frame after a marker
+//! starts at a multiple of 512 bytes, after zero padding. In a plain directory, every frame does.
+//! An erased value is overwritten with zeros, and so is its hash (`erasure.rs`).
 
 use std::ops::Range;
 
@@ -20,7 +21,7 @@ const VERSION: u32 = 1;
 pub(super) const HEADER_BYTES: usize = 52;
 const HEADER_LEN: u64 = 52;
 
-/// The alignment of frames: one sector, which a device writes atomically.
+/// One sector: the most that a torn write damages beyond its own bytes.
 pub(super) const ALIGN: u64 = 512;
 
 /// The hash in the header of an erased value.
@@ -55,6 +56,11 @@ pub(super) type Visit<'a> = dyn FnMut(Slot, [u8; 32]) -> Result<(), StoreError> 
 impl Slot {
     pub(in crate::data::store) fn position(self) -> Position {
         Position::new(self.pack, u64::from(self.offset))
+    }
+
+    /// Returns the length of the value with its header.
+    pub(in crate::data::store) fn frame_bytes(self) -> u64 {
+        HEADER_LEN + u64::from(self.len)
     }
 
     /// Returns the offsets of the value in its pack.
@@ -108,9 +114,18 @@ pub(super) fn scan(
     let end = range.end.min(file.len()?);
     let mut frame_end = range.start;
     while frame_end < range.end {
-        let frame_start = frame_end.next_multiple_of(ALIGN);
+        let mut frame_start = frame_end;
         let mut header = [0; HEADER_BYTES];
         file.read_at(&mut header, frame_start)?;
+        if header.starts_with(&[0]) {
+            // A header never starts with a zero, so this is padding.
+            frame_start = frame_end.next_multiple_of(ALIGN);
+            if frame_start == range.end && frame_start > frame_end {
+                break;
+            }
+            file.read_at(&mut header, frame_start)?;
+        }
+
         let (Some((hash, len)), Ok(offset)) = (parse_header(&header), u32::try_from(frame_start))
         else {
             return Ok(Some(frame_start));

@@ -5,10 +5,11 @@
 //! | `frame`, `packs` | the pack files that hold the values |
 //! | `index`, `run`, `merge` | the index from a hash to its frames |
 //! | `key_table` | the keys of a pack that has moved to the archive |
-//! | `writer`, `recover` | all changes to the packs, and their state after a crash |
+//! | `writer`, `erasure`, `recover` | all changes to the packs, and their state after a crash |
 //!
 //! A value may have several copies. A read takes the newest intact one, and an erasure destroys all.
 
+mod erasure;
 mod frame;
 mod index;
 mod key_table;
@@ -25,13 +26,14 @@ use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
 use parking_lot::RwLock;
 
+pub(super) use self::erasure::recover_erasure;
 use self::frame::{ERASED_HASH, Position, Slot};
 use self::index::ValueIndex;
 pub(crate) use self::key_table::ObjectId;
 pub(super) use self::key_table::Row;
 use self::packs::Packs;
-pub(crate) use self::packs::{ArchivedPack, LocalPack};
-pub(super) use self::packs::{Frame, FramePart, PackLengths};
+pub(crate) use self::packs::{ArchivedPack, LocalPack, SparsePack};
+pub(super) use self::packs::{COPIED, Frame, FramePart, PackLengths};
 pub(super) use self::writer::PackWriter;
 use super::StoreError;
 use super::value_cache::ValueCache;
@@ -45,7 +47,7 @@ pub const PACK_BYTES_MAX: u64 = 256 * 1024 * 1024;
 const ERASED_MIN: usize = 32_768;
 
 /// A value's tenant and hash.
-type ValueId = (String, [u8; 32]);
+pub(super) type ValueId = (String, [u8; 32]);
 
 /// A value with its SHA3-256, so that it is hashed only once.
 #[derive(Clone, Copy, Debug)]
@@ -131,10 +133,25 @@ impl<D: Disk> Values<D> {
 
     /// Returns whether a value is stored, without reading it.
     pub(super) fn has(&self, tenant: &str, hash: &[u8; 32]) -> bool {
-        let slots = self.slots(tenant, hash);
-        let stored =
-            slots.and_then(|slots| self.newest_intact_copy(tenant, hash, slots, FramePart::Header));
-        matches!(stored, Ok(Some(_)))
+        matches!(self.find(tenant, hash, FramePart::Header), Ok(Some(_)))
+    }
+
+    /// Returns whether a local pack after `pack` has an intact copy of a value.
+    pub(super) fn has_later_copy(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+        pack: u32,
+    ) -> Result<bool, StoreError> {
+        for slot in self.slots(tenant, hash)? {
+            if slot.pack > pack
+                && !self.is_damaged(tenant, slot)
+                && let Frame::Local(_) = self.frame(tenant, hash, slot, FramePart::Whole)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether a value needs a new frame. An archived one does, because it is in use again.
@@ -158,7 +175,23 @@ impl<D: Disk> Values<D> {
         tenant: &str,
         hash: &[u8; 32],
     ) -> Result<Option<StoredValue>, StoreError> {
-        self.newest_intact_copy(tenant, hash, self.slots(tenant, hash)?, FramePart::Whole)
+        self.find(tenant, hash, FramePart::Whole)
+    }
+
+    fn find(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+        part: FramePart,
+    ) -> Result<Option<StoredValue>, StoreError> {
+        loop {
+            // Compaction may move the value after its slots were listed.
+            let deletions = self.packs.deletions();
+            let stored = self.newest_intact_copy(tenant, hash, self.slots(tenant, hash)?, part)?;
+            if stored.is_some() || self.packs.deletions() == deletions {
+                return Ok(stored);
+            }
+        }
     }
 
     /// Returns the first intact copy among `slots`.
@@ -225,16 +258,17 @@ impl<D: Disk> Values<D> {
         })
     }
 
-    /// Runs `wipe`, which overwrites a value, and drops the value from the cache.
+    /// Runs `wipe`, which overwrites values, and drops them from the cache.
     fn with_wipe_lock(
         &self,
-        tenant: &str,
-        hash: &[u8; 32],
+        ids: &[ValueId],
         wipe: impl FnOnce() -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let _changing = self.wiping.write();
         let wiped = wipe();
-        self.cache.forget(tenant, hash);
+        for (tenant, hash) in ids {
+            self.cache.forget(tenant, hash);
+        }
         wiped
     }
 
@@ -290,9 +324,9 @@ impl<D: Disk> Values<D> {
         self.erased_epoch.load(Ordering::Acquire)
     }
 
-    /// Returns the tenant and hash of a marked value, if any is left.
-    pub(super) fn first_marked(&self) -> Option<ValueId> {
-        self.marked.read().first().cloned()
+    /// Returns up to `count` of the marked values.
+    pub(super) fn marked(&self, count: usize) -> Vec<ValueId> {
+        self.marked.read().iter().take(count).cloned().collect()
     }
 
     /// Marks every value of the readable local packs for removal.

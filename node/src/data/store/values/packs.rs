@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use candor_ledger::digest::sha3_256;
 use parking_lot::RwLock;
@@ -13,12 +13,18 @@ use zeroize::Zeroizing;
 use super::super::lengths::to_usize;
 use super::super::open_files::OpenFiles;
 use super::super::{StoreError, names};
-use super::frame::{self, ALIGN, HEADER_BYTES, Position, Slot, Visit};
+use super::frame::{self, HEADER_BYTES, Position, Slot, Visit};
 use super::key_table::{self, ObjectId, Row, RowSearch};
 use crate::env::{Disk, DiskFile, OpenMode};
 
 /// The number of packs and key tables held open for readers.
 const OPEN_FILES_MAX: usize = 64;
+
+/// The unused bytes below which an open pack is not closed for compaction.
+const UNUSED_BYTES_MIN: u64 = 64 << 10;
+
+/// Stands for the unused bytes of a pack whose values all have a copy in a later one.
+pub(in crate::data::store) const COPIED: u64 = u64::MAX;
 
 /// The length of each pack of each tenant, as stored in the marker.
 pub(in crate::data::store) type PackLengths = BTreeMap<String, BTreeMap<u32, u64>>;
@@ -37,11 +43,15 @@ pub(in crate::data::store) struct Packs<D: Disk> {
     pub(super) tenants: RwLock<BTreeMap<String, TenantPacks>>,
     /// Set while the node fetches the values of a snapshot, most of which are old.
     pub(in crate::data::store) is_catching_up: AtomicBool,
+    /// The number of packs that compaction has deleted since startup.
+    deletions: AtomicU64,
 }
 
 #[derive(Default)]
 pub(super) struct TenantPacks {
     pub(super) lengths: BTreeMap<u32, u64>,
+    /// An upper bound of the erased bytes in each local pack, or [`COPIED`].
+    pub(super) unused: BTreeMap<u32, u64>,
     /// Whether the newest pack has a damaged header or tail, so that no frame may be appended to it.
     pub(super) is_torn: bool,
     pub(super) archived: BTreeMap<u32, ObjectId>,
@@ -49,6 +59,52 @@ pub(super) struct TenantPacks {
     fetched: BTreeSet<u32>,
     /// The packs that stay on the node, because they are damaged.
     pinned: BTreeSet<u32>,
+}
+
+impl TenantPacks {
+    fn is_local(&self, pack: u32) -> bool {
+        self.lengths.contains_key(&pack) && !self.archived.contains_key(&pack)
+    }
+
+    fn is_copied(&self, pack: u32) -> bool {
+        self.unused.get(&pack) == Some(&COPIED)
+    }
+
+    /// Describes a pack of which at least a third is unused.
+    fn sparse(&self, tenant: &str, number: u32) -> Option<SparsePack> {
+        let len = *self.lengths.get(&number)?;
+        let unused = *self.unused.get(&number)?;
+        let is_open = number == end_position(&self.lengths).pack;
+        let least = if is_open { UNUSED_BYTES_MIN } else { 1 };
+
+        let is_sparse = unused >= len.div_ceil(3).max(least);
+        let can_move = !self.is_copied(number) && !self.pinned.contains(&number);
+        (is_sparse && can_move).then(|| SparsePack {
+            tenant: tenant.to_owned(),
+            number,
+            is_open,
+            len,
+            unused,
+        })
+    }
+}
+
+/// A local pack that is worth compacting.
+#[derive(Clone, Debug)]
+pub(crate) struct SparsePack {
+    pub(in crate::data::store) tenant: String,
+    pub(in crate::data::store) number: u32,
+    /// Whether new values are appended to it.
+    pub(in crate::data::store) is_open: bool,
+    pub(in crate::data::store) len: u64,
+    pub(in crate::data::store) unused: u64,
+}
+
+impl SparsePack {
+    /// Returns whether both describe one pack, and nothing in it was erased between them.
+    pub(crate) fn has_same_erasures(&self, other: &Self) -> bool {
+        self.number == other.number && self.unused == other.unused && self.tenant == other.tenant
+    }
 }
 
 /// A pack that can still move to the archive.
@@ -95,6 +151,7 @@ impl<D: Disk> Packs<D> {
             files: OpenFiles::new(OPEN_FILES_MAX),
             tenants: RwLock::default(),
             is_catching_up: AtomicBool::new(false),
+            deletions: AtomicU64::new(0),
         }
     }
 
@@ -106,6 +163,88 @@ impl<D: Disk> Packs<D> {
         tenants.iter().map(lengths).collect()
     }
 
+    /// Returns the counts of unused bytes to store in a marker.
+    pub(in crate::data::store) fn unused(&self) -> PackLengths {
+        let tenants = self.tenants.read();
+        let unused =
+            |(name, tenant): (&String, &TenantPacks)| (name.clone(), tenant.unused.clone());
+        tenants.iter().map(unused).collect()
+    }
+
+    /// Counts a frame of a local pack as unused.
+    pub(super) fn add_unused(&self, tenant: &str, slot: Slot) {
+        self.change(tenant, |tenant| {
+            if tenant.is_local(slot.pack) {
+                let unused = tenant.unused.entry(slot.pack).or_default();
+                *unused = unused.saturating_add(slot.frame_bytes());
+            }
+        });
+    }
+
+    /// Corrects a pack's count by the bytes that are in use, and returns whether it is sparse.
+    pub(in crate::data::store) fn recount(&self, name: &str, pack: u32, used: u64) -> bool {
+        self.change(name, |tenant| {
+            if let Some(len) = tenant.lengths.get(&pack)
+                && tenant.is_local(pack)
+            {
+                tenant.unused.insert(pack, len.saturating_sub(used));
+            }
+            tenant.sparse(name, pack).is_some()
+        })
+    }
+
+    pub(in crate::data::store) fn sparse(&self) -> Vec<SparsePack> {
+        let mut packs = Vec::new();
+        for (name, tenant) in &*self.tenants.read() {
+            let numbers = tenant.unused.keys();
+            packs.extend(numbers.filter_map(|number| tenant.sparse(name, *number)));
+        }
+        packs
+    }
+
+    /// Records that each value of a closed pack has a copy in a later one.
+    pub(in crate::data::store) fn set_copied(&self, tenant: &str, pack: u32) {
+        self.change(tenant, |tenant| {
+            if tenant.is_local(pack) {
+                tenant.unused.insert(pack, COPIED);
+            }
+        });
+    }
+
+    /// Returns the tenants and numbers of such packs.
+    pub(in crate::data::store) fn copied(&self) -> Vec<(String, u32)> {
+        let mut packs = Vec::new();
+        for (name, tenant) in &*self.tenants.read() {
+            let numbers = tenant.unused.keys().filter(|pack| tenant.is_copied(**pack));
+            packs.extend(numbers.map(|number| (name.clone(), *number)));
+        }
+        packs
+    }
+
+    /// Takes a pack off the list. The slots that point into it find nothing from now on.
+    pub(super) fn forget(&self, tenant: &str, pack: u32) {
+        self.change(tenant, |tenant| {
+            tenant.lengths.remove(&pack);
+            tenant.unused.remove(&pack);
+            tenant.fetched.remove(&pack);
+            self.deletions.fetch_add(1, Ordering::AcqRel);
+        });
+        self.files.close(&names::pack(tenant, pack));
+    }
+
+    /// Returns a number that changes whenever a pack is taken off the list.
+    pub(super) fn deletions(&self) -> u64 {
+        self.deletions.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a pack is neither archived nor deleted.
+    pub(super) fn is_local(&self, tenant: &str, pack: u32) -> bool {
+        let tenants = self.tenants.read();
+        tenants
+            .get(tenant)
+            .is_some_and(|packs| packs.is_local(pack))
+    }
+
     /// Returns the packs that are not empty and can move to the archive.
     pub(in crate::data::store) fn local(&self) -> Vec<LocalPack> {
         let mut packs = Vec::new();
@@ -114,6 +253,7 @@ impl<D: Disk> Packs<D> {
                 if *len == 0
                     || tenant.archived.contains_key(number)
                     || tenant.pinned.contains(number)
+                    || tenant.is_copied(*number)
                 {
                     continue;
                 }
@@ -174,7 +314,7 @@ impl<D: Disk> Packs<D> {
         self.change(tenant, |tenant| tenant.pinned.insert(pack));
     }
 
-    /// Returns the position of a tenant's next frame.
+    /// Returns the position of a tenant's next frame, before any padding.
     pub(super) fn next_position(&self, tenant: &str, pack_bytes_max: u64) -> Position {
         let tenants = self.tenants.read();
         let Some(tenant) = tenants.get(tenant) else {
@@ -186,7 +326,7 @@ impl<D: Disk> Packs<D> {
         {
             return Position::new(end.pack + 1, 0);
         }
-        Position::new(end.pack, end.offset.next_multiple_of(ALIGN))
+        end
     }
 
     /// Records that a tenant's frames now end at a position.
@@ -207,6 +347,7 @@ impl<D: Disk> Packs<D> {
     pub(super) fn switch_to_archive(&self, tenant: &str, pack: u32, id: ObjectId) {
         self.change(tenant, |tenant| {
             tenant.archived.insert(pack, id);
+            tenant.unused.remove(&pack);
             tenant.fetched.remove(&pack);
         });
         self.files.close(&names::pack(tenant, pack));
@@ -229,14 +370,16 @@ impl<D: Disk> Packs<D> {
         slot: Slot,
         part: FramePart,
     ) -> io::Result<Frame> {
+        if self.is_local(tenant, slot.pack) {
+            match self.read_local(tenant, hash, slot, part)? {
+                // The pack was archived or compacted, and deleted during the read.
+                Frame::Damaged(_) if !self.is_local(tenant, slot.pack) => {}
+                frame => return Ok(frame),
+            }
+        }
+
         let Some(id) = self.object(tenant, slot.pack) else {
-            return match self.read_local(tenant, hash, slot, part)? {
-                // The pack was archived and deleted during the read.
-                Frame::Damaged(_) if self.object(tenant, slot.pack).is_some() => {
-                    self.read(tenant, hash, slot, part)
-                }
-                frame => Ok(frame),
-            };
+            return Ok(Frame::Other);
         };
 
         let number = slot.pack;
@@ -326,7 +469,8 @@ impl<D: Disk> Packs<D> {
 
             let damage = match file {
                 Some(file) => frame::scan(&*file, pack, range, visit)?,
-                None => Some(0),
+                None if self.is_local(tenant, pack) => Some(0),
+                None => None,
             };
             if let Some(offset) = damage {
                 let expected = format!("frames up to byte `{len}`");

@@ -7,7 +7,7 @@ use super::super::{StoreError, names};
 use super::Values;
 use super::index::covering_runs;
 use super::key_table::ObjectId;
-use super::packs::{PackLengths, end_position};
+use super::packs::{COPIED, PackLengths, end_position};
 use super::run::Run;
 use crate::env::Disk;
 
@@ -19,6 +19,7 @@ impl<D: Disk> Values<D> {
         &self,
         disk: &D,
         tenants: &PackLengths,
+        unused: &PackLengths,
     ) -> Result<Vec<StoreError>, StoreError> {
         let dirs: BTreeSet<String> = tenants.keys().map(|name| names::tenant_dir(name)).collect();
         for entry in disk.list(names::VALUES)? {
@@ -30,7 +31,8 @@ impl<D: Disk> Values<D> {
 
         let mut damages = Vec::new();
         for (tenant, lengths) in tenants {
-            damages.extend(self.recover_tenant(disk, tenant, lengths)?);
+            let unused = unused.get(tenant).cloned().unwrap_or_default();
+            damages.extend(self.recover_tenant(disk, tenant, lengths.clone(), unused)?);
         }
         Ok(damages)
     }
@@ -39,10 +41,11 @@ impl<D: Disk> Values<D> {
         &self,
         disk: &D,
         tenant: &str,
-        lengths: &BTreeMap<u32, u64>,
+        mut lengths: BTreeMap<u32, u64>,
+        mut unused: BTreeMap<u32, u64>,
     ) -> Result<Vec<StoreError>, StoreError> {
         let dir = names::tenant_dir(tenant);
-        let end = end_position(lengths);
+        let end = end_position(&lengths);
         let archived = recover_key_tables(disk, tenant)?;
 
         // The index of archived packs is written here, even if the directory was lost.
@@ -56,11 +59,21 @@ impl<D: Disk> Values<D> {
             file_lengths.insert(format!("{dir}/{}", file.name), file.len);
         }
 
+        unused.retain(|number, _| !archived.contains_key(number));
+        let is_deleted = |number: &u32, bytes: &mut u64| {
+            *bytes == COPIED && !file_lengths.contains_key(&names::pack(tenant, *number))
+        };
+        for (number, _) in unused.extract_if(.., is_deleted) {
+            // The previous process may have died before the deletion was durable.
+            disk.sync_dir(&dir)?;
+            lengths.remove(&number);
+        }
+
         let runs = covering_runs(&runs, end);
         let mut keep: BTreeMap<_, _> = runs.iter().map(|run| (run.path.clone(), None)).collect();
         let mut damages = Vec::new();
         let mut is_torn = false;
-        for (number, len) in lengths {
+        for (number, len) in &lengths {
             if archived.contains_key(number) {
                 continue;
             }
@@ -79,7 +92,8 @@ impl<D: Disk> Values<D> {
 
         truncate_dir(disk, &dir, &keep)?;
         self.packs.change(tenant, |packs| {
-            packs.lengths = lengths.clone();
+            packs.lengths = lengths;
+            packs.unused = unused;
             packs.archived = archived;
             packs.is_torn = is_torn;
         });

@@ -1,4 +1,5 @@
-//! Every change to the packs: appending, erasing, and replacing a pack with its key table.
+//! Every change to the packs: appending, erasing, and deleting a pack or replacing it with its key
+//! table.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,14 +10,12 @@ use zeroize::Zeroizing;
 use super::super::dirty::DirtyTracker;
 use super::super::lengths::{byte_len, to_usize};
 use super::super::{StoreError, names};
-use super::frame::{self, ALIGN, ERASED_HASH, Position, Slot};
+use super::erasure::{PackErasure, erase_durably};
+use super::frame::{self, ALIGN, Position, Slot};
 use super::key_table::{self, ObjectId, ROW_BYTES, Row, RowSearch};
 use super::packs::{Frame, FramePart, end_position};
-use super::{HashedValue, Values};
+use super::{HashedValue, ValueId, Values};
 use crate::env::{Disk, DiskFile, MODE_SECRET, OpenMode};
-
-/// The bytes with which erased values are overwritten.
-const ZEROS: [u8; 4_096] = [0; 4_096];
 
 /// The number of packs held open for appending. Each further tenant costs an open and a close.
 const OPEN_PACKS_MAX: usize = 64;
@@ -24,6 +23,11 @@ const OPEN_PACKS_MAX: usize = 64;
 pub(in crate::data::store) struct PackWriter<D: Disk> {
     disk: D,
     pack_bytes_max: u64,
+    is_compact: bool,
+    /// The tenants whose last sector no marker covers, so that their next frame needs no padding.
+    unpadded: BTreeSet<String>,
+    /// Set after an erasure or a deletion failed, which only the next start can complete.
+    has_stopped: bool,
     open: BTreeMap<String, (Arc<str>, Arc<D::File>)>,
     moving: Option<MovingPack>,
 }
@@ -37,18 +41,32 @@ struct MovingPack {
 }
 
 impl<D: Disk> PackWriter<D> {
-    pub(in crate::data::store) fn new(disk: D, pack_bytes_max: u64) -> Self {
+    pub(in crate::data::store) fn new(disk: D, pack_bytes_max: u64, is_compact: bool) -> Self {
         Self {
             disk,
             // A slot has 32 bits for its offset.
             pack_bytes_max: pack_bytes_max.clamp(1, 1 << 31),
+            is_compact,
+            unpadded: BTreeSet::new(),
+            has_stopped: false,
             open: BTreeMap::new(),
             moving: None,
         }
     }
 
-    /// Appends the values that are neither stored nor erased, with one write for each pack, and
-    /// returns their number.
+    /// Makes each tenant's next frame start a new sector, because a marker is about to cover the last.
+    pub(in crate::data::store) fn end_sectors(&mut self) {
+        self.unpadded.clear();
+    }
+
+    fn check_running(&self) -> Result<(), StoreError> {
+        if self.has_stopped {
+            return Err(StoreError::Stopped);
+        }
+        Ok(())
+    }
+
+    /// Appends the values that are neither stored nor erased, and returns their number.
     pub(in crate::data::store) fn put(
         &mut self,
         values: &Values<D>,
@@ -62,22 +80,64 @@ impl<D: Disk> PackWriter<D> {
             let len = checked_len(tenant, value)?;
             values.unmark(tenant, &value.hash);
             if seen.insert(&value.hash) && values.needs_frame(tenant, value)? {
-                new.push((value, len));
+                new.push((*value, len));
             }
         }
 
+        self.append(values, dirty, tenant, &new)?;
+        Ok(new.len())
+    }
+
+    /// Appends a copy of the values that were read from these frames, unless they were erased since.
+    pub(in crate::data::store) fn copy(
+        &mut self,
+        values: &Values<D>,
+        dirty: &DirtyTracker<D>,
+        tenant: &str,
+        frames: &[(Slot, [u8; 32], Vec<u8>)],
+    ) -> Result<(), StoreError> {
+        let mut copies = Vec::new();
+        for (slot, hash, value) in frames {
+            let frame = values.packs.read(tenant, hash, *slot, FramePart::Header)?;
+            if !matches!(frame, Frame::Other) {
+                let copy = HashedValue {
+                    hash: *hash,
+                    value,
+                    is_unique: false,
+                };
+                copies.push((copy, slot.len));
+            }
+        }
+        self.append(values, dirty, tenant, &copies)
+    }
+
+    /// Appends values, given with their lengths, with one write for each pack.
+    fn append(
+        &mut self,
+        values: &Values<D>,
+        dirty: &DirtyTracker<D>,
+        tenant: &str,
+        new: &[(HashedValue<'_>, u32)],
+    ) -> Result<(), StoreError> {
+        self.check_running()?;
         let mut rest = new.iter().peekable();
         while rest.peek().is_some() {
-            let Position {
-                pack,
-                offset: start,
-            } = values.packs.next_position(tenant, self.pack_bytes_max);
+            let Position { pack, offset: end } =
+                values.packs.next_position(tenant, self.pack_bytes_max);
+            let start = if self.unpadded.contains(tenant) {
+                end
+            } else {
+                end.next_multiple_of(ALIGN)
+            };
+
             let mut bytes = Vec::new();
             let mut slots = Vec::new();
             while (slots.is_empty() || start + byte_len(&bytes) < self.pack_bytes_max)
                 && let Some((value, len)) = rest.next()
             {
-                bytes.resize(bytes.len().next_multiple_of(to_usize(ALIGN)), 0);
+                if !self.is_compact {
+                    bytes.resize(bytes.len().next_multiple_of(to_usize(ALIGN)), 0);
+                }
                 let offset = u32::try_from(start + byte_len(&bytes));
                 slots.push(Slot {
                     key: frame::key(&value.hash),
@@ -90,8 +150,15 @@ impl<D: Disk> PackWriter<D> {
             }
 
             let (path, file) = self.open_pack(dirty, tenant, pack)?;
-            file.write_all_at(&bytes, start)?;
+            if let Err(error) = file.write_all_at(&bytes, start) {
+                // A scan would take a partial write for a frame, and no erasure would find it.
+                self.has_stopped = file.set_len(end).is_err();
+                return Err(error.into());
+            }
             dirty.mark_file(&path, &file);
+            if self.is_compact {
+                self.unpadded.insert(tenant.to_owned());
+            }
 
             // A marker may take the new length at once, and its run must then have these slots.
             values.index.add(tenant, slots);
@@ -99,55 +166,76 @@ impl<D: Disk> PackWriter<D> {
                 .packs
                 .set_end(tenant, Position::new(pack, start + byte_len(&bytes)));
         }
-        Ok(new.len())
+        Ok(())
     }
 
-    /// Destroys every copy of a value, including the damaged ones; `false` if there is none.
+    /// Destroys every copy of these values, including the damaged ones. Returns how many had one.
     pub(in crate::data::store) fn remove(
         &mut self,
         values: &Values<D>,
         dirty: &DirtyTracker<D>,
-        tenant: &str,
-        hash: &[u8; 32],
-    ) -> Result<bool, StoreError> {
-        let mut was_stored = false;
-        values.with_wipe_lock(tenant, hash, || {
-            for slot in values.slots(tenant, hash)? {
-                if let Frame::Other = values.packs.read(tenant, hash, slot, FramePart::Header)? {
-                    continue;
-                }
+        ids: &[ValueId],
+    ) -> Result<usize, StoreError> {
+        self.check_running()?;
+        let mut stored = BTreeSet::new();
+        values.with_wipe_lock(ids, || {
+            let mut frames: BTreeMap<(&str, u32), Vec<Slot>> = BTreeMap::new();
+            for id in ids {
+                let (tenant, hash) = id;
+                for slot in values.slots(tenant, hash)? {
+                    // Also if it is erased already: a crash may have kept that, but not the count.
+                    values.packs.add_unused(tenant, slot);
+                    let frame = values.packs.read(tenant, hash, slot, FramePart::Header)?;
+                    if matches!(frame, Frame::Other) {
+                        continue;
+                    }
 
-                was_stored = true;
-                match values.packs.object(tenant, slot.pack) {
-                    Some(id) => self.wipe_key(dirty, &id.table(tenant, slot.pack), slot)?,
-                    None => self.wipe_frame(dirty, tenant, slot)?,
+                    stored.insert(id);
+                    match values.packs.object(tenant, slot.pack) {
+                        Some(object) => {
+                            self.wipe_key(dirty, &object.table(tenant, slot.pack), slot)?;
+                        }
+                        None => frames.entry((tenant, slot.pack)).or_default().push(slot),
+                    }
                 }
             }
-            Ok(())
+            Ok(self.wipe_frames(dirty, frames)?)
         })?;
-        Ok(was_stored)
+        Ok(stored.len())
     }
 
-    /// Overwrites a value and its hash with zeros. The frame remains valid.
-    fn wipe_frame(&mut self, dirty: &DirtyTracker<D>, tenant: &str, slot: Slot) -> io::Result<()> {
-        if let Some(moving) = &mut self.moving
-            && moving.tenant == tenant
-            && moving.pack == slot.pack
-        {
-            moving.wiped.insert(slot.offset);
-        }
+    /// Overwrites frames, given by tenant and pack, with zeros.
+    fn wipe_frames(
+        &mut self,
+        dirty: &DirtyTracker<D>,
+        by_pack: BTreeMap<(&str, u32), Vec<Slot>>,
+    ) -> io::Result<()> {
+        let mut by_pack = by_pack.into_iter().peekable();
+        while by_pack.peek().is_some() {
+            let mut packs = Vec::new();
+            for ((tenant, pack), mut frames) in by_pack.by_ref().take(OPEN_PACKS_MAX) {
+                frames.sort_by_key(|slot| slot.offset);
+                frames.dedup();
+                if let Some(moving) = &mut self.moving
+                    && moving.tenant == tenant
+                    && moving.pack == pack
+                {
+                    moving.wiped.extend(frames.iter().map(|slot| slot.offset));
+                }
 
-        let (path, file) = self.open_pack(dirty, tenant, slot.pack)?;
-        for offset in slot.value().step_by(ZEROS.len()) {
-            let len = to_usize(slot.value().end - offset).min(ZEROS.len());
-            file.write_all_at(ZEROS.split_at(len).0, offset)?;
-        }
+                let (path, file) = self.open_pack(dirty, tenant, pack)?;
+                packs.push(PackErasure { path, file, frames });
+            }
 
-        let mut header = Vec::new();
-        frame::push_header(&mut header, &ERASED_HASH, slot.len);
-        file.write_all_at(&header, slot.offset.into())?;
-        file.release(slot.value().start, slot.len.into());
-        dirty.mark_file(&path, &file);
+            if self.is_compact {
+                erase_durably(&self.disk, &packs).inspect_err(|_| self.has_stopped = true)?;
+                continue;
+            }
+            for pack in packs {
+                pack.wipe()?;
+                dirty.mark_file(&pack.path, &pack.file);
+            }
+        }
         Ok(())
     }
 
@@ -193,6 +281,29 @@ impl<D: Disk> PackWriter<D> {
         Ok(())
     }
 
+    /// Durably deletes a pack whose values have been copied, unless it was archived meanwhile.
+    pub(in crate::data::store) fn delete(
+        &mut self,
+        values: &Values<D>,
+        tenant: &str,
+        pack: u32,
+    ) -> Result<(), StoreError> {
+        self.check_running()?;
+        if !values.packs.is_local(tenant, pack) {
+            return Ok(());
+        }
+
+        values.packs.forget(tenant, pack);
+        self.open.remove(tenant);
+
+        // If the file stayed, erasures would miss a copy.
+        self.has_stopped = true;
+        self.disk.remove_file(&names::pack(tenant, pack))?;
+        self.disk.sync_dir(&names::tenant_dir(tenant))?;
+        self.has_stopped = false;
+        Ok(())
+    }
+
     /// Begins to track the erasures in a pack that is about to be read for the archive.
     pub(in crate::data::store) fn begin_move(&mut self, tenant: &str, pack: u32) {
         self.moving = Some(MovingPack {
@@ -218,6 +329,12 @@ impl<D: Disk> PackWriter<D> {
             pack,
             wiped,
         } = self.moving.take().expect("invariant: a move has begun");
+        self.check_running()?;
+        if !values.packs.is_local(&tenant, pack) {
+            // Compaction was first. Without its keys, nothing can decrypt the object.
+            return Ok(());
+        }
+
         let mut table = Zeroizing::new(Vec::with_capacity(rows.len() * ROW_BYTES));
         for row in rows.into_iter().filter(|row| !wiped.contains(&row.offset)) {
             table.extend_from_slice(&row.encode());

@@ -10,6 +10,7 @@ use candor_client::operator::messages::ArchiveStatus;
 use candor_client::{Fields, FieldsWithParameters, GetOptions, HARDWARE_UNDISCLOSED, Lookup};
 use candor_local::{Cluster, Hosts, Setup, WAIT_TIMEOUT};
 use candor_node::data::store::ENTRIES_PER_FILE;
+use candor_node::env::offline::read_entry_file;
 
 use super::anchor::servers::{Minio, is_waived};
 use crate::common::{candor, free_ports, output_text};
@@ -141,7 +142,7 @@ async fn add_node(cluster: &mut Cluster, sections: &str) -> u64 {
 /// A new node builds the first file from its peers, unless it has the archive too.
 async fn check_new_nodes(cluster: &mut Cluster, original: &[u8]) {
     let node = add_node(cluster, "").await;
-    assert!(fs::read(cluster.folder(node).join(FIRST_FILE)).unwrap() == original);
+    assert!(read_entry_file(&cluster.folder(node).join(FIRST_FILE)).unwrap() == original);
 
     // By its own `after_s`, this node would archive nothing.
     let node = add_node(cluster, &format!("\n[archive]\nlocation = \"{ARCHIVE}\"\n")).await;
@@ -190,7 +191,7 @@ async fn archived_entries_are_served_audited_and_copied_and_an_outage_stops_no_w
     let rotate = "keys rotate --current node-1/keys/log.key --next next.key";
     s3.expect(root, 0, rotate);
     fill_first_file(&cluster).await;
-    let original = fs::read(cluster.folder(1).join(FIRST_FILE)).unwrap();
+    let original = read_entry_file(&cluster.folder(1).join(FIRST_FILE)).unwrap();
     fs::write(folder.path().join("original"), &original).unwrap();
 
     minio.python(CREATE_BUCKET);

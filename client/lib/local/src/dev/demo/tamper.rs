@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use candor_ledger::evidence::Evidence;
 use candor_ledger::ids::Seq;
+use candor_node::env::offline::{entry_files, read_entry_file};
 
 /// The byte that was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +21,8 @@ pub(crate) struct FlippedByte {
 /// ledger claims a different output.
 pub(crate) fn flip_in_ledger(ledger: &Path, seq: Seq) -> anyhow::Result<FlippedByte> {
     let (file, first) = entries_file(ledger, seq)?;
-    let bytes = fs::read(&file).with_context(|| format!("cannot read `{}`", file.display()))?;
+    let bytes =
+        read_entry_file(&file).with_context(|| format!("cannot read `{}`", file.display()))?;
 
     let line_index = usize::try_from(seq.0 - first)?;
     let line_offset: usize = lines(&bytes).take(line_index).map(<[u8]>::len).sum();
@@ -53,16 +55,11 @@ pub(crate) fn first_with_output(evidence: &Evidence) -> anyhow::Result<Seq> {
 fn entries_file(ledger: &Path, seq: Seq) -> anyhow::Result<(PathBuf, u64)> {
     let folder = ledger.join("entries");
     let mut best = None;
-    for file in fs::read_dir(&folder).with_context(|| format!("`{}`", folder.display()))? {
-        let path = file?.path();
-        let is_entries = path
-            .extension()
-            .is_some_and(|extension| extension == "jsonl");
+    for path in entry_files(ledger).with_context(|| format!("`{}`", folder.display()))? {
         let first = path
             .file_stem()
             .and_then(|name| name.to_str()?.parse().ok());
-        if is_entries
-            && let Some(first) = first
+        if let Some(first) = first
             && first <= seq.0
         {
             best = best.max(Some((first, path)));

@@ -11,6 +11,7 @@ use std::time::Instant;
 use anyhow::Context as _;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
+use candor_node::env::offline::{entry_files, read_entry_file};
 use candor_node::principal::Right;
 use candor_services::human::HumanDuration;
 use candor_storage::file::AtomicWrite;
@@ -138,13 +139,8 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
     };
 
     // One file at a time, because the user's ledger may be large.
-    for file in fs::read_dir(cluster.folder(1).join("ledger/entries"))? {
-        let path = file?.path();
-        if path.extension().is_none_or(|name| name != "jsonl") {
-            continue;
-        }
-
-        for line in complete_lines(&fs::read(&path)?) {
+    for path in entry_files(&cluster.folder(1).join("ledger"))? {
+        for line in complete_lines(&read_entry_file(&path)?) {
             let entry = Entry::parse(line)?;
             if entry.tenant == *tenant && is_other(&entry) {
                 return Ok(true);
