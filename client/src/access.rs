@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use zeroize::Zeroizing;
 
 use crate::client::Client;
+use crate::config::ConfigError;
 use crate::error::Error;
 use crate::proof::unproven::Unproven;
 use crate::transport::endpoint::{NodeChannel, bearer};
@@ -135,6 +136,26 @@ impl Client {
         }
     }
 
+    /// Makes this client and its clones use another token, once a node confirms that it is one of
+    /// the same tenant. Returns `false` if it is the one in use.
+    ///
+    /// # Errors
+    /// [`Error::Config`] for a token of another tenant. See [`Client::caller`] for the rest.
+    #[doc(hidden)]
+    pub async fn adopt_token(&self, token: &str) -> Result<bool, Error> {
+        let header = Some(bearer(token)?);
+        if header == self.inner.endpoints.token() {
+            return Ok(false);
+        }
+
+        let caller = self.caller_as(Some(token)).await?;
+        if caller.is_some_and(|caller| caller.tenant != self.tenant()) {
+            return Err(ConfigError::setting("token", "belongs to another tenant").into());
+        }
+        self.inner.endpoints.set_token(header);
+        Ok(true)
+    }
+
     /// Returns the calls that need the right `admin`.
     pub fn admin(&self) -> Admin<'_> {
         Admin(self)
@@ -144,7 +165,8 @@ impl Client {
 /// Manages the tenants and tokens of the whole cluster.
 ///
 /// Each method fails with [`Error::Rejected`] without the right `admin`, for an invalid argument,
-/// or before `candor cluster upgrade`. After [`Error::Unavailable`], a change may have been made.
+/// or before `candor cluster upgrade`. For the lists, `operate` is enough. After
+/// [`Error::Unavailable`], a change may have been made.
 #[derive(Clone, Copy, Debug)]
 pub struct Admin<'a>(&'a Client);
 

@@ -240,6 +240,8 @@ pub struct Connection {
     pub tls: Option<TlsFiles>,
     /// The address of the index service, if one is configured.
     pub index: Option<String>,
+    /// The path of the token file, if one is configured.
+    pub token_file: Option<PathBuf>,
     /// The path of the key ring, if one is configured.
     pub tenant_key_file: Option<PathBuf>,
     /// The command that unwraps that file, if it is wrapped.
@@ -267,11 +269,24 @@ impl Connection {
             endpoints: file.endpoints,
             tls: tls?,
             index: file.index,
+            token_file: resolve(file.token_file),
             tenant_key_file: resolve(file.tenant_key_file),
             tenant_key_unwrap,
             tenant_key_wrap,
         })
     }
+}
+
+/// Checks the keys and types in the text of a `client.toml`, without opening the files that it names.
+///
+/// # Errors
+/// [`ConfigError::Malformed`].
+pub fn check_config(text: &str) -> Result<(), ConfigError> {
+    let parsed = toml::from_str::<ConfigFile>(text);
+    parsed.map(drop).map_err(|error| ConfigError::Malformed {
+        path: CONFIG_NAME.into(),
+        problem: error.message().to_owned(),
+    })
 }
 
 /// Reads the privacy policy of a `client.toml`, which its `permanent_fields` and `erasable_fields`

@@ -101,6 +101,8 @@ pub use aliases::*;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
+#[doc(hidden)]
+pub use config::check_config;
 pub use config::{
     CONFIG_VARIABLE, Config, ConfigError, Connection, DEV_CONFIG, TOKEN_VARIABLE, find_config,
     read_privacy_policy,
@@ -120,6 +122,8 @@ pub use proof::misbehaviour::{ContradictingEntry, Misbehaviour};
 pub use proof::unproven::Unproven;
 pub use range::{RangeBoundary, RangeItem, RangeReader};
 pub use record::PreparedRecords;
+#[doc(hidden)]
+pub use record::barrier::Retries;
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::ErasureTarget;
 pub use record::erase::outcome::{

@@ -37,7 +37,7 @@ use crate::verify::entry::verify_sealed_entry;
 use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
 
-mod barrier;
+pub(crate) mod barrier;
 mod by_id;
 mod case_id;
 mod conceal;

@@ -31,6 +31,26 @@ impl Client {
         Ok(state.can_register().then(|| state.register.clone()))
     }
 
+    /// Checks that the register lets this client write with its tenant key. It appends no entry.
+    ///
+    /// # Errors
+    /// [`Error::Key`] if it does not. See [`Error`] for the rest.
+    #[doc(hidden)]
+    pub async fn check_writing_key(&self) -> Result<(), Error> {
+        self.inner.ensure_writer()?;
+        let state = self.inner.fetch_register(None).await?;
+        // The first write registers the key.
+        if state.register.keys().is_empty() {
+            return Ok(());
+        }
+
+        let needs = WriteRequirements {
+            is_protected: true,
+            ..WriteRequirements::default()
+        };
+        self.inner.check_writing(&state, &needs)
+    }
+
     /// Changes the tenant's register, and waits until that is sealed. Needs the right `write`. The
     /// first change also gives both settings their defaults: on in a ledger that began with rules 4.
     ///

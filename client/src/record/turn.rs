@@ -20,7 +20,8 @@ impl Client {
             return hex::encode(key.pseudonym(field::CANDOR_TURN.name(), digest).bytes);
         }
 
-        let token = self.inner.endpoints.token_bytes();
+        let token = self.inner.endpoints.token();
+        let token = token.as_ref().map_or(&[][..], |token| token.as_bytes());
         let mac = SimpleHmac::<Sha3_256>::new_from_slice(token)
             .expect("invariant: HMAC takes keys of any length");
         hex::encode(mac.chain_update(digests).finalize().into_bytes())

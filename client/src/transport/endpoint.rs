@@ -49,12 +49,12 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) struct Endpoints {
     env: Environment,
-    token: Option<MetadataValue<Ascii>>,
     /// Locked only briefly, never across an await.
     nodes: Arc<Mutex<Nodes>>,
 }
 
 struct Nodes {
+    token: Option<MetadataValue<Ascii>>,
     all: Vec<Node>,
     /// Index of the leader if it is reachable, or else of the node that responded last.
     preferred: usize,
@@ -102,16 +102,21 @@ impl Endpoints {
         let nodes = Nodes {
             all: all.collect::<Result<_, _>>()?,
             preferred: 0,
+            token: token.map(bearer).transpose()?,
         };
         Ok(Self {
             env,
-            token: token.map(bearer).transpose()?,
             nodes: Arc::new(Mutex::new(nodes)),
         })
     }
 
-    pub(crate) fn token_bytes(&self) -> &[u8] {
-        self.token.as_ref().map_or(&[], MetadataValue::as_bytes)
+    /// Returns the value of the `authorization` header.
+    pub(crate) fn token(&self) -> Option<MetadataValue<Ascii>> {
+        self.lock().token.clone()
+    }
+
+    pub(crate) fn set_token(&self, token: Option<MetadataValue<Ascii>>) {
+        self.lock().token = token;
     }
 
     /// Returns a channel with the same token and certificates to a server that is not a node.
@@ -121,8 +126,8 @@ impl Endpoints {
             None,
             self.env.clone().without_local_ledger(),
         )?;
-        let token = self.token.clone();
-        Ok(Self { token, ..other }.channel(0, timeout))
+        other.set_token(self.token());
+        Ok(other.channel(0, timeout))
     }
 
     /// The current number of endpoints.
@@ -169,7 +174,7 @@ impl Endpoints {
             timeout,
             known: None,
             channel: node.channel.clone(),
-            token: self.token.clone(),
+            token: nodes.token.clone(),
         }
     }
 

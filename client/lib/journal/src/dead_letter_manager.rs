@@ -140,7 +140,8 @@ impl DeadLetterManager {
     }
 
     /// Notices the operator's changes. With a sender, also applies erasures and sends retries.
-    pub(crate) async fn maintain(&mut self, sender: Option<&mut Sender>) {
+    /// Returns `false` if some of that is left to do.
+    pub(crate) async fn maintain(&mut self, sender: Option<&mut Sender>) -> bool {
         // Every step runs even if an earlier one failed. The first error is reported.
         let mut result = self.scan();
         if let Some(sender) = sender {
@@ -149,9 +150,10 @@ impl DeadLetterManager {
             result = result.and(self.store_held(sender).await);
         }
 
-        if let Err(error) = result {
+        if let Err(error) = &result {
             tracing::warn!(problem = %error, "failed to check the dead letters");
         }
+        result.is_ok() && self.held.is_empty()
     }
 
     fn write(&mut self, id: &str, letter: &DeadLetter) -> io::Result<()> {

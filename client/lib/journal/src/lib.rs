@@ -9,11 +9,13 @@
 //! Both use the format in `file`, and reach the ledger through `sender`.
 #![warn(missing_docs)]
 
+mod availability;
 mod dead_letter;
 mod dead_letter_manager;
 mod derived;
 mod disk;
 mod file;
+mod health;
 mod held;
 mod journal;
 #[doc(hidden)]
@@ -30,6 +32,8 @@ mod tests;
 pub use dead_letter::{DeadLetter, DeadLetterContent, DeadLetters};
 #[doc(hidden)]
 pub use file::reencode_line;
+#[doc(hidden)]
+pub use health::{Health, Problem};
 pub use journal::{Backlog, Journal, JournalOptions};
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;

@@ -7,17 +7,17 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use candor_client::{Client, GetOptions};
-use candor_ledger::digest::sha3_256;
-use candor_ledger::fingerprint::Fingerprint;
+use candor_client::{Client, Retries};
+use candor_runtime::{Backoff, locked};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::availability::{Availability, LONG_WAIT, SHORT_WAIT};
 use crate::dead_letter::DeadLetter;
 use crate::dead_letter_manager::DeadLetterManager;
+use crate::health::{Health, Problem};
 use crate::journal::Journal;
 use crate::resolver::Resolver;
 use crate::segment;
@@ -35,27 +35,15 @@ const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
 /// The most segments in progress, which bounds the memory of the batches that wait.
 const OPEN_SEGMENTS_MAX: usize = 32;
 
-/// The pause after a failure.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// The time for which the ledger counts as available after a success.
-const AVAILABLE_TTL: Duration = Duration::from_secs(2);
-
-/// The time for which a failed probe is remembered. Otherwise every call in a burst would wait for
-/// its own probe.
-const UNAVAILABLE_TTL: Duration = Duration::from_millis(500);
-
-/// The timeout of an availability probe.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
+/// The pauses after failures. An outage always gets the shortest, since it may end at any moment.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(5));
 
 /// Drains the journal into the ledger and tracks whether the ledger is available.
 pub struct Recorder {
-    client: Client,
     journal: Arc<Journal>,
-    /// The time and result of the last write or probe.
-    last_check: Mutex<Option<(Instant, bool)>>,
-    /// True if the last round failed.
-    is_failing: AtomicBool,
+    availability: Arc<Availability>,
+    /// The reason why the last round failed, if it did.
+    failure: std::sync::Mutex<Option<Problem>>,
     sender: Mutex<Sender>,
 }
 
@@ -82,10 +70,9 @@ impl Recorder {
     pub fn new(client: Client, journal: Arc<Journal>) -> Self {
         Self {
             journal,
-            last_check: Mutex::new(None),
-            is_failing: AtomicBool::new(false),
-            sender: Mutex::new(Sender::packing(client.clone())),
-            client,
+            availability: Arc::new(Availability::new(client.clone())),
+            failure: std::sync::Mutex::default(),
+            sender: Mutex::new(Sender::packing(client)),
         }
     }
 
@@ -98,39 +85,28 @@ impl Recorder {
     }
 
     /// Checks whether the ledger accepts records. Without a recent result it probes with a cache
-    /// lookup, which writes an entry and so needs everything that a record needs.
+    /// lookup, and waits some seconds for a ledger that is busy or elects a leader.
     pub async fn is_ready(&self) -> bool {
-        if self.is_failing() {
-            return false;
-        }
+        !self.is_failing() && self.availability.wait(LONG_WAIT).await
+    }
 
-        let mut last_check = self.last_check.lock().await;
-        match *last_check {
-            Some((checked_at, true)) if checked_at.elapsed() < AVAILABLE_TTL => return true,
-            Some((checked_at, false)) if checked_at.elapsed() < UNAVAILABLE_TTL => return false,
-            _ => {}
-        }
+    /// Like [`Self::is_ready`], for a caller that rather goes on without the ledger than waits.
+    #[doc(hidden)]
+    pub async fn is_responsive(&self) -> bool {
+        !self.is_failing() && self.availability.wait(SHORT_WAIT).await
+    }
 
-        let options = GetOptions {
-            timeout: Some(PROBE_TIMEOUT),
-            ..GetOptions::default()
-        };
-        let probe = Fingerprint(sha3_256(b"candor.gateway.is-ready"));
-        let probed = self.client.look_up(probe, None, options).await;
-        let is_available = probed.is_ok();
-
-        // Callers only learn that the ledger is unavailable, although the cause may be a quota.
-        let was_available = last_check.is_none_or(|(_, was_available)| was_available);
-        if was_available && let Err(error) = probed {
-            tracing::warn!(problem = %error, "the ledger accepts no records");
-        }
-
-        *last_check = Some((Instant::now(), is_available));
-        is_available
+    /// Returns what keeps records from the ledger, even while there are none. It appends no entry.
+    #[doc(hidden)]
+    pub async fn health(&self) -> Health {
+        let mut health = self.availability.health().await;
+        health.problems.extend(*locked(&self.failure));
+        health.problems.extend(self.journal.problem());
+        health
     }
 
     pub(crate) fn is_failing(&self) -> bool {
-        self.is_failing.load(Ordering::Relaxed)
+        locked(&self.failure).is_some()
     }
 
     /// Drains the journal forever.
@@ -144,24 +120,34 @@ impl Recorder {
             next_seal: Instant::now(),
         };
         let mut next_maintenance = Instant::now();
+        let mut backoff = RETRY_BACKOFF;
+        let mut retries = Retries::default();
+        let mut letter_retries = Retries::default();
 
         loop {
             let started = Instant::now();
-            let sent = self.advance(&mut progress, &mut sender, &mut letters).await;
+            sender.problem = None;
+            let advancing = self.advance(&mut progress, &mut sender, &mut letters);
+            let sent = retries.attempt(advancing, Result::is_err).await;
             if Instant::now() >= next_maintenance {
                 let working_sender = match sent {
                     Ok(_) => Some(&mut *sender),
                     Err(_) => None,
                 };
-                letters.maintain(working_sender).await;
+                let maintaining = letters.maintain(working_sender);
+                letter_retries
+                    .attempt(maintaining, |is_done| !is_done)
+                    .await;
                 next_maintenance = Instant::now() + MAINTENANCE_INTERVAL;
+            }
+
+            if sent.is_ok() && locked(&self.failure).take().is_some() {
+                tracing::info!("recording has resumed");
+                backoff.reset();
             }
 
             match sent {
                 Ok(true) => {
-                    if self.is_failing.swap(false, Ordering::Relaxed) {
-                        tracing::info!("recording has resumed");
-                    }
                     sender.settle().await;
                     self.pause(&progress, started.elapsed()).await;
                 }
@@ -173,13 +159,19 @@ impl Recorder {
                     let _ = tokio::time::timeout_at(next_maintenance, changed).await;
                 }
                 Err(error) => {
-                    if !self.is_failing.swap(true, Ordering::Relaxed) {
+                    // What is no error of the client comes from the journal's own files.
+                    let problem = sender.problem.unwrap_or(Problem::JournalDisk);
+                    if locked(&self.failure).replace(problem) != Some(problem) {
                         tracing::warn!(problem = %error, "failed to record calls in the ledger; they stay in the journal");
                     }
                     progress.uncertain = (progress.uncertain + progress.open.len()).max(1);
                     progress.open.clear();
                     sender.clear_cache();
-                    tokio::time::sleep(RETRY_DELAY).await;
+
+                    if problem == Problem::Outage {
+                        backoff.reset();
+                    }
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
@@ -264,12 +256,8 @@ impl Recorder {
             self.journal.repair(&path).await?;
         }
 
-        // A probe may hold the lock for a while, and then has a result that is as recent.
-        if attempt.error.is_none()
-            && !attempt.recorded.is_empty()
-            && let Ok(mut last_check) = self.last_check.try_lock()
-        {
-            *last_check = Some((Instant::now(), true));
+        if attempt.error.is_none() && !attempt.recorded.is_empty() {
+            self.availability.note_success();
         }
         Ok(OpenSegment {
             path,

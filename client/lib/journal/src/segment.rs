@@ -43,7 +43,7 @@ impl Attempt {
         match resolve(&mut sender.resolvers, &mut batches, is_in_sync).await {
             Ok(waiting) => self.waiting.extend(waiting),
             Err(error) => {
-                self.error = Some(error.to_string());
+                self.error = Some(sender.note_failure(&error));
                 return;
             }
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
-    NewContent, NewRecord, Packer, WaitFor, WaitingRecord,
+    NewContent, NewRecord, Packer, Retries, WaitFor, WaitingRecord,
 };
 use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
@@ -19,6 +19,7 @@ use candor_records::schema::field;
 
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
+use crate::health::Problem;
 use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
 use crate::resolver::Resolver;
@@ -46,6 +47,8 @@ pub(crate) struct Sender {
     /// `None` for a spool, whose records are stored as its program would store them directly.
     packer: Option<Packer>,
     has_warned: bool,
+    /// The cause of the last failure.
+    pub(crate) problem: Option<Problem>,
 }
 
 /// The result of one round.
@@ -100,6 +103,7 @@ impl Sender {
             resolvers: Vec::new(),
             packer: None,
             has_warned: false,
+            problem: None,
             client,
         }
     }
@@ -115,6 +119,12 @@ impl Sender {
     /// Makes the next check for duplicates see what other processes have added since the last one.
     pub(crate) fn clear_cache(&mut self) {
         self.duplicates.clear();
+    }
+
+    /// Remembers the cause of a failure, and returns its message.
+    pub(crate) fn note_failure(&mut self, error: &Error) -> String {
+        self.problem = Some(Problem::of(error));
+        error.to_string()
     }
 
     /// Applies the erasures that were requested while records were being sent.
@@ -159,7 +169,7 @@ impl Sender {
                 Ok(rejected) => rejected,
                 Err(error) => {
                     failed.extend(numbers);
-                    round.error = Some(error.to_string());
+                    round.error = Some(self.note_failure(&error));
                     Vec::new()
                 }
             };
@@ -193,6 +203,7 @@ impl Sender {
             Some(packer) => packer.add_records(records, OPTIONS).await,
             None => self.client.add_records(records, OPTIONS).await,
         };
+        Retries::note_outcomes(&outcomes);
 
         let mut rejected = Vec::new();
         for ((mut item, watched), outcome) in items.into_iter().zip(watched).zip(outcomes) {
@@ -209,7 +220,7 @@ impl Sender {
                 Err(error) if is_rejection(&error) && item.reduce(&error) => rejected.push(item),
                 Err(error) => {
                     failed.insert(item.batch.number);
-                    round.error = Some(error.to_string());
+                    round.error = Some(self.note_failure(&error));
                 }
             }
         }

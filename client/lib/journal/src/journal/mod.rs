@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use candor_runtime::locked;
 use candor_storage::file::{self, create_private_directory, sync_parent};
@@ -35,7 +36,9 @@ use self::operation::Operation;
 use self::replay::{LEGACY_SEGMENT, Replay, segment_path};
 use self::writer::{Job, State, Writer};
 use crate::dead_letter::DeadLetters;
+use crate::disk::has_room;
 use crate::file::{Event, FIRST_INGEST_NUMBER, compact, preserve_damaged};
+use crate::health::Problem;
 use crate::held;
 use crate::record::PendingRecord;
 use crate::sender::ROUND_RECORDS;
@@ -47,6 +50,12 @@ const LOCK_FILE: &str = "lock";
 /// How often a reader starts over because the running gateway has deleted a segment.
 const READ_ATTEMPTS: usize = 100;
 
+/// The time for which a failed write counts against the health. A gateway that is not ready gets no
+/// calls, so no later write may come to clear it.
+const FAILED_WRITE_TTL: Duration = Duration::from_secs(15);
+/// The free space below which the disk counts as full.
+const ROOM_BYTES_MIN: u64 = 4 << 10;
+
 /// A gateway's on-disk log of the calls that are not yet in the ledger.
 pub struct Journal {
     name: String,
@@ -57,6 +66,8 @@ pub struct Journal {
     /// These numbers only have to be distinct within a segment.
     next_ingest: AtomicU64,
     pub(crate) dead_letters: AtomicU64,
+    /// The time of the last write, if it failed.
+    failed_write: Mutex<Option<Instant>>,
     /// Notified after each write, to wake the recorder.
     pub(crate) changed: Arc<Notify>,
     writer: Option<JoinHandle<()>>,
@@ -165,6 +176,7 @@ impl Journal {
             state,
             next_ingest: AtomicU64::new(FIRST_INGEST_NUMBER),
             dead_letters: AtomicU64::new(u64::try_from(dead_letters).unwrap_or(u64::MAX)),
+            failed_write: Mutex::default(),
             changed,
             writer: Some(writer),
             _lock: lock,
@@ -246,6 +258,19 @@ impl Journal {
     pub fn is_full(&self) -> bool {
         let total = locked(&self.state).total;
         total.batches > 0 && total.bytes >= self.max_bytes
+    }
+
+    /// Returns the reason why the journal takes no new records, if there is one.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let failed_write = *locked(&self.failed_write);
+        let has_failed = failed_write.is_some_and(|time| time.elapsed() < FAILED_WRITE_TTL);
+        if self.is_full() {
+            Some(Problem::JournalFull)
+        } else if has_failed || !has_room(&self.folder, ROOM_BYTES_MIN) {
+            Some(Problem::JournalDisk)
+        } else {
+            None
+        }
     }
 
     /// Durably assigns the next number to a call.
@@ -416,7 +441,9 @@ impl Journal {
         self.jobs
             .send(Job { operation, done })
             .map_err(|_| stopped())?;
-        written.await.map_err(|_| stopped())?
+        let result = written.await.map_err(|_| stopped())?;
+        *locked(&self.failed_write) = result.is_err().then(Instant::now);
+        result
     }
 }
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use candor_client::Retries;
 use candor_runtime::locked;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -165,6 +166,7 @@ impl SpoolState {
     }
 
     pub(super) fn run_sender(&self, mut sender: Sender, runtime: &Handle) {
+        let mut retries = Retries::default();
         loop {
             let mut progress = self.wait(INTERVAL, |progress| progress.queue.front().is_some());
             if progress.is_closed {
@@ -183,6 +185,7 @@ impl SpoolState {
 
             let Some(mut segment) = front else { continue };
             let sending = self.send_segment(&mut sender, &mut segment);
+            let sending = retries.attempt(sending, |result| !matches!(result, Ok(None)));
             let Some(result) = self.until_stopped(runtime, sending) else {
                 return;
             };

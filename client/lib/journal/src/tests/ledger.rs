@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 use candor_client::operator::messages::InitializeRequest;
 use candor_client::{Client, ClientBuilder, Error, GetOptions, Operator, Search, WaitFor};
 use candor_ledger::canonical::Value;
+use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, ClusterId, Genesis, LogKeys, Member, Params, Subject};
 use candor_ledger::fingerprint::Fingerprint;
-use candor_ledger::ids::NodeId;
+use candor_ledger::ids::{NodeId, Seq};
 use candor_ledger::rules::RULES_NEWEST;
 use candor_ledger::signature::SigningKeys;
 use candor_node::config::Config;
@@ -158,6 +159,19 @@ impl Ledger {
             _ => None,
         };
         bodies.filter_map(fields).collect()
+    }
+
+    /// Returns the number of read barriers in the ledger.
+    pub(super) async fn barrier_count(&self) -> usize {
+        let client = self.barrier().await;
+        let size = client.checkpoint(None).await.unwrap().size();
+        let barrier = Subject::Fingerprint(Fingerprint(sha3_256(b"candor.catch-up")));
+        let mut count = 0;
+        for seq in 0..size.0 {
+            let read = client.entry(Seq(seq)).await;
+            count += usize::from(read.is_ok_and(|read| read.entry.subject == barrier));
+        }
+        count
     }
 
     pub(super) async fn erase(&self, decision: &str, roles: &[&str]) {

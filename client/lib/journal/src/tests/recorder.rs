@@ -1,6 +1,7 @@
 use std::fs;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use candor_client::{Client, Error, Search, TenantKey};
@@ -11,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::disk::{Disk, RESERVE_BYTES};
 use super::ledger::Ledger;
 use super::{content, stored_text, until};
-use crate::{DeadLetters, Journal, PendingRecord, Recorder, Resolver, Unresolved, held};
+use crate::{DeadLetters, Journal, PendingRecord, Problem, Recorder, Resolver, Unresolved, held};
 
 /// The schema has no such status, so the ledger rejects the record.
 const INVALID: &str = "fine";
@@ -339,6 +340,71 @@ async fn a_derived_decision_id_is_keyed_and_a_line_from_before_the_key_is_still_
         assert_eq!(ledger.records(&hex::encode(id.bytes)).await.len(), count);
     }
     ledger.stop().await;
+}
+
+/// Counts attempts, and needs a barrier in each, as the gateway's resolvers do.
+struct Attempts(Client, Arc<AtomicUsize>);
+
+impl Resolver for Attempts {
+    fn resolve<'a>(
+        &'a mut self,
+        _: &'a mut [Unresolved],
+    ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        Box::pin(self.0.read_barrier())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_that_is_stuck_is_explained_and_its_retries_append_nothing() {
+    let ledger = Ledger::new().await;
+    let with_key = |fill| {
+        let key = TenantKey::generate("acme", &mut |bytes| bytes.fill(fill)).unwrap();
+        ledger.builder().tenant_key(key).build().unwrap()
+    };
+    let disk = Disk::new();
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(with_key(1));
+    gateway.call("first", "ok", "a").await;
+    gateway.drain().await;
+    gateway.kill().await;
+
+    // The first key is registered now, and this one is not.
+    let client = with_key(2);
+    let mut gateway = Gateway::open(&disk);
+    let attempts = Arc::new(AtomicUsize::new(0));
+    let recorder = Recorder::new(client.clone(), Arc::clone(&gateway.journal))
+        .with_resolver(Attempts(client, Arc::clone(&attempts)));
+    gateway.call("stuck", "ok", "a").await;
+    let recorder = Arc::new(recorder);
+    let running = Arc::clone(&recorder);
+    gateway.recorder = Some(tokio::spawn(async move { running.run().await }));
+
+    // The first retry may still need a barrier.
+    let lookups_by_attempt = async |count| {
+        until("more attempts", || {
+            attempts.load(Ordering::Relaxed) >= count
+        })
+        .await;
+        ledger.barrier_count().await
+    };
+    let before = lookups_by_attempt(3).await;
+    assert!(before > 0);
+    assert_eq!(lookups_by_attempt(5).await, before);
+    assert!(
+        recorder
+            .health()
+            .await
+            .problems
+            .contains(&Problem::TenantKey)
+    );
+
+    drop(recorder);
+    gateway.kill().await;
+    let mut gateway = Gateway::open(&disk);
+    gateway.record(with_key(1));
+    gateway.drain().await;
+    assert_eq!(ledger.records("stuck").await.len(), 1);
 }
 
 /// Lets the records of the decision `slow` wait forever.
