@@ -110,7 +110,20 @@ impl Authenticator {
     ) -> Result<(Caller, Client), ApiError> {
         let reject = |(code, message): Rejection| ApiError::new(api, code, message);
         let token = candor_token(request).map_err(reject)?;
-        self.verify_token(&token).await.map_err(reject)
+        let (caller, client) = self.verify_token(&token).await.map_err(reject)?;
+        if caller.tenant != client.tenant() {
+            return Err(reject(OTHER_TENANT));
+        }
+        Ok((caller, client))
+    }
+
+    /// Whether the request's token has the right `metrics`, which is not tied to a tenant.
+    pub(crate) async fn has_metrics_right(&self, request: &Parts) -> bool {
+        let Ok(token) = candor_token(request) else {
+            return false;
+        };
+        let verified = self.verify_token(&token).await;
+        verified.is_ok_and(|(caller, _)| caller.may("metrics"))
     }
 
     async fn verify_token(&self, token: &str) -> Result<(Caller, Client), Rejection> {
@@ -170,7 +183,9 @@ impl Authenticator {
         };
 
         let verdict = match client.caller().await {
-            Ok(Some(caller)) if caller.tenant == client.tenant() => Ok(caller),
+            Ok(Some(caller)) if caller.tenant == client.tenant() || caller.may("metrics") => {
+                Ok(caller)
+            }
             Ok(Some(_)) => Err(OTHER_TENANT),
             Ok(None) => caller_by_lookup(&client).await?,
             Err(error) => Err(token_rejection(&error)?),
@@ -201,6 +216,7 @@ async fn caller_by_lookup(client: &Client) -> Option<Result<Caller, Rejection>> 
     match client.look_up(probe, None, GetOptions::default()).await {
         Ok(Lookup::Miss(miss)) => {
             let mut caller = Caller::default();
+            client.tenant().clone_into(&mut caller.tenant);
             caller.actor = miss.entry.actor;
             caller.rights = vec!["read".to_owned()];
             Some(Ok(caller))

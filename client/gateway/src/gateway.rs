@@ -1,7 +1,7 @@
 //! The state that all calls share.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +66,8 @@ pub(crate) struct Gateway {
     pub(crate) routes: Vec<Arc<ActiveRoute>>,
     authenticator: Arc<Authenticator>,
     pub(crate) client: Client,
+    /// The file with that client's token, if it has one.
+    pub(crate) token_file: Option<PathBuf>,
     pub(crate) http: reqwest::Client,
     pub(crate) journal: Arc<Journal>,
     pub(crate) recorder: Arc<Recorder>,
@@ -118,6 +120,7 @@ impl Gateway {
         Ok(Self {
             routes,
             authenticator: Arc::new(authenticator),
+            token_file: Connection::read(&client_file)?.token_file,
             http: http.map_err(|error| GatewayError::Settings(error.to_string()))?,
             recorder: Arc::new(recorder),
             stopping,
@@ -201,6 +204,10 @@ impl Gateway {
             .authorize(api, request, allowed(auth))
             .await
             .map(Some)
+    }
+
+    pub(crate) async fn has_metrics_right(&self, request: &Parts) -> bool {
+        self.config.auth.is_some() && self.authenticator.has_metrics_right(request).await
     }
 
     /// Returns the caller of the JSON API, and a client with its token. It needs a token even without

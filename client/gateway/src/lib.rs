@@ -9,6 +9,7 @@
 //! | `server` | accepts connections, with or without TLS |
 //! | `reload` | replaces the settings while calls continue |
 //! | `router` | passes each request to its handler |
+//! | `health` | says whether calls are recorded |
 //! | `auth` | identifies callers by their Candor tokens |
 //! | `proxy` | handles a call, from the request to its journaled outcome |
 //! | `providers` | parses copies of requests and responses |
@@ -36,6 +37,7 @@ mod followup;
 pub mod fuzzing;
 mod gateway;
 mod headers;
+mod health;
 mod identity;
 mod ingest;
 mod journal;
@@ -53,6 +55,7 @@ mod route;
 mod router;
 mod semantic;
 mod server;
+mod token_file;
 mod trace;
 mod validation;
 mod web_page;

@@ -36,6 +36,9 @@ pub(crate) struct Metrics {
     pub(crate) dead_letters: Gauge,
     pub(crate) rejected: CounterBy<1>,
     pub(crate) reload_failed: Gauge,
+    pub(crate) ready: Gauge,
+    pub(crate) not_recording: GaugeBy<1>,
+    pub(crate) token_expiry: Gauge,
     pub(crate) semantic_searches: CounterBy<2>,
     pub(crate) semantic_prompts: GaugeBy<1>,
     pub(crate) semantic_serving: GaugeBy<1>,
@@ -74,6 +77,7 @@ impl IgnoredTelemetry {
 }
 
 impl Default for Metrics {
+    #[expect(clippy::too_many_lines, reason = "a table of all metrics")]
     fn default() -> Self {
         let mut registry = Registry::with_prefix("candor_gateway");
 
@@ -123,6 +127,15 @@ impl Default for Metrics {
         let help = "1 if the last reload failed, so that earlier settings are still in use";
         let reload_failed = register(&mut registry, "reload_failed", help);
 
+        let ready = register(&mut registry, "ready", "1 while `/readyz` succeeds");
+
+        let help = "1 while records do not reach the ledger, by `cause` (token, tenant_key, \
+                    verification, journal_full, journal_disk, quota, outage)";
+        let not_recording = register(&mut registry, "not_recording", help);
+
+        let help = "When the gateway's own token expires, or 0 if it does not or is refused";
+        let token_expiry = register(&mut registry, "token_expiry_timestamp_seconds", help);
+
         Self {
             calls,
             duration,
@@ -136,6 +149,9 @@ impl Default for Metrics {
             dead_letters,
             rejected,
             reload_failed,
+            ready,
+            not_recording,
+            token_expiry,
             semantic_searches: register(
                 &mut registry,
                 "semantic_searches",
@@ -206,6 +222,9 @@ impl Metrics {
             ingested,
             ignored,
             reload_failed: _,
+            ready: _,
+            not_recording,
+            token_expiry: _,
             in_flight: _,
             pending: _,
             journal_bytes: _,
@@ -225,7 +244,12 @@ impl Metrics {
         ignored.counts.get_or_create(&labels()).inc();
         rejected.get_or_create(&labels()).inc();
         semantic_searches.get_or_create(&labels()).inc();
-        for gauge in [semantic_prompts, semantic_serving, semantic_loaded] {
+        for gauge in [
+            not_recording,
+            semantic_prompts,
+            semantic_serving,
+            semantic_loaded,
+        ] {
             gauge.get_or_create(&labels()).inc();
         }
         metrics.to_text()

@@ -64,8 +64,8 @@ fn the_configuration_reference_is_up_to_date() {
 #[test]
 fn the_metrics_reference_is_up_to_date() {
     let intro = "The gateway serves these metrics at `GET /metrics`, in the OpenMetrics text \
-                 format. A labeled metric appears after its first use. `GET /livez` returns 200 \
-                 while the process is serving.\n\n| metric | type | description |\n\
+                 format. A labeled metric appears after its first use. [Monitoring](../operate/monitoring.md) \
+                 describes the health routes and the alerts.\n\n| metric | type | description |\n\
                  | --- | --- | --- |";
     let mut lines = vec![intro.to_owned()];
 

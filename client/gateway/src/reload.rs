@@ -75,8 +75,8 @@ impl Reloader {
         running.metrics.reload_failed.set(result.is_err().into());
         match result {
             Ok(()) => tracing::info!(
-                "reloaded the configuration and its key files; `client.toml`, with the cluster's \
-                 token and the tenant keys, is read only at startup"
+                "reloaded the configuration and its key files; `client.toml`, with the tenant \
+                 keys, is read only at startup"
             ),
             Err(problem) => {
                 tracing::error!(%problem, "failed to reload; the previous configuration stays in use");

@@ -11,6 +11,7 @@ use axum::routing::{get, post};
 
 use crate::config::AuthSettings;
 use crate::gateway::Gateway;
+use crate::health;
 use crate::ingest::{self, Sender, Signal};
 use crate::json_api::{self, IdempotencyKeys};
 use crate::mcp::McpRoutes;
@@ -67,9 +68,10 @@ fn ingestion_and_proxy(gateway: &Arc<Gateway>) -> Router {
         .merge(grpc)
         .route(
             "/metrics",
-            get(metrics).route_layer(restrict_to(|auth| &auth.monitors)),
+            get(metrics).route_layer(from_fn_with_state(Arc::clone(gateway), authorize_monitor)),
         )
-        .route("/livez", get(async || "ok\n"))
+        .route("/livez", get(health::live))
+        .route("/readyz", get(health::ready))
         .fallback(forward)
         .with_state(Arc::clone(gateway))
 }
@@ -116,7 +118,25 @@ async fn authorize(
     }
 }
 
+/// Admits the token with which Prometheus scrapes the nodes, and the actors in `monitors`.
+async fn authorize_monitor(
+    State(gateway): State<Arc<Gateway>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (parts, body) = request.into_parts();
+    let has_right = gateway.has_metrics_right(&parts).await;
+    let request = Request::from_parts(parts, body);
+    if has_right {
+        return next.run(request).await;
+    }
+
+    let monitors: ActorListSelector = |auth| &auth.monitors;
+    authorize(State((gateway, monitors)), request, next).await
+}
+
 async fn metrics(State(gateway): State<Arc<Gateway>>) -> impl IntoResponse {
+    health::update_metrics(&gateway).await;
     let metrics = &gateway.metrics;
     let journal = &gateway.journal;
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);

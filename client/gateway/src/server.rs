@@ -18,6 +18,7 @@ use crate::followup::QUEUE_LEN;
 use crate::gateway::{Gateway, GatewayError};
 use crate::proxy::worker::run_follow_ups;
 use crate::reload::Reloader;
+use crate::token_file;
 
 /// The time allowed at shutdown, after the calls have finished, for their records to reach the
 /// ledger.
@@ -83,6 +84,9 @@ async fn run(
     let recorder = Arc::clone(&gateway.recorder);
     background.spawn(async move { recorder.run().await });
     background.spawn(run_follow_ups(reloader.subscribe(), queue));
+    if let Some(file) = gateway.token_file.clone() {
+        background.spawn(token_file::follow(gateway.client.clone(), file));
+    }
 
     // Otherwise the first keys and semantic indexes would stay in memory after a reload.
     drop(gateway);

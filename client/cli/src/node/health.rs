@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use candor_ledger::escape::escaped;
 use candor_runtime::client;
 use clap::Args;
 use reqwest::Url;
@@ -13,6 +14,7 @@ use crate::common::output::write_line;
 use crate::common::session::block_on;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const REASONS_LEN_MAX: usize = 8 << 10;
 
 /// Check whether the local node is ready to serve, or whether another server is alive.
 ///
@@ -22,12 +24,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[command(after_help = "\
 Examples:
   candor health --config node.toml
-  candor health --url https://localhost:7480/livez --ca ca.crt")]
+  candor health --url https://localhost:7480/readyz --ca ca.crt")]
 pub(crate) struct Arguments {
     /// Configuration file that the node runs with.
     #[arg(long, value_name = "FILE", required_unless_present = "url")]
     config: Option<PathBuf>,
-    /// The `/livez` address of a gateway, console, anchor or watcher.
+    /// The `/readyz` or `/livez` address of a gateway, console, anchor or watcher.
     #[arg(long, value_name = "URL", conflicts_with = "config")]
     url: Option<Url>,
     /// CA certificate for verifying the server at --url. Default: the system's certificates.
@@ -59,7 +61,16 @@ async fn check_url(url: Url, ca: Option<&Path>) -> anyhow::Result<Option<String>
     let client = client::builder_for(&url, ca)?.no_proxy().timeout(TIMEOUT);
     Ok(match client.build()?.get(url).send().await {
         Ok(response) if response.status().is_success() => None,
-        Ok(response) => Some(format!("the server responded with {}", response.status())),
+        Ok(response) => {
+            let status = response.status();
+            let body = client::read_body(response, REASONS_LEN_MAX)
+                .await?
+                .unwrap_or_default();
+            let body = String::from_utf8_lossy(&body);
+            let mut lines = vec![format!("the server responded with {status}")];
+            lines.extend(body.lines().map(|line| escaped(line).to_string()));
+            Some(lines.join("\n"))
+        }
         Err(error) => Some(format!("{:#}", anyhow::Error::from(error.without_url()))),
     })
 }

@@ -193,8 +193,11 @@ pub(super) async fn serve(
 
     let is_cacheable = call.parsed.bypass_reason.is_none();
     let is_required = call.route.settings.recording == Recording::Required;
-    let needs_ledger = is_cacheable || is_required;
-    let is_ready = !needs_ledger || gateway.recorder.is_ready().await;
+    let is_ready = if is_required {
+        gateway.recorder.is_ready().await
+    } else {
+        is_cacheable && gateway.recorder.is_responsive().await
+    };
     if is_required && !is_ready {
         let message = "the ledger is unavailable, so the call was not forwarded: retry later";
         return Err(unavailable(message));
