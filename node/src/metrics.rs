@@ -15,6 +15,8 @@ type Gauge = prometheus_client::metrics::gauge::Gauge<u64, AtomicU64>;
 type Total = Counter<u64, AtomicU64>;
 /// A gauge for each tenant.
 type GaugeByTenant = Family<[(&'static str, String); 1], Gauge>;
+/// A gauge for each actor of each tenant.
+type GaugeByActor = Family<[(&'static str, String); 2], Gauge>;
 /// A counter with `N` labels.
 type CounterBy<const N: usize> = Family<[(&'static str, &'static str); N], Counter>;
 
@@ -107,6 +109,9 @@ metrics! {
     tenant_used: GaugeByTenant, "tenant_used_bytes",
         "Bytes of entries, contents and outputs that a tenant has written";
     tenant_quota: GaugeByTenant, "tenant_quota_bytes", "A tenant's quota, if it has one";
+    /// Labelled with `tenant` and `actor`.
+    token_expiry: GaugeByActor, "token_expiry_timestamp_seconds",
+        "When an actor's last token expires, if all of them do, and until a week afterwards";
     verifier_passes: Counter, "verifier_passes", "Completed passes of the background verifier";
     verifier_repairs: Counter, "verifier_repairs", "Damaged locations repaired by the background verifier";
     verifier_size: Gauge, "verifier_entries", "Entries covered by the verifier's last pass";
@@ -219,6 +224,9 @@ needs the right `metrics` or `operate`. See [Monitoring](../operate/monitoring.m
                 .get_or_create(&[("tenant", "acme".to_owned())])
                 .set(1);
         }
+
+        let labels = [("tenant", String::new()), ("actor", String::new())];
+        metrics.token_expiry.get_or_create(&labels).set(1);
 
         let mut page = INTRODUCTION.to_owned();
         // Each family has a HELP line, a TYPE line and at least one sample.

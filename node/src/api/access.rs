@@ -114,12 +114,15 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.access.v1.AccessService/create_token", &[Admin]),
     (
         "/candor.access.v1.AccessService/list_tokens",
-        &[Admin, Audit, Entries],
+        &[Operate, Admin, Audit, Entries],
     ),
     ("/candor.access.v1.AccessService/expire_token", &[Admin]),
     ("/candor.access.v1.AccessService/revoke_tokens", &[Admin]),
     ("/candor.access.v1.AccessService/create_tenant", &[Admin]),
-    ("/candor.access.v1.AccessService/list_tenants", &[Admin]),
+    (
+        "/candor.access.v1.AccessService/list_tenants",
+        &[Operate, Admin],
+    ),
     ("/candor.access.v1.AccessService/set_quota", &[Admin]),
     ("/candor.access.v1.AccessService/remove_tenant", &[Admin]),
     (ENTRY_TILES, &[AuditAll]),

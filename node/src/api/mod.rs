@@ -12,6 +12,8 @@ pub(crate) mod rates;
 mod saved;
 pub mod serve;
 mod token_changes;
+#[doc(hidden)]
+pub mod token_expiry;
 pub mod tokens;
 pub(crate) mod trail;
 pub(crate) mod usage;

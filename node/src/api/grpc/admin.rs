@@ -24,6 +24,7 @@ use super::call::Call;
 use super::{Api, convert};
 use crate::api::directory::{Directory, DirectoryChange, newest_change};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
+use crate::api::token_expiry;
 use crate::api::tokens::{TOKEN_ID_LEN, TOKENS_MAX, parse_principal};
 use crate::cluster::events;
 use crate::env::Env;
@@ -116,7 +117,7 @@ impl<E: Env> Api<E> {
 
         // An auditor must see who could act under which name, but only within the tenant.
         let principal = &call.principal;
-        if !principal.may(Right::Admin) {
+        if !principal.may(Right::Admin) && !principal.may(Right::Operate) {
             let is_own = |grant: &Grant| grant.tenant == principal.tenant;
             tokens.retain(|token| token.grant.as_ref().is_some_and(is_own));
         }
@@ -400,6 +401,21 @@ impl<E: Env> Api<E> {
             tokens.insert((name, token.id.clone()), token);
         }
         Ok(tokens.into_values().collect())
+    }
+
+    /// Sets the metric of expiring tokens. It stays as it is while the state is unreadable.
+    pub(crate) fn update_token_metrics(&self) {
+        let Ok(tokens) = self.all_tokens(&self.directory.cached()) else {
+            return;
+        };
+
+        let gauges = &self.cluster.metrics.token_expiry;
+        let expiries = token_expiry::by_actor(&tokens, self.cluster.env.wall());
+        gauges.clear();
+        for ((tenant, actor), expires) in expiries {
+            let labels = [("tenant", tenant), ("actor", actor)];
+            gauges.get_or_create(&labels).set(expires.as_seconds());
+        }
     }
 
     fn describe_token(

@@ -63,6 +63,7 @@ async fn metrics<E: Env>(
         return error_response(&api, &error);
     }
 
+    api.update_token_metrics();
     let content_type = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     (
         [(header::CONTENT_TYPE, content_type)],
