@@ -3,13 +3,17 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use candor_client::Caller;
+use candor_client::access::messages::Token;
 use candor_client::operator::messages::RevokeTokenRequest;
+use candor_ledger::digest::sha3_256_parts;
 use clap::Args;
 use serde_json::json;
 
 use super::Cluster;
 use crate::common::output::{Lines, Output};
 use crate::common::session::read_text;
+use crate::token::last_admin::Confirmation;
 
 #[derive(Args)]
 pub(super) struct RevokeArgs {
@@ -22,6 +26,8 @@ pub(super) struct RevokeArgs {
     /// Revoke the token in this file.
     #[arg(long, value_name = "FILE", conflicts_with = "actor")]
     token: Option<PathBuf>,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 pub(super) async fn revoke(
@@ -35,6 +41,17 @@ pub(super) async fn revoke(
         actor: args.actor.unwrap_or_default(),
         tenant: args.tenant.unwrap_or_default(),
     };
+    // A stolen token must be revocable even where nodes cannot list their tokens.
+    let listed = async { anyhow::Ok(cluster.admin_client().await?.admin().tokens().await?) };
+    match listed.await {
+        Ok(tokens) => args
+            .confirmation
+            .require(&tokens, |token| is_selected(token, &request))?,
+        Err(error) => {
+            eprintln!("warning: cannot tell whether an administrator's token remains: {error:#}");
+        }
+    }
+
     let response = cluster.leader().await?.revoke_token(request).await?;
 
     let ids = &response.token_ids;
@@ -54,4 +71,15 @@ pub(super) async fn revoke(
         }
         text.into_text()
     })
+}
+
+fn is_selected(token: &Token, request: &RevokeTokenRequest) -> bool {
+    if request.token.is_empty() {
+        let holder = Caller::of(token);
+        return holder.actor == request.actor
+            && (request.tenant.is_empty() || holder.tenant == request.tenant);
+    }
+
+    let hash = sha3_256_parts(&[b"candor.token.v1\n", request.token.as_bytes()]);
+    hex::encode(hash).starts_with(&token.id)
 }

@@ -3,6 +3,7 @@
 mod create;
 mod describe;
 mod directory;
+pub(crate) mod last_admin;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,14 +15,15 @@ use candor_ledger::escape::escaped;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use self::last_admin::Confirmation;
 use crate::common::admin::{AdminFlags, time_after};
 use crate::common::output::Output;
 use crate::common::{duration, session};
 
 /// Create, list, expire and revoke tokens.
 ///
-/// Changes are recorded in the ledger and apply to all nodes. All commands but `whoami` need the
-/// right `admin`. The tokens in the nodes' token files can be listed, expired and revoked too.
+/// Changes are recorded in the ledger and apply to all nodes. They need the right `admin`, and
+/// `list` that or `operate`. The tokens in the nodes' token files can be listed, expired and revoked too.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -57,6 +59,8 @@ enum Command {
         #[arg(long = "in", value_name = "DURATION", value_parser = duration::parse_positive)]
         after: Option<Duration>,
         #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
         flags: AdminFlags,
     },
     /// Revoke tokens on all nodes. This cannot be undone.
@@ -70,6 +74,8 @@ enum Command {
         /// The actor's tenant. Needed if several tenants have an actor of that name.
         #[arg(long, requires = "actor", conflicts_with = "ids")]
         tenant: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
         #[command(flatten)]
         flags: AdminFlags,
     },
@@ -87,20 +93,27 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
             Command::List { tenant, all, flags } => {
                 list(tenant.as_deref(), *all, flags, output).await
             }
-            Command::Expire { id, after, flags } => expire(id, *after, flags, output).await,
+            Command::Expire {
+                id,
+                after,
+                confirmation,
+                flags,
+            } => expire(id, *after, confirmation, flags, output).await,
             Command::Revoke {
                 ids,
                 actor,
                 tenant,
+                confirmation,
                 flags,
             } => {
                 let client = flags.client()?;
+                let tokens = client.admin().tokens().await?;
                 let ids = match actor {
-                    Some(actor) => {
-                        actor_token_ids(client.admin().tokens().await?, actor, tenant.as_deref())?
-                    }
+                    Some(actor) => actor_token_ids(tokens.clone(), actor, tenant.as_deref())?,
                     None => ids.clone(),
                 };
+                confirmation.require(&tokens, |token| ids.contains(&token.id))?;
+
                 client.admin().revoke_tokens(&ids).await?;
                 output.print(json!({ "token_ids": ids }), || {
                     format!("revoked on all nodes: {}", escaped(&ids.join(", ")))
@@ -121,11 +134,15 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
 async fn expire(
     id: &str,
     after: Option<Duration>,
+    confirmation: &Confirmation,
     flags: &AdminFlags,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
+    let client = flags.client()?;
+    confirmation.require(&client.admin().tokens().await?, |token| token.id == id)?;
+
     let requested = after.map(time_after);
-    let token = flags.client()?.admin().expire_token(id, requested).await?;
+    let token = client.admin().expire_token(id, requested).await?;
     let expires = Caller::of(&token).expires.unwrap_or_default();
     let when = describe::time(expires);
     if requested.is_some_and(|requested| expires < requested) {

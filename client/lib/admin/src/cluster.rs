@@ -68,6 +68,14 @@ impl Cluster {
         Ok(builder.build()?)
     }
 
+    /// Connects to the nodes for their lists of tokens and tenants. Those come without proofs, so
+    /// the leader's own policy will do.
+    pub async fn admin_client(&self) -> anyhow::Result<Client> {
+        let leader = self.leader().await?;
+        let policy = Policy::parse(&leader.policy().await?)?;
+        self.client(&self.nodes, &policy, &leader.status().await?.origin)
+    }
+
     /// Connects to the nodes with the operator's token, for reads that are not verified.
     pub fn source(&self) -> anyhow::Result<candor_client::Source> {
         let uris: Vec<_> = self.nodes.iter().map(|node| self.uri(node)).collect();

@@ -165,3 +165,23 @@ async fn check_newcomer(cluster: &mut Cluster, shell: &Shell) {
     cluster.stop(newcomer).await.unwrap();
     cluster.forget(newcomer);
 }
+
+#[tokio::test]
+async fn ending_the_last_administrators_token_warns() {
+    let (_cluster, shell) = start(setup(1)).await;
+    let warns = |arguments: &str| {
+        let output = shell.candor(arguments);
+        let text = crate::common::output_text(&output);
+        assert!(output.status.success(), "{arguments}: {text}");
+        text.contains("the last token with the right `admin`")
+    };
+
+    let deputy = shell.token("deputy", "--rights admin");
+    assert!(!warns(&format!("token revoke {deputy} {ADMIN}")));
+    let root = shell.admin("token whoami");
+    let root = root["token_id"].as_str().unwrap();
+    assert!(warns(&format!("token expire {root} --in 1h {ADMIN}")));
+    assert!(warns(
+        "cluster --config client.toml revoke-token --token root.token"
+    ));
+}
