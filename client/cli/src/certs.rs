@@ -4,13 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use candor_admin::certs::{
-    Authority, CA_DAYS, CA_NAME, CLIENT_CA_NAME, DAYS, ca_params, certificate_params, load_ca,
-};
+use candor_admin::ca::IssuingCa;
+use candor_admin::certs::{CA_DAYS, CA_NAME, CLIENT_CA_NAME, DAYS, ca_params, certificate_params};
 use candor_ledger::escape::escaped;
 use candor_storage::file::{self, AtomicWrite};
 use clap::Subcommand;
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair};
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair};
 
 use crate::common::secrets::write_secret;
 use crate::common::session::read_text;
@@ -164,7 +163,7 @@ fn check_directory_name(name: &str) -> anyhow::Result<&str> {
 }
 
 /// Creates a CA, and writes its key next to the certificate `file`.
-fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Authority> {
+fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<IssuingCa> {
     std::fs::create_dir_all(folder).with_context(|| cannot("make", folder))?;
     let key = KeyPair::generate()?;
     let params = ca_params(name)?;
@@ -177,14 +176,15 @@ fn create_ca(folder: &Path, file: &str, name: &str) -> anyhow::Result<Authority>
         "keep `{}` secret, and do not copy it to the nodes",
         key_file.display()
     );
-    Ok(Issuer::new(params, key))
+    load_ca_in(folder, file)
 }
 
-fn load_ca_in(folder: &Path, file: &str) -> anyhow::Result<Authority> {
-    load_ca(&folder.join(file)).context("cannot load the CA (create one with `candor certs init`)")
+fn load_ca_in(folder: &Path, file: &str) -> anyhow::Result<IssuingCa> {
+    IssuingCa::load(&folder.join(file))
+        .context("cannot load the CA (create one with `candor certs init`)")
 }
 
-fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::Result<()> {
+fn issue_all(authority: &IssuingCa, folder: &Path, nodes: &NodeArgs) -> anyhow::Result<()> {
     // A member acts as both server and client.
     let usages = [
         ExtendedKeyUsagePurpose::ServerAuth,
@@ -206,7 +206,7 @@ fn issue_all(authority: &Authority, folder: &Path, nodes: &NodeArgs) -> anyhow::
 /// Writes a new key and certificate. A node that reloads in between finds a mismatched pair and
 /// keeps its previous one.
 fn issue(
-    authority: &Authority,
+    authority: &IssuingCa,
     folder: &Path,
     destination: &Path,
     stem: &str,
@@ -214,14 +214,14 @@ fn issue(
 ) -> anyhow::Result<()> {
     std::fs::create_dir_all(destination).with_context(|| cannot("make", destination))?;
     let key = KeyPair::generate()?;
-    let certificate = params.signed_by(&key, authority)?;
+    let certificate = authority.issue(params, &key)?;
 
     let key_file = destination.join(format!("{stem}.key"));
     AtomicWrite::new(&key_file)
         .private()
         .write(key.serialize_pem())
         .with_context(|| cannot("write", &key_file))?;
-    write(&destination.join(format!("{stem}.crt")), &certificate.pem())?;
+    write(&destination.join(format!("{stem}.crt")), &certificate)?;
 
     let ca_certificate = read_text(&folder.join(CA_CERTIFICATE))?;
     write(&destination.join(CA_CERTIFICATE), &ca_certificate)?;

@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::anyhow;
 use candor_admin::init::{
     self, Change, ChartChanges, Host, HostChanges, Options, Report, Role, names,
 };
+use candor_gateway::Settings;
 use candor_local::serve::Handover;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
@@ -18,8 +20,8 @@ use crate::common::session::block_on;
 /// Each host gets a directory with only the secrets that it needs, and a script that installs and
 /// starts its services. Nothing is sent over the network.
 ///
-/// The hosts and settings are remembered, so later runs need only what changes. A run never
-/// overwrites a secret, or a file that you have edited.
+/// `operator/deployment.toml` there describes the hosts and their settings. Edit it, or pass what
+/// changes as flags. A run never loses a secret, or an edit of a host's files.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
@@ -27,7 +29,8 @@ Examples:
     node-1.example.net node-2.example.net node-3.example.net
   candor init node-4.example.net
   candor init --replace node-2.example.net=node-5.example.net
-  candor init --renew")]
+  candor init --renew
+  candor init --rotate-ca start")]
 pub(crate) struct Arguments {
     /// Directory of the deployment.
     #[arg(long, value_name = "DIR", default_value = "deployment")]
@@ -38,6 +41,12 @@ pub(crate) struct Arguments {
     /// Issue all certificates again, for the same keys. They are valid for a year.
     #[arg(long)]
     renew: bool,
+    /// Replace the CA in three steps. Install the hosts after each.
+    #[arg(long, value_name = "STEP", value_enum)]
+    rotate_ca: Option<Step>,
+    /// Replace all tokens that `candor init` has issued, in three steps. Install the hosts after each.
+    #[arg(long, value_name = "STEP", value_enum)]
+    rotate_tokens: Option<Step>,
     /// File with the provider's API key, for the gateways. Without one, callers bring their own.
     #[arg(long, value_name = "FILE")]
     upstream_key_file: Option<PathBuf>,
@@ -101,7 +110,7 @@ struct HostFlags {
     /// Host of the anchor and the index.
     #[arg(long, value_name = "HOST", value_parser = names::host)]
     anchor: Option<String>,
-    /// Host of the hourly backup.
+    /// Host of the backup. The anchor's is best.
     #[arg(long, value_name = "HOST", value_parser = names::host)]
     backup: Option<String>,
     /// Host of the feed, which sends all entries to a log system.
@@ -137,6 +146,26 @@ enum Platform {
     Compose,
     /// The Helm chart: writes its Secrets and values.
     Kubernetes,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Step {
+    /// Create the new ones, and have them accepted too.
+    Start,
+    /// Use the new ones.
+    Switch,
+    /// Stop accepting the old ones.
+    Finish,
+}
+
+impl From<Step> for init::Step {
+    fn from(step: Step) -> Self {
+        match step {
+            Step::Start => Self::Start,
+            Step::Switch => Self::Switch,
+            Step::Finish => Self::Finish,
+        }
+    }
 }
 
 impl From<ChangeFlags> for Change {
@@ -206,6 +235,9 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         existing,
         folder: arguments.folder,
         renew: arguments.renew,
+        rotate_ca: arguments.rotate_ca.map(Into::into),
+        rotate_tokens: arguments.rotate_tokens.map(Into::into),
+        check_gateway,
         upstream_key_file: arguments.upstream_key_file,
         change: arguments.change.into(),
     };
@@ -215,6 +247,12 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         }
         output.print(report_json(report), || report_text(report, &options.folder))
     })
+}
+
+fn check_gateway(text: &str) -> anyhow::Result<()> {
+    let settings: Settings =
+        toml::from_str(text).map_err(|error| anyhow!("{}", error.message()))?;
+    settings.validate().map_err(anyhow::Error::msg)
 }
 
 fn report_json(report: &Report<'_>) -> Value {
@@ -235,6 +273,7 @@ fn report_json(report: &Report<'_>) -> Value {
         "removed_nodes": report.plan.leaving,
         "offline": offline.collect::<Vec<_>>(),
         "next_steps": report.next_steps(),
+        "notes": report.notes(),
         "warnings": report.warnings(),
     })
 }
@@ -253,6 +292,11 @@ fn report_text(report: &Report<'_>, folder: &Path) -> String {
         &mut text,
         hosts.map(|host| (host.name.clone(), describe_roles(host))),
     );
+
+    for (index, note) in report.notes().iter().enumerate() {
+        let gap = if index == 0 { "\n" } else { "" };
+        text.push(format_args!("{gap}{note}"));
+    }
 
     let steps = report.next_steps();
     if !steps.is_empty() {

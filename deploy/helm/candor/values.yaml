@@ -75,7 +75,7 @@ monitoring:
   enabled: false
   # Secret with a `token` that has the right `metrics`.
   tokenSecret: candor-metrics
-  # Secret with a `token` of an actor in the gateway's `monitors`. With "", the gateway is not scraped.
+  # Secret with a `token` for the gateways. Default: `tokenSecret`.
   gatewayTokenSecret: ""
   # Labels by which your Prometheus selects its monitors and rules.
   labels: {}
@@ -171,6 +171,9 @@ backup:
   enabled: false
   # Its token needs `backup`.
   secret: candor-backup
+  # Let the anchor back up continuously, with the `env`, `envFrom`, `serviceAccountName` and extra volumes that are set
+  # here. `candor init` sets this. Without it, or while the anchor is disabled, a CronJob runs on this schedule.
+  continuous: false
   schedule: "17 * * * *"
   # How often a run also verifies every file, and how often it rehearses a restore.
   verifyEvery: 7d

@@ -1,11 +1,7 @@
 //! The parameters of the certificates that `candor certs` and `candor init` issue.
 
-use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use anyhow::Context as _;
-use candor_services::files::read_text;
-use candor_services::secrets::read_secret;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -33,14 +29,6 @@ pub fn ca_params(name: &str) -> anyhow::Result<CertificateParams> {
     Ok(params)
 }
 
-/// Loads a CA from its certificate and the key next to it.
-pub fn load_ca(certificate: &Path) -> anyhow::Result<Authority> {
-    let key = certificate.with_extension("key");
-    let pair = KeyPair::from_pem(&read_secret(&key)?).with_context(|| cannot_use(&key))?;
-    Issuer::from_ca_cert_pem(&read_text(certificate)?, pair)
-        .with_context(|| cannot_use(certificate))
-}
-
 pub fn certificate_params(
     hosts: &[String],
     name: &str,
@@ -61,8 +49,4 @@ fn set_validity(params: &mut CertificateParams, days: u64) {
     let days = u32::try_from(days).unwrap_or(u32::MAX);
     params.not_before = (now - BACKDATE).into();
     params.not_after = (now + DAY.saturating_mul(days)).into();
-}
-
-fn cannot_use(path: &Path) -> String {
-    format!("cannot use `{}`", path.display())
 }

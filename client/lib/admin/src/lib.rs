@@ -5,6 +5,8 @@
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
+pub mod ca;
+#[doc(hidden)]
 pub mod certs;
 #[doc(hidden)]
 pub mod cluster;
@@ -14,6 +16,9 @@ pub mod doctor;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub mod init;
+#[cfg(feature = "server")]
+#[doc(hidden)]
+pub mod service_list;
 
 #[doc(hidden)]
 pub use cluster::Cluster;

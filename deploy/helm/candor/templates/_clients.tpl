@@ -83,9 +83,11 @@ A client that serves: its ConfigMap, StatefulSet and Services. Takes a dictionar
   ports      by name; `service` names the one that the Service publishes
   probe      how to check that it is alive
   ready      how to check that it can serve, if that is another check
+  values     its values, if they are not just the component's
+  volumes    more volumes, with their `mounts`
 */}}
 {{- define "candor.client.server" -}}
-{{- $root := .root }}{{ $id := list .root .component }}{{ $own := get .root.Values .component }}
+{{- $root := .root }}{{ $id := list .root .component }}{{ $own := .values | default (get .root.Values .component) }}
 {{- $name := include "candor.component.name" $id }}
 {{- $files := merge (include "candor.client.files" $id | fromYaml) .files -}}
 apiVersion: v1
@@ -157,7 +159,9 @@ spec:
             - {name: config, mountPath: /data/{{ . }}, subPath: {{ . }}, readOnly: true}
             {{- end }}
             {{- include "candor.client.mounts" $own | nindent 12 }}
+            {{- with .mounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes: {{- include "candor.client.volumes" $id | nindent 8 }}
+        {{- with .volumes }}{{ toYaml . | nindent 8 }}{{ end }}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -33,6 +33,11 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 {{- end }}
 
+{{/* Not empty if the anchor makes the backup. Otherwise a CronJob does. */}}
+{{- define "candor.anchorBacksUp" -}}
+{{- if and .Values.backup.enabled .Values.backup.continuous .Values.anchor.enabled }}true{{ end }}
+{{- end }}
+
 {{/* The node number of a pod. Takes the root and the pod's number. */}}
 {{- define "candor.nodeNumber" -}}
 {{ get (first .).Values.nodeNumbers (toString (last .)) | default (last .) | int64 }}

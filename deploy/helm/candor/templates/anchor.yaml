@@ -17,7 +17,43 @@ host = "{{ include "candor.component.host" (list . "anchor") }}"
 ca_file = "ca.crt"
 certificate_file = "tls.crt"
 key_file = "tls.key"
+{{- if include "candor.anchorBacksUp" . }}
+
+[backup]
+to = {{ .Values.backup.location | default "/backup/candor" | toJson }}
+client = "/etc/candor-backup/client.toml"
+scratch = "/scratch/backup"
+verify_every = {{ toJson .Values.backup.verifyEvery }}
+rehearse_every = {{ toJson .Values.backup.rehearseEvery }}
+{{- end }}
 {{ end }}
+
+{{/* What the anchor's pod needs to make the backup. */}}
+{{- define "candor.anchor.backup" -}}
+{{- $name := include "candor.component.name" (list . "backup") }}{{ $backup := .Values.backup -}}
+mounts:
+  - {name: backup-config, mountPath: /etc/candor-backup, readOnly: true}
+  - {name: scratch, mountPath: /scratch}
+  {{- if not $backup.location }}
+  - {name: backup, mountPath: /backup}
+  {{- end }}
+  {{- with $backup.extraVolumeMounts }}{{ toYaml . | nindent 2 }}{{ end }}
+volumes:
+  - name: backup-config
+    projected:
+      defaultMode: 288 # 0440
+      sources:
+        - configMap: {name: {{ $name }}}
+        - secret: {name: {{ $backup.secret }}}
+        - secret: {name: {{ .Values.secrets.tls }}, items: [{key: ca.crt, path: ca.crt}]}
+  - name: scratch
+    {{- $backup.scratch | default (dict "emptyDir" dict) | toYaml | nindent 4 }}
+  {{- if not $backup.location }}
+  - name: backup
+    persistentVolumeClaim: {claimName: {{ $name }}}
+  {{- end }}
+  {{- with $backup.extraVolumes }}{{ toYaml . | nindent 2 }}{{ end }}
+{{- end }}
 
 {{- include "candor.checkValues" . }}
 {{- if .Values.anchor.enabled }}
@@ -27,8 +63,16 @@ key_file = "tls.key"
 {{- $_ := set $ports "https" 7390 }}
 {{- $probe = include "candor.client.httpsProbe" . | fromYaml }}
 {{- end }}
+{{- $own := deepCopy .Values.anchor }}{{ $more := dict }}
+{{- if include "candor.anchorBacksUp" . }}
+{{- $more = include "candor.anchor.backup" . | fromYaml }}
+{{- range $key := list "env" "envFrom" }}
+{{- $_ := set $own $key (concat (get $.Values.backup $key | default list) (get $own $key | default list) | uniq) }}
+{{- end }}
+{{- $_ := set $own "serviceAccountName" ($own.serviceAccountName | default .Values.backup.serviceAccountName) }}
+{{- end }}
 {{ include "candor.client.server" (dict
-    "root" . "component" "anchor"
+    "root" . "component" "anchor" "values" $own "mounts" $more.mounts "volumes" $more.volumes
     "command" (list "candor" "anchor" "--config=/etc/candor/anchor.toml")
     "files" (dict "anchor.toml" (include "candor.anchor.toml" .))
     "ports" $ports "service" "index" "probe" $probe) }}

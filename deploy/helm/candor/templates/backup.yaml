@@ -7,6 +7,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "candor.component.labels" $id | nindent 4 }}
 data: {{- include "candor.client.files" $id | nindent 2 }}
+{{- if not (include "candor.anchorBacksUp" .) }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -61,6 +62,9 @@ spec:
             {{- if not $own.location }}
             - name: backup
               persistentVolumeClaim: {claimName: {{ $name }}}
+            {{- end }}
+{{- end }}
+{{- if not $own.location }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -70,5 +74,5 @@ metadata:
   # The backup outlives the release.
   annotations: {helm.sh/resource-policy: keep}
 spec: {{- include "candor.claim" $own.storage | nindent 2 }}
-            {{- end }}
+{{- end }}
 {{- end }}

@@ -13,6 +13,7 @@ tls = { certificate = "tls.crt", key = "tls.key" }
     "command" (list "candor" "gateway" "--config=/etc/candor/gateway.toml")
     "files" (dict "gateway.toml" (include "candor.gateway.toml" .))
     "ports" (dict "https" 7480) "service" "https"
+    "ready" (dict "httpGet" (dict "path" "/readyz" "port" "https" "scheme" "HTTPS"))
     "probe" (include "candor.client.httpsProbe" . | fromYaml)) }}
 {{- if gt (int .Values.gateway.replicas) 1 }}
 ---

@@ -18,7 +18,7 @@ spec:
       tlsConfig:
         serverName: {{ include "candor.host" . }}
         ca: {secret: {name: {{ .Values.secrets.tls }}, key: ca.crt}}
-{{- range $component, $token := dict "anchor" .Values.monitoring.tokenSecret "console" .Values.monitoring.tokenSecret "gateway" .Values.monitoring.gatewayTokenSecret }}
+{{- range $component, $token := dict "anchor" .Values.monitoring.tokenSecret "console" .Values.monitoring.tokenSecret "gateway" (.Values.monitoring.gatewayTokenSecret | default .Values.monitoring.tokenSecret) }}
 {{- if and (get $.Values $component).enabled $token }}
 {{- $id := list $ $component }}
 ---

@@ -8,6 +8,11 @@ use std::process::Stdio;
 
 use crate::common::{candor, output_text, shell};
 
+#[cfg(feature = "outside-programs")]
+mod company_ca;
+mod description;
+mod rotation;
+
 const FIRST: &str = "init --origin log.example/a --tenant acme --services ai --feed logs n1 n2 n3";
 
 struct Deployment(tempfile::TempDir);
@@ -50,6 +55,25 @@ impl Deployment {
         fs::write(self.0.path().join("deployment").join(name), text).unwrap();
     }
 
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.0.path().join("deployment").join(name)).unwrap()
+    }
+
+    fn append(&self, name: &str, text: &str) {
+        self.write(name, &(self.read(name) + text));
+    }
+
+    /// Asserts that a run fails with this message, and changes no file.
+    fn refuses(&self, words: &str, expected: &str) {
+        let before = self.files();
+        let (code, text) = self.attempt(words);
+        assert!(
+            code != Some(0) && text.contains(expected),
+            "{words}: {text}"
+        );
+        assert!(self.files() == before, "{words}");
+    }
+
     /// Returns the text of every file, by path.
     fn files(&self) -> BTreeMap<String, String> {
         let root = self.0.path().join("deployment");
@@ -85,7 +109,14 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
     );
 
     let is_own = |name: &&String| {
-        let ends = ["/token", "operator.token", "ca.key", "tls.key", "node.key"];
+        let ends = [
+            "/token",
+            "backup.token",
+            "operator.token",
+            "ca.key",
+            "tls.key",
+            "node.key",
+        ];
         ends.iter().any(|end| name.ends_with(end))
     };
     assert_eq!(files.keys().filter(is_own).count(), 15);

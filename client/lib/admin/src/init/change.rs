@@ -3,9 +3,9 @@
 use candor_services::Usage;
 use candor_services::secrets::fill_random;
 
-use super::plan::{Plan, Platform, Role};
+use super::plan::{Host, Plan, Platform, Role};
 
-const DEFAULT_UPSTREAM: &str = "https://api.openai.com/v1";
+pub(super) const DEFAULT_UPSTREAM: &str = "https://api.openai.com/v1";
 const DEFAULT_REPLICAS: u8 = 3;
 
 /// The settings of one run, named as the flags of `candor init`. What is left out stays as it is.
@@ -109,23 +109,30 @@ impl Change {
         Ok(plan)
     }
 
-    /// Returns the directories that `before` has and `after` has not.
-    pub(super) fn directories_to_retire(&self, before: Option<&Plan>, after: &Plan) -> Vec<String> {
+    /// Returns the directories that `before` has and `after` has not, or that must start anew.
+    pub(super) fn directories_to_retire(&self, before: &Plan, after: &Plan) -> Vec<String> {
         let mut directories = Vec::new();
-        for old in before.iter().flat_map(|plan| &plan.hosts) {
-            let is_gone = self
-                .hosts
-                .replace
-                .iter()
-                .map(|(name, _)| name)
-                .chain(&self.hosts.remove)
-                .any(|name| *name == old.name);
-            if !is_gone && let Some(new) = after.host(&old.name) {
-                for moved_role in old.roles.difference(&new.roles) {
-                    directories.push(format!("{}/{}", old.directory(), moved_role.name()));
-                }
-            } else {
+        for old in &before.hosts {
+            if self.hosts.is_gone(&old.name) || after.host(&old.name).is_none() {
                 directories.push(old.directory());
+                continue;
+            }
+
+            let roles = |plan: &Plan| -> Vec<Role> {
+                let own = plan.processes().filter(|(host, _)| host.name == old.name);
+                own.map(|(_, role)| role).collect()
+            };
+            let remaining = roles(after);
+            for role in roles(before) {
+                if !remaining.contains(&role) {
+                    directories.push(old.role_directory(role));
+                }
+            }
+        }
+
+        for tenant in before.tenants() {
+            if after.tenants().all(|other| other.name != tenant.name) {
+                directories.push(tenant.directory);
             }
         }
         directories
@@ -142,17 +149,10 @@ impl Change {
 
     /// Returns a plan without hosts.
     pub(super) fn empty_plan(&self, origin: String, tenant: String) -> Plan {
-        let mut id = [0; 16];
-        fill_random(&mut id);
         Plan {
-            id: hex::encode(id),
-            platform: self.platform.unwrap_or_default(),
-            origin,
-            tenant,
-            upstream: DEFAULT_UPSTREAM.to_owned(),
             release: self.chart.prefix().unwrap_or("candor".to_owned()),
             namespace: self.chart.namespace.clone().unwrap_or("default".to_owned()),
-            ..Plan::default()
+            ..new_plan(origin, tenant, self.platform.unwrap_or_default())
         }
     }
 
@@ -210,7 +210,26 @@ impl Change {
     }
 }
 
+/// Returns the plan of a new deployment, without hosts.
+pub(super) fn new_plan(origin: String, tenant: String, platform: Platform) -> Plan {
+    let mut id = [0; 16];
+    fill_random(&mut id);
+    Plan {
+        id: hex::encode(id),
+        platform,
+        origin,
+        tenant,
+        upstream: DEFAULT_UPSTREAM.to_owned(),
+        ..Plan::default()
+    }
+}
+
 impl HostChanges {
+    fn is_gone(&self, name: &str) -> bool {
+        let replaced = self.replace.iter().map(|(old, _)| old);
+        replaced.chain(&self.remove).any(|gone| gone == name)
+    }
+
     fn assign_roles(&self, plan: &mut Plan, nodes: &[String]) -> Result<(), Usage> {
         let remove_host = |plan: &mut Plan, name: &String| {
             let index = plan
@@ -225,10 +244,12 @@ impl HostChanges {
         }
 
         for (old, new) in &self.replace {
-            let roles = remove_host(plan, old)?.roles;
+            let Host { roles, tenant, .. } = remove_host(plan, old)?;
             if plan.host(new).is_some() {
                 return Err(Usage(format!("the deployment already has a host `{new}`")));
             }
+
+            plan.hosts.push(Host::new(new, tenant));
             for role in roles {
                 plan.assign(new, role);
             }
@@ -275,7 +296,7 @@ impl ChartChanges {
         })
     }
 
-    fn assign_roles(&self, plan: &mut Plan) {
+    pub(super) fn assign_roles(&self, plan: &mut Plan) {
         let replicas = match self.replicas {
             Some(replicas) => replicas,
             None if plan.hosts.is_empty() => DEFAULT_REPLICAS,

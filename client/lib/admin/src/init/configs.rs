@@ -3,17 +3,22 @@
 use anyhow::ensure;
 use serde_json::json;
 
-use super::credentials::CA;
-use super::plan::{Host, OPERATORS, Plan, Platform, Role};
+use super::credentials::{CA, METRICS_TOKEN};
+use super::plan::{BackupMode, Host, OPERATORS, Plan, Platform, Role, Tenant};
 use super::tree::FileTree;
+use crate::service_list::{self, Service};
 
 pub(super) const POLICY: &str = "operator/policy";
+/// The files with which an anchor makes the backup.
+pub(super) const BACKUP_CLIENT: &str = "backup-client.toml";
+pub(super) const BACKUP_TOKEN: &str = "backup.token";
 const TENANT_POLICY: &str = "tenant/policy";
 pub(super) const CLIENT_PORT: u16 = 7401;
 const PEER_PORT: u16 = 7402;
 const HTTP_PORT: u16 = 7403;
 const ANCHOR_PORT: u16 = 7390;
 const INDEX_PORT: u16 = 7392;
+const BACKUP_PORT: u16 = 7393;
 const GATEWAY_PORT: u16 = 7480;
 const CONSOLE_PORT: u16 = 7490;
 
@@ -40,28 +45,67 @@ pub(super) fn read_policy(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<Op
     Ok(Some(text.to_string()))
 }
 
-/// Writes the operator's and the officer's client configurations, and copies of the CA certificate.
+/// Writes the operator's and the officers' client configurations, and copies of the CA certificate.
 pub(super) fn write_for_people(
     tree: &mut FileTree<'_>,
     plan: &Plan,
     policy: Option<&str>,
+    services: &[Service],
 ) -> anyhow::Result<()> {
-    for directory in ["operator", "tenant", "applications", "monitoring"] {
+    for directory in ["operator", "monitoring"] {
         tree.copy(CA, &format!("{directory}/ca.crt"))?;
     }
 
     let operator = client(plan, OPERATORS, "operator.token", "checkpoint.note");
     tree.put("operator/client.toml", operator)?;
+    let services = service_list::to_text(services)?;
+    tree.put(&format!("operator/{}", service_list::FILE), services)?;
 
-    let officer = client(plan, &plan.tenant, "token", "checkpoint.note");
-    tree.put("tenant/client.toml", officer)?;
-    if let Some(policy) = policy {
-        tree.put(TENANT_POLICY, policy)?;
+    for tenant in plan.tenants() {
+        tree.copy(CA, &tenant.file("ca.crt"))?;
+        tree.copy(CA, &format!("{}/ca.crt", tenant.applications_directory))?;
+        let officer = client(plan, tenant.name, "token", "checkpoint.note");
+        tree.put(&tenant.file("client.toml"), officer)?;
+        if let Some(policy) = policy {
+            tree.put(&tenant.file("policy"), policy)?;
+        }
     }
     Ok(())
 }
 
-/// Returns a `client.toml`. Only the clients of the deployment's tenant have its key.
+/// Returns what `candor doctor` checks beside the nodes. With `has_trail`, the ledger shows who reads it.
+pub(super) fn services(plan: &Plan, has_trail: bool) -> Vec<Service> {
+    let mut services = Vec::new();
+    for host in &plan.hosts {
+        for &role in &host.roles {
+            let mut service = Service::new(role.name(), &host.name);
+            let url = |port, path| Some(format!("https://{}{path}", host.address(port)));
+            let is_chart = plan.platform == Platform::Kubernetes;
+            match role {
+                Role::Gateway => service.url = url(GATEWAY_PORT, "/readyz"),
+                Role::Console => service.url = url(CONSOLE_PORT, "/readyz"),
+                Role::Anchor if !is_chart => service.url = url(ANCHOR_PORT, "/livez"),
+                Role::Backup if plan.listens(role) => {
+                    let port = if plan.anchor_backs_up(host) {
+                        ANCHOR_PORT
+                    } else {
+                        BACKUP_PORT
+                    };
+                    service.url = url(port, "/health/backup");
+                    service.token_file = Some(format!("../{METRICS_TOKEN}").into());
+                }
+                Role::Backup if plan.backup_mode == BackupMode::Continuous => {}
+                Role::Feed => service.actor = has_trail.then(|| role.name().to_owned()),
+                // The doctor learns of these from the nodes.
+                Role::Node | Role::Anchor | Role::Backup => continue,
+            }
+            services.push(service);
+        }
+    }
+    services
+}
+
+/// Returns a `client.toml`. Only the clients of the deployment's tenants have a key.
 pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -> String {
     let url = |host: &Host, port| format!("https://{}", host.address(port));
     let endpoints = plan
@@ -78,9 +122,9 @@ pub(super) fn client(plan: &Plan, tenant: &str, token: &str, checkpoint: &str) -
     set("ca_file", json!("ca.crt"));
     set("checkpoint_file", json!(checkpoint));
 
-    if tenant == plan.tenant {
+    if let Some(tenant) = plan.tenants().find(|other| other.name == tenant) {
         set("tenant_key_file", json!("tenant.key"));
-        set("permanent_fields", json!(plan.permanent_fields));
+        set("permanent_fields", json!(tenant.permanent_fields));
         if let Some(anchor) = plan.hosts_with(Role::Anchor).next() {
             set("index", json!(url(anchor, INDEX_PORT)));
         }
@@ -136,10 +180,22 @@ pub(super) const INGESTED_CONTENT: &str = "\
 store_ingested_content = true
 ";
 
+const STORED_CONTENT: &str = "\
+# Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.
+store_content = true
+";
+
+/// Returns a `gateway.toml` as the releases wrote it whose gateways stored no contents.
+pub(super) fn without_contents(gateway: &str) -> String {
+    gateway
+        .replace(&format!("{INGESTED_CONTENT}\n"), "")
+        .replace(STORED_CONTENT, "")
+}
+
 /// Returns a `gateway.toml`.
 pub(super) fn gateway(plan: &Plan, host: &Host, has_upstream_key: bool) -> String {
     let listen = host.listen_address(GATEWAY_PORT);
-    let routes = gateway_routes(plan, has_upstream_key);
+    let routes = gateway_routes(&plan.tenant_of(host), has_upstream_key);
     format!(
         r#"# `candor gateway example` explains every key.
 listen = "{listen}"
@@ -156,11 +212,11 @@ key = "tls.key"
 }
 
 /// Returns the gateway's `[auth]` and `[[routes]]`.
-pub(super) fn gateway_routes(plan: &Plan, has_upstream_key: bool) -> String {
+pub(super) fn gateway_routes(tenant: &Tenant<'_>, has_upstream_key: bool) -> String {
     // The pattern admits later tokens from `candor token create` without a new configuration.
-    let callers = plan.applications.iter().map(String::as_str);
+    let callers = tenant.applications.iter().map(String::as_str);
     let callers = json!(callers.chain(["app-*"]).collect::<Vec<_>>());
-    let upstream = json!(plan.upstream);
+    let upstream = json!(tenant.upstream);
     let key = if has_upstream_key {
         "key_file = \"upstream.key\"\n"
     } else {
@@ -173,9 +229,7 @@ callers = {callers}
 [[routes]]
 name = "default"
 upstream = {upstream}
-# Prompts and answers are stored, encrypted and erasable. With `false`, only their digests are recorded.
-store_content = true
-{key}"#
+{STORED_CONTENT}{key}"#
     )
 }
 
@@ -185,6 +239,12 @@ pub(super) fn anchor(plan: &Plan, host: &Host) -> String {
     let index = host.listen_address(INDEX_PORT);
     let name = &host.name;
     let daily = daily_section(plan, "/var/lib/candor-anchor/anchors");
+    let backup = if plan.anchor_backs_up(host) {
+        let table = backup_section(plan, "/var/lib/candor-anchor/backup");
+        format!("\n{table}client = \"{BACKUP_CLIENT}\"\n")
+    } else {
+        String::new()
+    };
     format!(
         r#"# `candor anchor example` shows how to add witnesses and time stamps.
 client = "client.toml"
@@ -203,8 +263,32 @@ host = "{name}"
 ca_file = "ca.crt"
 certificate_file = "tls.crt"
 key_file = "tls.key"
-"#
+{backup}"#
     )
+}
+
+/// Returns the `backup.toml` of a continuous backup that has a process of its own.
+pub(super) fn backup(plan: &Plan, host: &Host) -> String {
+    let listen = host.listen_address(BACKUP_PORT);
+    let table = backup_section(plan, "/var/lib/candor-backup/backup");
+    format!(
+        r#"# `candor anchor example` explains every key.
+client = "client.toml"
+state = "/var/lib/candor-backup"
+listen = "{listen}"
+metrics_token_file = "prometheus.token"
+
+[tls]
+certificate = "tls.crt"
+key = "tls.key"
+
+{table}"#
+    )
+}
+
+fn backup_section(plan: &Plan, default: &str) -> String {
+    let to = json!(plan.backup_to.as_deref().unwrap_or(default));
+    format!("[backup]\nto = {to}\n")
 }
 
 /// Returns the anchor's `[daily]`.
@@ -221,11 +305,13 @@ pub(super) fn environment(plan: &Plan, host: &Host, role: Role) -> Option<String
              --tls-key /etc/candor/console/tls.key\n",
             host.listen_address(CONSOLE_PORT)
         )),
-        Role::Backup => plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n")),
+        Role::Backup if !plan.listens(role) => {
+            plan.backup_to.as_ref().map(|to| format!("LOCATION={to}\n"))
+        }
         Role::Feed => plan
             .feed_to
             .as_ref()
             .map(|url| format!("DESTINATION=--otlp {url}\n")),
-        Role::Node | Role::Gateway | Role::Anchor => None,
+        Role::Node | Role::Gateway | Role::Anchor | Role::Backup => None,
     }
 }

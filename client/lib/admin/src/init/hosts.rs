@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::Context as _;
 
-use super::configs;
-use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TENANT_KEY, TOKENS, UPSTREAM_KEY};
+use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TOKENS, UPSTREAM_KEY};
 use super::plan::{Host, Plan, Platform, Role};
+use super::render::Renderer;
 use super::tree::FileTree;
 
 /// The name and the text of a file in `deploy/systemd`.
@@ -22,18 +22,28 @@ macro_rules! shipped {
 
 pub(super) fn write(
     tree: &mut FileTree<'_>,
-    plan: &Plan,
+    renderer: &Renderer<'_>,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
+    let plan = renderer.plan;
     let has_units = plan.platform == Platform::Systemd;
     for (host, role) in plan.processes() {
-        // Only a node has no token.
-        match role.grant(plan) {
-            Some(grant) => write_client(tree, plan, host, role, grant.tenant, policy)?,
-            None => write_node(tree, plan, host)?,
+        if role == Role::Node {
+            write_node(tree, host)?;
+        } else {
+            write_client(tree, renderer, host, role, policy)?;
         }
         if has_units {
-            write_service(tree, plan, host, role)?;
+            for (name, text) in units(plan, role) {
+                tree.put(&host.file(role, name), text)?;
+            }
+        }
+
+        for config in renderer.configs(host, role) {
+            tree.put(&config.path(), renderer.render(&config)?)?;
+        }
+        for (name, bytes) in renderer.own_files(tree, host, role)? {
+            tree.put(&host.file(role, &name), &*bytes)?;
         }
     }
 
@@ -45,10 +55,8 @@ pub(super) fn write(
     Ok(())
 }
 
-fn write_node(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {
+fn write_node(tree: &mut FileTree<'_>, host: &Host) -> anyhow::Result<()> {
     let file = |name| host.file(Role::Node, name);
-    let id = host.node_id.context("the plan has a node without an ID")?;
-    tree.put(&file("node.toml"), configs::node(plan, host, id))?;
     tree.copy_key(LOG_KEY, &file("log.key"))?;
     tree.copy(TOKENS, &file("tokens"))?;
     tree.copy(CA, &file("tls/ca.crt"))?;
@@ -58,28 +66,22 @@ fn write_node(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Resu
 /// Writes the files with which a service connects to the nodes.
 fn write_client(
     tree: &mut FileTree<'_>,
-    plan: &Plan,
+    renderer: &Renderer<'_>,
     host: &Host,
     role: Role,
-    tenant: &str,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
+    let plan = renderer.plan;
     let file = |name| host.file(role, name);
-    let checkpoint = match plan.platform {
-        Platform::Systemd => format!("/var/lib/candor-{}/checkpoint.note", role.name()),
-        _ => "/data/checkpoint.note".to_owned(),
-    };
-    let config = configs::client(plan, tenant, "token", &checkpoint);
-    tree.put(&file("client.toml"), config)?;
     tree.copy(CA, &file("ca.crt"))?;
 
     if role.needs_tenant_key() {
-        tree.copy_key(TENANT_KEY, &file("tenant.key"))?;
+        tree.copy_key(&plan.tenant_of(host).key_file(), &file("tenant.key"))?;
     }
-    if role == Role::Gateway && tree.has(UPSTREAM_KEY)? {
+    if role == Role::Gateway && renderer.gets_upstream_key(host) {
         tree.copy(UPSTREAM_KEY, &file("upstream.key"))?;
     }
-    if role == Role::Anchor {
+    if matches!(role, Role::Anchor | Role::Backup) && plan.listens(role) {
         tree.copy(METRICS_TOKEN, &file("prometheus.token"))?;
     }
     if let Some(policy) = policy {
@@ -88,40 +90,19 @@ fn write_client(
     Ok(())
 }
 
-/// Writes a role's units, and the settings that only they use.
-fn write_service(
-    tree: &mut FileTree<'_>,
-    plan: &Plan,
-    host: &Host,
-    role: Role,
-) -> anyhow::Result<()> {
-    let file = |name| host.file(role, name);
-    let units: &[(&str, &str)] = match role {
+fn units(plan: &Plan, role: Role) -> &'static [(&'static str, &'static str)] {
+    match role {
         Role::Node => &[shipped!("candor.service")],
         Role::Gateway => &[shipped!("candor-gateway.service")],
         Role::Console => &[shipped!("candor-console.service")],
         Role::Anchor => &[shipped!("candor-anchor.service")],
+        Role::Backup if plan.listens(role) => &[shipped!("candor-continuous-backup.service")],
         Role::Backup => &[
             shipped!("candor-backup.service"),
             shipped!("candor-backup.timer"),
         ],
         Role::Feed => &[shipped!("candor-feed.service")],
-    };
-    for (name, text) in units {
-        tree.put(&file(name), text)?;
     }
-
-    if role == Role::Gateway {
-        let config = configs::gateway(plan, host, tree.has(UPSTREAM_KEY)?);
-        tree.put(&file("gateway.toml"), config)?;
-    }
-    if role == Role::Anchor {
-        tree.put(&file("anchor.toml"), configs::anchor(plan, host))?;
-    }
-    if let Some(variables) = configs::environment(plan, host, role) {
-        tree.put(&file("environment"), variables)?;
-    }
-    Ok(())
 }
 
 fn write_installer(tree: &mut FileTree<'_>, plan: &Plan, host: &Host) -> anyhow::Result<()> {

@@ -5,22 +5,23 @@ use serde_json::{Map, Value, json};
 
 use super::configs;
 use super::credentials::{CA, CLIENT_CA, LOG_KEY, METRICS_TOKEN, TENANT_KEY, TOKENS, UPSTREAM_KEY};
-use super::plan::{Plan, Role};
+use super::plan::{BackupMode, Plan, Role};
+use super::render::Renderer;
 use super::tree::FileTree;
 
 pub(super) fn write(
     tree: &mut FileTree<'_>,
-    plan: &Plan,
+    renderer: &Renderer<'_>,
     policy: Option<&str>,
 ) -> anyhow::Result<()> {
-    let has_upstream_key = tree.has(UPSTREAM_KEY)?;
+    let plan = renderer.plan;
     let list = |items| json!({ "apiVersion": "v1", "kind": "List", "items": items });
 
     for (name, document) in [
-        ("secrets", list(secrets(tree, plan, has_upstream_key)?)),
+        ("secrets", list(secrets(tree, renderer)?)),
         // A file of their own, because cert-manager can take its place.
         ("certificates", list(certificate_secrets(tree, plan)?)),
-        ("values", chart_values(plan, policy, has_upstream_key)),
+        ("values", chart_values(renderer, policy)?),
     ] {
         let text = serde_json::to_string_pretty(&document)? + "\n";
         tree.put(&format!("kubernetes/{name}.json"), text)?;
@@ -29,7 +30,8 @@ pub(super) fn write(
 }
 
 /// Returns the Secrets with the keys and tokens.
-fn secrets(tree: &FileTree<'_>, plan: &Plan, has_upstream_key: bool) -> anyhow::Result<Vec<Value>> {
+fn secrets(tree: &FileTree<'_>, renderer: &Renderer<'_>) -> anyhow::Result<Vec<Value>> {
+    let plan = renderer.plan;
     let mut items = Vec::new();
     for (suffix, key, file) in [
         ("log-key", "log.key", LOG_KEY),
@@ -43,8 +45,14 @@ fn secrets(tree: &FileTree<'_>, plan: &Plan, has_upstream_key: bool) -> anyhow::
 
     for (host, role) in plan.processes().filter(|(_, role)| *role != Role::Node) {
         let token = host.file(role, "token");
+        let own_files = renderer.sources(tree, host, role)?;
         let mut files = vec![("token", token.as_str())];
-        if role == Role::Gateway && has_upstream_key {
+        files.extend(
+            own_files
+                .iter()
+                .map(|(name, path)| (name.as_str(), path.as_str())),
+        );
+        if role == Role::Gateway && renderer.has_upstream_key {
             files.push(("upstream.key", UPSTREAM_KEY));
         }
         items.push(secret(tree, plan, role.name(), &files)?);
@@ -86,12 +94,19 @@ fn secret(
     Ok(json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data }))
 }
 
-fn chart_values(plan: &Plan, policy: Option<&str>, has_upstream_key: bool) -> Value {
+fn chart_values(renderer: &Renderer<'_>, policy: Option<&str>) -> anyhow::Result<Value> {
+    let plan = renderer.plan;
+    let routes = configs::gateway_routes(&plan.first_tenant(), renderer.has_upstream_key);
+    let gateway = format!("{}\n{routes}", configs::INGESTED_CONTENT);
+    let gateway = renderer.chart_config(Role::Gateway, gateway)?;
+    let anchor = configs::daily_section(plan, "/data/anchors");
+    let anchor = renderer.chart_config(Role::Anchor, anchor)?;
+
     let name = |suffix| secret_name(plan, suffix);
     // The clients of the cluster cannot start before there is a policy.
     let enabled = policy.is_some();
 
-    json!({
+    let mut values = json!({
         "replicas": plan.hosts_with(Role::Node).count(),
         "secrets": {
             "logKey": name("log-key"), "tokens": name("tokens"), "tls": name("tls"),
@@ -104,18 +119,28 @@ fn chart_values(plan: &Plan, policy: Option<&str>, has_upstream_key: bool) -> Va
         "permanentFields": plan.permanent_fields,
         "gateway": {
             "enabled": enabled, "secret": name("gateway"),
-            "config": format!("{}\n{}", configs::INGESTED_CONTENT, configs::gateway_routes(plan, has_upstream_key)),
+            "config": gateway,
         },
         "console": { "enabled": enabled, "secret": name("console") },
         "anchor": {
             "enabled": enabled, "secret": name("anchor"),
-            "config": configs::daily_section(plan, "/data/anchors"),
+            "config": anchor,
         },
         "backup": {
             "enabled": enabled, "secret": name("backup"),
             "location": plan.backup_to.as_deref().unwrap_or_default(),
+            "continuous": plan.backup_mode == BackupMode::Continuous,
         },
-    })
+    });
+
+    // Without settings, the key is left to another file of values.
+    let node = renderer.chart_config(Role::Node, String::new())?;
+    if !node.is_empty()
+        && let Some(values) = values.as_object_mut()
+    {
+        values.insert("config".to_owned(), node.into());
+    }
+    Ok(values)
 }
 
 fn secret_name(plan: &Plan, suffix: &str) -> String {

@@ -1,4 +1,4 @@
-//! The hosts and settings of a deployment, which `plan.json` keeps between runs.
+//! The hosts and settings of a deployment. `plan.json` keeps those of the last run, and the node IDs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,6 +35,11 @@ pub struct Plan {
     pub(super) applications: BTreeSet<String>,
     pub(super) permanent_fields: Vec<String>,
     pub(super) upstream: String,
+    /// The tenants beside `tenant`.
+    #[serde(default)]
+    pub(super) other_tenants: BTreeMap<String, OtherTenant>,
+    #[serde(default)]
+    pub(super) backup_mode: BackupMode,
     pub(super) backup_to: Option<String>,
     pub(super) anchors_to: Option<String>,
     pub(super) feed_to: Option<String>,
@@ -56,6 +61,35 @@ pub enum Platform {
     Kubernetes,
 }
 
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum BackupMode {
+    /// A scheduled `candor backup create`, as in the deployments of earlier releases.
+    #[default]
+    Hourly,
+    /// The table `[backup]` of `candor anchor`.
+    Continuous,
+}
+
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct OtherTenant {
+    pub(super) applications: BTreeSet<String>,
+    pub(super) permanent_fields: Vec<String>,
+    /// Default: that of the first tenant.
+    pub(super) upstream: Option<String>,
+}
+
+/// The settings and the directories of any tenant.
+pub(super) struct Tenant<'a> {
+    pub(super) name: &'a str,
+    pub(super) applications: &'a BTreeSet<String>,
+    pub(super) permanent_fields: &'a [String],
+    pub(super) upstream: &'a str,
+    pub(super) directory: String,
+    pub(super) applications_directory: String,
+}
+
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Host {
@@ -63,6 +97,9 @@ pub struct Host {
     /// Set if the roles include a node.
     pub node_id: Option<u64>,
     pub roles: BTreeSet<Role>,
+    /// The tenant of its gateway and console, unless that is the first one.
+    #[serde(default)]
+    pub(super) tenant: Option<String>,
 }
 
 #[derive(
@@ -131,22 +168,68 @@ impl Plan {
         self.hosts
             .iter()
             .flat_map(|host| host.roles.iter().map(move |role| (host, *role)))
+            .filter(|(host, role)| *role != Role::Backup || !self.anchor_backs_up(host))
+    }
+
+    /// Whether the host's anchor also makes the backup. The chart arranges that itself.
+    pub(super) fn anchor_backs_up(&self, host: &Host) -> bool {
+        self.backup_mode == BackupMode::Continuous
+            && self.platform == Platform::Systemd
+            && host.roles.contains(&Role::Anchor)
+            && host.roles.contains(&Role::Backup)
+    }
+
+    /// Whether the role's process accepts connections, and so needs a certificate.
+    pub(super) fn listens(&self, role: Role) -> bool {
+        match role {
+            Role::Backup => {
+                self.backup_mode == BackupMode::Continuous && self.platform == Platform::Systemd
+            }
+            _ => role.accepts_connections(),
+        }
+    }
+
+    /// Returns all tenants, beginning with the first.
+    pub(super) fn tenants(&self) -> impl Iterator<Item = Tenant<'_>> {
+        let others = self.other_tenants.iter().map(|(name, tenant)| Tenant {
+            name,
+            applications: &tenant.applications,
+            permanent_fields: &tenant.permanent_fields,
+            upstream: tenant.upstream.as_deref().unwrap_or(&self.upstream),
+            directory: format!("tenants/{name}"),
+            applications_directory: format!("tenants/{name}/applications"),
+        });
+        std::iter::once(self.first_tenant()).chain(others)
+    }
+
+    pub(super) fn first_tenant(&self) -> Tenant<'_> {
+        Tenant {
+            name: &self.tenant,
+            applications: &self.applications,
+            permanent_fields: &self.permanent_fields,
+            upstream: &self.upstream,
+            directory: "tenant".to_owned(),
+            applications_directory: "applications".to_owned(),
+        }
+    }
+
+    /// Returns the tenant of a host's gateway and console.
+    pub(super) fn tenant_of(&self, host: &Host) -> Tenant<'_> {
+        self.tenants()
+            .find(|tenant| Some(tenant.name) == host.tenant.as_deref())
+            .unwrap_or_else(|| self.first_tenant())
     }
 
     /// Gives a host a role, and adds the host if it is new.
     pub(super) fn assign(&mut self, name: &str, role: Role) {
         if self.host(name).is_none() {
-            self.hosts.push(Host {
-                name: name.to_owned(),
-                node_id: None,
-                roles: BTreeSet::new(),
-            });
+            self.hosts.push(Host::new(name, None));
         }
 
+        let tenant = self.host(name).and_then(|host| host.tenant.clone());
         for host in &mut self.hosts {
             if host.name != name {
-                // There is only one of each of the other roles, so it moves.
-                if !matches!(role, Role::Node | Role::Gateway) {
+                if role.is_single(host.tenant == tenant) {
                     host.roles.remove(&role);
                 }
             } else if host.roles.insert(role) && role == Role::Node {
@@ -175,14 +258,38 @@ impl Plan {
     }
 }
 
+impl Tenant<'_> {
+    pub(super) fn file(&self, name: &str) -> String {
+        format!("{}/{name}", self.directory)
+    }
+
+    pub(super) fn key_file(&self) -> String {
+        self.file("tenant.key")
+    }
+}
+
 impl Host {
+    /// Returns a host that has no role yet.
+    pub(super) fn new(name: &str, tenant: Option<String>) -> Self {
+        Self {
+            name: name.to_owned(),
+            node_id: None,
+            roles: BTreeSet::new(),
+            tenant,
+        }
+    }
+
+    pub(super) fn role_directory(&self, role: Role) -> String {
+        format!("{}/{}", self.directory(), role.name())
+    }
+
     pub fn directory(&self) -> String {
         format!("hosts/{}", self.name)
     }
 
     /// Returns the path of a file of one of the host's processes.
     pub(super) fn file(&self, role: Role, name: &str) -> String {
-        format!("{}/{}/{name}", self.directory(), role.name())
+        format!("{}/{name}", self.role_directory(role))
     }
 
     pub(super) fn address(&self, port: u16) -> String {
@@ -204,11 +311,29 @@ impl Role {
     pub(super) const SERVICES: [Self; 4] =
         [Self::Gateway, Self::Console, Self::Anchor, Self::Backup];
 
+    pub(super) const ALL: [Self; 6] = [
+        Self::Node,
+        Self::Gateway,
+        Self::Console,
+        Self::Anchor,
+        Self::Backup,
+        Self::Feed,
+    ];
+
     pub fn name(self) -> &'static str {
         self.into()
     }
 
-    /// Whether the process accepts connections, and so needs a certificate.
+    /// Whether two hosts cannot both have the role. Each tenant has a console of its own.
+    pub(super) fn is_single(self, is_same_tenant: bool) -> bool {
+        match self {
+            Self::Node | Self::Gateway => false,
+            Self::Console => is_same_tenant,
+            Self::Anchor | Self::Backup | Self::Feed => true,
+        }
+    }
+
+    /// Whether others connect to the process under a name of their choice.
     pub(super) fn accepts_connections(self) -> bool {
         !matches!(self, Self::Backup | Self::Feed)
     }
@@ -218,11 +343,12 @@ impl Role {
     }
 
     /// Returns the tenant and the rights of the process's token. A node has none.
-    pub(super) fn grant(self, plan: &Plan) -> Option<Grant<'_>> {
+    pub(super) fn grant<'a>(self, plan: &'a Plan, host: &Host) -> Option<Grant<'a>> {
+        let tenant = plan.tenant_of(host).name;
         Some(match self {
             Self::Node => return None,
-            Self::Gateway => Grant::new(&plan.tenant, "read,append"),
-            Self::Console => Grant::new(&plan.tenant, "audit"),
+            Self::Gateway => Grant::new(tenant, "read,append"),
+            Self::Console => Grant::new(tenant, "audit"),
             Self::Anchor => Grant::new("_anchor", "anchor,audit-all"),
             Self::Backup => Grant::new(OPERATORS, "backup"),
             Self::Feed => Grant::new(OPERATORS, "audit-all"),

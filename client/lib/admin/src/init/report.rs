@@ -2,11 +2,15 @@
 
 use std::path::Path;
 
+use super::certificates::NEXT_CA_KEY;
 use super::configs::{CLIENT_PORT, POLICY};
 use super::credentials::{CA_KEY, CLIENT_CA_KEY, LOG_KEY, TENANT_KEY};
+use super::description;
 use super::existing::ExistingLedger;
-use super::plan::{Host, Plan, Platform, Role};
-use super::tree::FileTree;
+use super::plan::{BackupMode, Host, Plan, Platform, Role};
+use super::render::FILES;
+use super::tokens::NEXT_TOKENS;
+use super::tree::{FileTree, Step};
 
 const RECOVERY: &str = "docs/operate/recovery.md";
 /// What must not stay on the operator's machine, and why.
@@ -28,6 +32,8 @@ pub struct Report<'a> {
     pub(super) existing: Option<&'a ExistingLedger>,
     /// Whether the trust policy exists, which means that the cluster is initialized.
     pub has_policy: bool,
+    /// The backup's bucket, if this run has named a new one.
+    pub(super) new_bucket: Option<&'a str>,
 }
 
 impl Report<'_> {
@@ -38,7 +44,24 @@ impl Report<'_> {
 
     /// Returns each path that must not stay on the operator's machine, with the reason.
     pub fn offline_paths(&self) -> impl Iterator<Item = (String, String)> {
+        let keys: Vec<_> = self
+            .plan
+            .tenants()
+            .map(|tenant| tenant.key_file())
+            .collect();
         let mut paths = OFFLINE.to_vec();
+        for key in keys.iter().skip(1) {
+            paths.push((key, "decrypts the contents of that tenant"));
+        }
+        if self.tree.written.originals.contains(FILES) {
+            paths.push((FILES, "has your own keys and credentials"));
+        }
+        if self.tree.written.ca_rotation == Some(Step::Start) {
+            paths.push((NEXT_CA_KEY, "can add members to the cluster"));
+        }
+        if self.tree.written.token_rotation == Some(Step::Start) {
+            paths.push((NEXT_TOKENS, "has the next tokens"));
+        }
         if self.plan.platform == Platform::Kubernetes {
             paths.push(("kubernetes", "has copies of the keys and tokens"));
         }
@@ -46,9 +69,9 @@ impl Report<'_> {
             paths.push((retired, "has what this run replaced; delete it in time"));
         }
 
-        paths
-            .into_iter()
-            .map(|(name, reason)| (self.path(name), reason.to_owned()))
+        let describe = |(name, reason): (&str, &str)| (self.path(name), reason.to_owned());
+        let paths: Vec<_> = paths.into_iter().map(describe).collect();
+        paths.into_iter()
     }
 
     /// Returns what the operator has to do next, in order.
@@ -75,6 +98,12 @@ impl Report<'_> {
         }
         if let Some(step) = self.distribution_step() {
             steps.push(step);
+        }
+        if let Some(bucket) = self.new_bucket {
+            let command = format!("candor backup probe {}", quoted(bucket));
+            steps.push(format!(
+                "with the backup's credentials, try its bucket: {command}"
+            ));
         }
 
         if !self.has_policy {
@@ -115,7 +144,38 @@ impl Report<'_> {
                 steps.push(format!("candor doctor --config {config}"));
             }
         }
+
+        steps.extend(self.rotation_steps(&folder));
         steps
+    }
+
+    /// Returns how the rotations that are under way go on.
+    fn rotation_steps(&self, folder: &str) -> Vec<String> {
+        let command = |flags: &str| format!("candor init --folder {folder} {flags}");
+        let mut steps = Vec::new();
+        match self.tree.written.ca_rotation {
+            Some(Step::Start) => steps.extend([
+                "give the applications, officers and Prometheus their new `ca.crt`".to_owned(),
+                command("--rotate-ca switch"),
+            ]),
+            Some(Step::Switch) => steps.push(command("--rotate-ca finish")),
+            Some(Step::Finish) | None => {}
+        }
+
+        match self.tree.written.token_rotation {
+            Some(Step::Start) => steps.push(command("--rotate-tokens switch")),
+            Some(Step::Switch) => steps.extend([
+                "give the applications, officers and Prometheus their new tokens".to_owned(),
+                command("--rotate-tokens finish"),
+            ]),
+            Some(Step::Finish) | None => {}
+        }
+        steps
+    }
+
+    /// Returns what the run did with the operator's edits.
+    pub fn notes(&self) -> &[String] {
+        &self.tree.notes
     }
 
     /// Returns the ledger that the deployment continues, and the host to which its node moves.
@@ -174,7 +234,7 @@ impl Report<'_> {
 
     pub fn warnings(&self) -> Vec<String> {
         let plan = self.plan;
-        let mut warnings = Vec::new();
+        let mut warnings = self.tree.warnings.clone();
         for name in &self.tree.conflicts {
             let path = self.path(name);
             let proposal = self.path(&format!("proposed/{name}"));
@@ -228,7 +288,27 @@ impl Report<'_> {
                 ));
             }
         }
+
+        warnings.extend(self.backup_warning());
         warnings
+    }
+
+    fn backup_warning(&self) -> Option<String> {
+        let plan = self.plan;
+        let backup = plan.hosts_with(Role::Backup).next()?;
+        let has_anchor = plan.hosts_with(Role::Anchor).next().is_some();
+        match (plan.backup_mode, plan.platform) {
+            (BackupMode::Hourly, Platform::Systemd | Platform::Kubernetes) => Some(format!(
+                "the hourly backup can lose an hour: set `backup_mode = \"continuous\"` in `{}`",
+                self.path(description::FILE)
+            )),
+            (_, Platform::Systemd) if has_anchor && !plan.anchor_backs_up(backup) => Some(
+                "the backup is not on the anchor's host, so witnesses may see entries that a \
+                 restore lacks"
+                    .to_owned(),
+            ),
+            _ => None,
+        }
     }
 
     fn is_joining(&self, host: &Host) -> bool {

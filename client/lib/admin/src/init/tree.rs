@@ -33,6 +33,30 @@ pub(super) struct Manifest {
     pub(super) certificates: BTreeMap<String, Vec<String>>,
     /// The digest of each derived file. A file with another digest has been edited.
     pub(super) digests: BTreeMap<String, String>,
+    /// The rights and limits of each service's tokens, by tenant and actor, as the token file last
+    /// had them. `None` if its tokens differed.
+    #[serde(default)]
+    pub(super) grants: BTreeMap<String, Option<String>>,
+    /// The last step of each rotation that is under way.
+    #[serde(default)]
+    pub(super) ca_rotation: Option<Step>,
+    #[serde(default)]
+    pub(super) token_rotation: Option<Step>,
+    /// The hashes of the tokens that this rotation ends.
+    #[serde(default)]
+    pub(super) outgoing_tokens: BTreeSet<String>,
+}
+
+/// A step of a rotation. The hosts get the files of each before the next.
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    /// Everybody accepts the new credentials too.
+    Start,
+    /// Everybody uses them.
+    Switch,
+    /// Nobody accepts the old ones.
+    Finish,
 }
 
 /// The directory of a deployment. Only its owner can read what is written there.
@@ -47,6 +71,17 @@ pub(super) struct FileTree<'a> {
     pub(super) not_renewed: BTreeSet<String>,
     /// The directory to which this run has moved files.
     pub(super) retired: Option<String>,
+    /// The derived files that belong to the deployment as it is now.
+    pub(super) derived: BTreeSet<String>,
+    /// What this run did with the operator's edits.
+    pub(super) notes: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Listing {
+    Files,
+    Directories,
 }
 
 impl<'a> FileTree<'a> {
@@ -59,6 +94,9 @@ impl<'a> FileTree<'a> {
             conflicts: BTreeSet::new(),
             not_renewed: BTreeSet::new(),
             retired: None,
+            derived: BTreeSet::new(),
+            notes: Vec::new(),
+            warnings: Vec::new(),
         };
 
         if tree.has(JOURNAL)? {
@@ -133,6 +171,7 @@ impl<'a> FileTree<'a> {
         }
 
         self.written.digests.insert(name.to_owned(), new_digest);
+        self.derived.insert(name.to_owned());
         Ok(())
     }
 
@@ -155,6 +194,66 @@ impl<'a> FileTree<'a> {
         Ok(on_disk.is_some() && on_disk.as_ref() != self.written.digests.get(name))
     }
 
+    /// Whether the last run wrote these bytes to a file, or would have without the operator's edits.
+    pub(super) fn was_written(&self, name: &str, bytes: impl AsRef<[u8]>) -> bool {
+        self.written.digests.get(name) == Some(&digest(bytes.as_ref()))
+    }
+
+    /// Lets [`Self::put`] update a file as it is now, because its contents are kept elsewhere.
+    pub(super) fn accept(&mut self, name: &str) -> anyhow::Result<()> {
+        if let Some(digest) = self.file_digest(name)? {
+            self.written.digests.insert(name.to_owned(), digest);
+        }
+        Ok(())
+    }
+
+    /// Returns the names of the files, or of the subdirectories, in a directory that need not exist.
+    pub(super) fn list(&self, directory: &str, kind: Listing) -> anyhow::Result<Vec<String>> {
+        let entries = match fs::read_dir(self.path(directory)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.with_context(|| self.cannot("read", directory))?,
+        };
+
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry.with_context(|| self.cannot("read", directory))?;
+            let is_listed = match kind {
+                Listing::Files => entry.path().is_file(),
+                Listing::Directories => entry.file_type().is_ok_and(|kind| kind.is_dir()),
+            };
+            // Editors and interrupted writes leave hidden files, which `install` ignores too.
+            if is_listed
+                && let Ok(name) = entry.file_name().into_string()
+                && !name.starts_with('.')
+            {
+                names.push(name);
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    /// Renames a file or directory.
+    pub(super) fn rename(&mut self, from: &str, to: &str) -> anyhow::Result<()> {
+        self.append_to_journal(to, NO_DIGEST)?;
+        fs::rename(self.path(from), self.create_parent(to)?)
+            .with_context(|| self.cannot("move", from))?;
+        self.changed.insert(to.to_owned());
+        Ok(())
+    }
+
+    /// Copies a file to `retired/`, and returns the path of the copy.
+    pub(super) fn keep_copy(&mut self, name: &str) -> anyhow::Result<PathBuf> {
+        let directory = self.retired_directory()?;
+        let copy = self.create_parent(&format!("{directory}/{name}"))?;
+        AtomicWrite::new(&copy)
+            .private()
+            .write(&*self.bytes(name)?)
+            .with_context(|| self.cannot("copy", name))?;
+        self.retired = Some(directory);
+        Ok(copy)
+    }
+
     /// Writes a file whatever it contains now.
     pub(super) fn replace(&mut self, name: &str, bytes: impl AsRef<[u8]>) -> anyhow::Result<()> {
         AtomicWrite::new(&self.create_parent(name)?)
@@ -169,7 +268,11 @@ impl<'a> FileTree<'a> {
     pub(super) fn retire(&mut self, name: &str) -> anyhow::Result<()> {
         if self.has(name)? {
             let directory = self.retired_directory()?;
-            let to = self.create_parent(&format!("{directory}/{name}"))?;
+            let mut to = self.create_parent(&format!("{directory}/{name}"))?;
+            // This run has already kept something under that name.
+            while to.exists() {
+                to.as_mut_os_string().push(".later");
+            }
             fs::rename(self.path(name), to).with_context(|| self.cannot("move", name))?;
             self.retired = Some(directory);
         }
@@ -180,6 +283,7 @@ impl<'a> FileTree<'a> {
             .certificates
             .retain(|path, _| is_elsewhere(path));
         self.written.digests.retain(|path, _| is_elsewhere(path));
+        self.written.originals.retain(is_elsewhere);
         Ok(())
     }
 

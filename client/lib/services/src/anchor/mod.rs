@@ -29,6 +29,12 @@ mod witness;
 pub use config::EXAMPLE;
 pub use service::run_file;
 
+/// Checks the text of a configuration, without opening the files that it names.
+#[doc(hidden)]
+pub fn check_config(text: &str) -> anyhow::Result<()> {
+    Config::parse(text).map(drop)
+}
+
 /// The name of the group of all witnesses in a trust policy.
 const GROUP: &str = "outside-witnesses";
 

@@ -1,0 +1,276 @@
+//! Issues, retires and rotates the tokens of a deployment, and keeps the token file in step.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use anyhow::Context as _;
+use candor_node::principal::{Tokens, new_token, token_line};
+use candor_services::secrets::fill_random;
+
+use super::configs::BACKUP_TOKEN;
+use super::credentials::{METRICS_TOKEN, TOKENS};
+use super::plan::{Grant, OFFICER, OPERATORS, Plan, Role};
+use super::tree::{FileTree, Step};
+
+/// The directory that holds the new tokens of a rotation, each under the path that it will get.
+pub(super) const NEXT_TOKENS: &str = "next-tokens";
+const UNTIL: &str = "until=";
+
+/// A token that the deployment needs.
+struct TokenFile<'a> {
+    path: String,
+    actor: &'a str,
+    grant: Grant<'a>,
+    /// An application's file may be deleted once the application has it.
+    is_handed_out: bool,
+}
+
+fn needed(plan: &Plan) -> Vec<TokenFile<'_>> {
+    let file = |path: &str, actor, grant| TokenFile {
+        path: path.to_owned(),
+        actor,
+        grant,
+        is_handed_out: false,
+    };
+
+    let operator = Grant::new(OPERATORS, "operate,admin,audit-all");
+    let mut files = vec![file("operator/operator.token", "operator", operator)];
+    for tenant in plan.tenants() {
+        let officer = Grant::new(tenant.name, "read,write,audit");
+        files.push(file(&tenant.file("token"), OFFICER, officer));
+    }
+    files.push(file(
+        METRICS_TOKEN,
+        "prometheus",
+        Grant::new(OPERATORS, "metrics"),
+    ));
+
+    for tenant in plan.tenants() {
+        for name in tenant.applications {
+            let path = format!("{}/{name}.token", tenant.applications_directory);
+            files.push(TokenFile {
+                is_handed_out: true,
+                ..file(&path, name, Grant::new(tenant.name, "gateway"))
+            });
+        }
+    }
+
+    for host in &plan.hosts {
+        for &role in &host.roles {
+            let path = if role == Role::Backup && plan.anchor_backs_up(host) {
+                host.file(Role::Anchor, BACKUP_TOKEN)
+            } else {
+                host.file(role, "token")
+            };
+            files.extend(
+                role.grant(plan, host)
+                    .map(|grant| file(&path, role.name(), grant)),
+            );
+        }
+    }
+    files
+}
+
+/// Notes the rights and limits that the operator has given the services, for their later tokens.
+pub(super) fn remember_grants(tree: &mut FileTree<'_>) -> anyhow::Result<()> {
+    let text = tree.text(TOKENS)?;
+    let hashes = hashes_under(tree, "hosts");
+    let mut grants = BTreeMap::new();
+    for line in text.lines().filter(|line| hashes.contains(hash_in(line))) {
+        let words: Vec<_> = line.split_ascii_whitespace().collect();
+        let [_, tenant, actor, rest @ ..] = words.as_slice() else {
+            continue;
+        };
+
+        let grant = Some(without_expiry(rest.iter().copied()));
+        let known = grants
+            .entry(format!("{tenant} {actor}"))
+            .or_insert(grant.clone());
+        if *known != grant {
+            *known = None;
+        }
+    }
+
+    tree.written.grants.extend(grants);
+    Ok(())
+}
+
+/// Takes the tokens at or under a path out of the token file, and retires the path.
+pub(super) fn retire(tree: &mut FileTree<'_>, path: &str) -> anyhow::Result<()> {
+    let hashes = hashes_under(tree, path);
+    remove_lines(tree, &hashes)?;
+    tree.retire(&format!("{NEXT_TOKENS}/{path}"))?;
+    tree.retire(path)
+}
+
+/// Creates the missing tokens, and retires those that are no longer needed. One that exists stays as
+/// it is, even if it has been revoked.
+pub(super) fn issue(tree: &mut FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
+    let invalid = format!("`{}`", tree.path(TOKENS).display());
+    Tokens::parse(&tree.text(TOKENS)?).context(invalid)?;
+
+    let files = needed(plan);
+    let known: Vec<_> = tree.written.tokens.keys().cloned().collect();
+    for path in known {
+        if files.iter().all(|file| file.path != path) {
+            retire(tree, &path)?;
+        }
+    }
+
+    for TokenFile {
+        path,
+        actor,
+        grant,
+        is_handed_out,
+    } in files
+    {
+        if is_handed_out && tree.written.tokens.contains_key(&path) {
+            continue;
+        }
+
+        if !tree.has(&path)? {
+            let holder = format!("{} {actor}", grant.tenant);
+            let remembered = tree.written.grants.get(&holder).cloned();
+            if remembered == Some(None) {
+                tree.warnings.push(format!(
+                    "you gave the tokens of `{actor}` different rights, and the new one in `{path}` \
+                     has the usual ones: see `{TOKENS}`"
+                ));
+            }
+
+            let rights = remembered.flatten().unwrap_or(grant.rights.to_owned());
+            create(tree, &path, &format!("{holder} {rights}"))?;
+        }
+        note_hash(tree, &path, &path)?;
+    }
+    Ok(())
+}
+
+/// Takes a step of the rotation. Each can be repeated.
+pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> {
+    for (path, hashes) in tree.written.tokens.clone() {
+        let next = format!("{NEXT_TOKENS}/{path}");
+        match step {
+            Step::Start => create_next(tree, &path, &next, hashes)?,
+            Step::Switch if tree.has(&next)? => {
+                if tree.has(&path)? {
+                    tree.keep_copy(&path)?;
+                }
+                tree.rename(&next, &path)?;
+            }
+            Step::Switch | Step::Finish => {}
+        }
+    }
+
+    match step {
+        // While this directory is offline, the later steps would end tokens without a successor.
+        Step::Start => tree.written.originals.extend([NEXT_TOKENS.to_owned()]),
+        Step::Switch => tree.retire(NEXT_TOKENS)?,
+        Step::Finish => end_outgoing(tree)?,
+    }
+    tree.written.token_rotation = (step != Step::Finish).then_some(step);
+    Ok(())
+}
+
+fn end_outgoing(tree: &mut FileTree<'_>) -> anyhow::Result<()> {
+    let mut outgoing = tree.written.outgoing_tokens.clone();
+    for path in tree.written.tokens.keys() {
+        if tree.has(path)? && outgoing.remove(&hash_of(tree.text(path)?.trim())) {
+            tree.warnings.push(format!(
+                "`{path}` has its old token again, which stays valid"
+            ));
+        }
+    }
+
+    remove_lines(tree, &outgoing)?;
+    for hashes in tree.written.tokens.values_mut() {
+        hashes.retain(|hash| !outgoing.contains(hash));
+    }
+    tree.written.outgoing_tokens.clear();
+    Ok(())
+}
+
+/// Creates the successor of a token, with its rights and limits.
+fn create_next(
+    tree: &mut FileTree<'_>,
+    path: &str,
+    next: &str,
+    mut hashes: BTreeSet<String>,
+) -> anyhow::Result<()> {
+    if !tree.has(next)? {
+        let text = tree.text(TOKENS)?;
+        // A token whose line the operator has deleted does not come back.
+        let Some(line) = text.lines().rfind(|line| hashes.contains(hash_in(line))) else {
+            return Ok(());
+        };
+        if line.contains(UNTIL) {
+            let note =
+                format!("the next token for `{path}` does not expire, unlike the present one");
+            tree.warnings.push(note);
+        }
+        create(
+            tree,
+            next,
+            &without_expiry(line.split_ascii_whitespace().skip(1)),
+        )?;
+    }
+
+    hashes.remove(&note_hash(tree, path, next)?);
+    tree.written.outgoing_tokens.extend(hashes);
+    Ok(())
+}
+
+/// Creates a token. `grant` is its line in the token file, without the hash.
+fn create(tree: &mut FileTree<'_>, path: &str, grant: &str) -> anyhow::Result<()> {
+    let mut random = [0; 32];
+    fill_random(&mut random);
+    let token = new_token(random);
+
+    let text = tree.text(TOKENS)?;
+    let lines: String = text.lines().flat_map(|line| [line, "\n"]).collect();
+    // The hash comes first: without its token it is harmless, and the next run starts over.
+    tree.replace(TOKENS, format!("{lines}{} {grant}\n", hash_of(&token)))?;
+    tree.create(path, &format!("{token}\n"))
+}
+
+/// Notes that the token in `file` belongs to `path`, and returns its hash.
+fn note_hash(tree: &mut FileTree<'_>, path: &str, file: &str) -> anyhow::Result<String> {
+    let hash = hash_of(tree.text(file)?.trim());
+    let hashes = tree.written.tokens.entry(path.to_owned()).or_default();
+    hashes.insert(hash.clone());
+    Ok(hash)
+}
+
+fn remove_lines(tree: &mut FileTree<'_>, hashes: &BTreeSet<String>) -> anyhow::Result<()> {
+    let text = tree.text(TOKENS)?;
+    let lines = text.split_inclusive('\n');
+    let remaining: String = lines
+        .filter(|line| !hashes.contains(hash_in(line)))
+        .collect();
+    if remaining != *text {
+        tree.replace(TOKENS, remaining)?;
+    }
+    Ok(())
+}
+
+fn hashes_under(tree: &FileTree<'_>, directory: &str) -> BTreeSet<String> {
+    let tokens = tree.written.tokens.iter();
+    let inside = tokens.filter(|(path, _)| Path::new(path).starts_with(directory));
+    inside
+        .flat_map(|(_, hashes)| hashes.iter().cloned())
+        .collect()
+}
+
+fn without_expiry<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    let kept: Vec<_> = words.filter(|word| !word.starts_with(UNTIL)).collect();
+    kept.join(" ")
+}
+
+fn hash_of(token: &str) -> String {
+    hash_in(&token_line(token, "", "", &[])).to_owned()
+}
+
+/// Returns the hash with which a line of the token file starts.
+fn hash_in(line: &str) -> &str {
+    line.split_ascii_whitespace().next().unwrap_or_default()
+}
