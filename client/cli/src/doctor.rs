@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use candor_admin::doctor::{self, Check, ClientConfig, Options, Report, Status};
+use candor_admin::service_list;
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
@@ -23,14 +24,15 @@ const ONLY_WARNINGS: u8 = 4;
 
 /// Check a running installation, and say what to do about each finding.
 ///
-/// It checks the nodes, certificates, clocks, disks, rules version, trust policy, key ring, backup,
-/// anchor and witnesses, and changes nothing. The operator token needs the rights `operate` and
-/// `audit-all`. What cannot be checked is reported as `unknown`, never as `ok`.
+/// It checks the nodes, certificates, clocks, disks, rules version, trust policy, key ring, tokens,
+/// quotas, backup, anchor and witnesses, and every service in the `services.toml` beside the client
+/// configuration. It changes nothing. The operator token needs the rights `operate` and `audit-all`.
+/// What cannot be checked is reported as `unknown`, never as `ok`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   candor doctor
-  candor doctor --trust auditor.policy --backup s3://backups/candor --url https://console.example.net:7490/readyz
+  candor doctor --trust auditor.policy --backup s3://backups/candor --url https://watcher.example.org:7391/livez
 
 Exit status:
   0  every check is ok or skipped
@@ -52,8 +54,8 @@ pub(crate) struct Arguments {
     /// The directory or bucket with the daily anchors.
     #[arg(long, value_name = "LOCATION")]
     anchors: Option<String>,
-    /// The `/readyz` or `/livez` address of a gateway, console, anchor or watcher. Its certificate is
-    /// checked too. Repeatable.
+    /// The `/readyz` or `/livez` address of a service that `services.toml` lacks, such as a watcher. Its
+    /// certificate is checked too. Repeatable.
     #[arg(long = "url", value_name = "URL")]
     urls: Vec<Url>,
     /// The greatest acceptable age of the backup.
@@ -78,12 +80,18 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
         None => configured_policy(&connection),
     };
 
+    let services = match connection.file() {
+        Ok(config) => service_list::read_beside(&config)?,
+        Err(_) => None,
+    };
+
     let clients = clients_to_check(&args.clients, connection);
     let options = Options {
         policy,
         clients,
         backup: args.backup.as_deref(),
         anchors: args.anchors.as_deref(),
+        services,
         urls: &args.urls,
         backup_within: args.backup_within,
         witness_within: args.witness_within,

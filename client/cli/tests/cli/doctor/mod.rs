@@ -83,7 +83,11 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     let expect = |flags: &str, status, words: &[&str]| {
         expect(folder, format!("{USUAL} {flags}").trim_end(), status, words);
     };
-    expect("", 3, &["unknown backup no backup has reported"]);
+    let unknown = [
+        "unknown backup no backup has reported",
+        "unknown services there is no `services.toml`",
+    ];
+    expect("", 3, &unknown);
 
     run(
         folder,
@@ -94,6 +98,9 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
         false",
     );
+    let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
+    let list = format!("[[service]]\nrole = 'watcher'\nhost = 'here'\nurl = '{watcher}'\n");
+    fs::write(folder.join(".candor-dev/services.toml"), list).unwrap();
     expect(
         "--backup backup",
         4,
@@ -107,8 +114,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         candor anchor --config daily.toml --once",
     );
 
-    let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
-    expect(&format!("--anchors anchors --url {watcher}"), 0, &[]);
+    expect("--anchors anchors", 0, &[]);
     expect(
         "--backup-within 1s",
         1,
@@ -118,6 +124,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     run(
         folder,
         "mkdir ../empty
+        candor keys token --file tokens --tenant acme --actor brief --rights append --expires 3d --out brief.token
         sed 's/^group nodes 2/group nodes 1/' policy > weak.policy
         sed 's/\"policy\"/\"weak.policy\"/; /tenant_key_file/d' client.toml > weak.toml",
     );
@@ -128,6 +135,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         "one machine could forge a receipt",
         "failed key-ring `.candor-dev/weak.toml` (tenant `acme`) lacks the registered keys",
         "failed services",
+        "warning tokens the last token of `brief` (tenant `acme`) expires in",
     ];
     let flags = "--backup empty --anchors empty --client .candor-dev/weak.toml";
     expect(&format!("{flags} --url {closed}"), 1, &faults);
@@ -146,6 +154,8 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         "unknown disk",
         "unknown rules",
         "unknown witnesses",
+        "unknown quotas",
+        "failed services the watcher on here does not respond",
     ];
     expect("--timeout 1s", 1, &unknown);
 }

@@ -13,10 +13,12 @@ use super::{Installation, age, format_roughly, now};
 /// The default intervals of `candor backup create`, with two days for a run that is late.
 const VERIFIED_WITHIN: Duration = Duration::from_hours(9 * 24);
 const REHEARSED_WITHIN: Duration = Duration::from_hours(32 * 24);
+/// A continuous backup reports twice a minute.
+const CONTINUOUS_WITHIN: Duration = Duration::from_mins(3);
 /// How far in the future a time may be because the machines' clocks differ.
 const CLOCK_SKEW_MAX_MS: u64 = 300_000;
 
-const CREATE: &str = "run `candor backup create`, and check its schedule: docs/operate/backup.md";
+const CREATE: &str = "check the process or the schedule that makes it: docs/operate/backup.md";
 
 /// When a backup was last updated, verified in full, and restored on trial. The order of the fields
 /// makes the newest report the greatest.
@@ -100,6 +102,18 @@ pub(super) async fn check(installation: &Installation<'_>) -> anyhow::Result<Vec
         .iter()
         .map(|routine| routine.check(&name))
         .collect())
+}
+
+/// Checks a continuous backup that has no health route, by what it reports to the nodes.
+pub(super) fn check_continuous(installation: &Installation<'_>, name: &str) -> Finding {
+    let routine = Routine {
+        verb: "reported as current",
+        last_done: reported_times(installation).created,
+        age_max: CONTINUOUS_WITHIN,
+        status_if_overdue: Status::Failed,
+        action: "check that the anchor runs; its log names the cause",
+    };
+    routine.check(name)
 }
 
 impl Routine {

@@ -11,10 +11,13 @@ use futures::future::{FutureExt as _, LocalBoxFuture, join_all};
 use reqwest::Url;
 
 use crate::Cluster;
+use crate::service_list::Service;
 
+mod access;
 mod backup;
 mod certificates;
 mod clients;
+mod feed;
 mod nodes;
 mod outside;
 mod report;
@@ -33,7 +36,9 @@ pub struct Options<'a> {
     pub backup: Option<&'a str>,
     /// The location of the daily anchors.
     pub anchors: Option<&'a str>,
-    /// The health routes of the other services.
+    /// The processes that should run, if the installation has a list of them.
+    pub services: Option<Vec<Service>>,
+    /// The health routes of further services.
     pub urls: &'a [Url],
     /// The greatest acceptable age of the backup.
     pub backup_within: Duration,
@@ -100,9 +105,18 @@ impl Installation<'_> {
             ));
         }
 
-        for url in self.options.urls {
-            checks.push(self.run_check(Check::Services, services::check(self, url).boxed_local()));
+        checks.push(self.run_check(Check::Tokens, access::check_tokens(self).boxed_local()));
+        checks.push(self.run_check(Check::Quotas, access::check_quotas(self).boxed_local()));
+
+        for service in self.options.services.iter().flatten() {
+            let work = services::check_listed(self, service).boxed_local();
+            checks.push(self.run_check(services::check_of(service), work));
         }
+        for url in self.options.urls {
+            let work = services::check_url(self, url).boxed_local();
+            checks.push(self.run_check(Check::Services, work));
+        }
+        findings.extend(services::check_list(self.options));
 
         findings.extend(join_all(checks).await.into_iter().flatten());
         findings

@@ -15,6 +15,8 @@ pub enum Check {
     Rules,
     Policy,
     KeyRing,
+    Tokens,
+    Quotas,
     Backup,
     Anchor,
     Witnesses,
@@ -97,15 +99,12 @@ impl Report {
     pub fn new(mut findings: Vec<Finding>, skipped: &[Check]) -> Self {
         findings.retain(|finding| !skipped.contains(&finding.check));
 
-        // Services are checked only if their URLs are given, so they may have no finding.
         for check in Check::ALL {
             if skipped.contains(check) {
                 let status = Status::Skipped;
                 let finding = check.ok("left out by --skip");
                 findings.push(Finding { status, ..finding });
-            } else if *check != Check::Services
-                && findings.iter().all(|finding| finding.check != *check)
-            {
+            } else if findings.iter().all(|finding| finding.check != *check) {
                 findings.push(check.unknown("no node responded", "see the findings under `nodes`"));
             }
         }

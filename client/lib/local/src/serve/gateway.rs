@@ -1,12 +1,31 @@
 //! The gateway's settings: those of `gateway.toml`, and the flags of `candor serve`.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use candor_admin::service_list::{self, Service};
 use candor_gateway::{CacheMode, RouteSettings, Settings};
 
 use super::layout::{CLIENT_TOKEN, GATEWAY_CONFIG};
+
+/// Tells `candor doctor` where the gateway should be.
+pub(super) fn list_for_doctor(settings: &Settings) -> anyhow::Result<()> {
+    let mut address = settings.listen;
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+
+    // A certificate is for a name that only the owner knows.
+    let mut gateway = Service::new("gateway", "this machine");
+    if address.port() != 0 && settings.tls.is_none() {
+        gateway.url = Some(format!("http://{address}/readyz"));
+    }
+
+    let text = service_list::to_text(&[gateway])?;
+    candor_storage::file::replace(Path::new(service_list::FILE), text)
+        .with_context(|| format!("cannot write `{}`", service_list::FILE))
+}
 
 /// Returns the route of `--upstream`, if that is given.
 pub(super) fn routes_for(upstream: Option<&str>) -> anyhow::Result<Vec<RouteSettings>> {

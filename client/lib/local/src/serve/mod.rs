@@ -70,6 +70,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
     let read_settings = || gateway::read_settings(&routes, options.listen);
     let gateway = read_settings()?;
     gateway::check_address(gateway.listen)?;
+    gateway::list_for_doctor(&gateway)?;
 
     let services = async {
         let _ready = locks::announce_ready(&directory).await?;
