@@ -1,4 +1,4 @@
-# Scrapes the nodes, the anchor and the console of compose.yaml.
+# Scrapes the nodes, the gateway, the anchor and the console of compose.yaml.
 global: {scrape_interval: 15s}
 rule_files: [/etc/prometheus/candor.rules.yml]
 scrape_configs:
@@ -8,6 +8,12 @@ scrape_configs:
     authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
       - targets: ["node-1:7403", "node-2:7403", "node-3:7403"]
+  - job_name: candor-gateway
+    scheme: https
+    tls_config: {ca_file: /run/candor/ca.crt}
+    authorization: {credentials_file: /run/candor/prometheus.token}
+    static_configs:
+      - targets: ["gateway:7480"]
   - job_name: candor-anchor
     scheme: https
     tls_config: {ca_file: /run/candor/ca.crt}

@@ -1,4 +1,4 @@
-# Tests of the alerts for lost nodes, missing checkpoints and damaged files:
+# Tests of when the alerts fire. `.ci/long faults` runs them on the series of real programs.
 # promtool test rules candor.rules.test.yml
 rule_files: [candor.rules.yml]
 evaluation_interval: 1m
@@ -320,3 +320,80 @@ tests:
             exp_annotations:
               summary: The console of stuck may be missing findings
               description: "Its overview and its log name the task that fails, or why the replica is behind."
+
+  - name: a gateway that stops recording is critical, one that waits out an election is not
+    interval: 1m
+    input_series:
+      - {series: 'candor_gateway_not_recording{instance="a", cause="outage"}', values: "0 1 0x18"}
+      - {series: 'candor_gateway_not_recording{instance="a", cause="token"}', values: "0x5 1x14"}
+      - {series: 'up{job="candor-gateway", instance="b"}', values: "1x5 0x14"}
+      - {series: 'candor_gateway_rejected_total{instance="a", code="audit_unavailable"}', values: "0 9x19"}
+      - {series: 'candor_gateway_rejected_total{instance="c", code="audit_unavailable"}', values: "0+1x20"}
+      - {series: 'candor_gateway_journal_bytes{instance="a"}', values: "0+10x20"}
+      - {series: 'candor_gateway_journal_max_bytes{instance="a"}', values: "200x20"}
+      - {series: 'candor_gateway_dead_letters{instance="a"}', values: "0x5 1x14"}
+      - {series: 'candor_gateway_reload_failed{instance="a"}', values: "0x5 1x14"}
+    promql_expr_test:
+      - expr: 'group by () (ALERTS{alertname="CandorGatewayNotRecording", alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'group by (cause) (ALERTS{alertname="CandorGatewayNotRecording", alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: [{labels: '{cause="token"}', value: 1}]
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayDown", alertstate="firing"})'
+        eval_time: 9m
+        exp_samples: [{labels: '{instance="b"}', value: 1}]
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayRejecting", alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: [{labels: '{instance="c"}', value: 1}]
+      - expr: 'group by () (ALERTS{alertname="CandorGatewayJournalFilling", alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: []
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayJournalFilling", alertstate="firing"})'
+        eval_time: 18m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayDeadLetters", alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayReloadFailed", alertstate="firing"})'
+        eval_time: 12m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+
+  - name: a token warns in its last week, and one without an expiry never does
+    interval: 1m
+    input_series:
+      - {series: 'candor_token_expiry_timestamp_seconds{instance="node-1", tenant="acme", actor="soon"}', values: "86400x20"}
+      - {series: 'candor_token_expiry_timestamp_seconds{instance="node-1", tenant="acme", actor="later"}', values: "864000x20"}
+      - {series: 'candor_gateway_token_expiry_timestamp_seconds{instance="a"}', values: "86400x20"}
+      - {series: 'candor_gateway_token_expiry_timestamp_seconds{instance="b"}', values: "0x20"}
+    promql_expr_test:
+      - expr: 'group by (actor) (ALERTS{alertname="CandorTokenExpires", alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: [{labels: '{actor="soon"}', value: 1}]
+      - expr: 'group by (instance) (ALERTS{alertname="CandorGatewayTokenExpires", alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+
+  - name: a continuous backup warns when it lags, and is critical once witnesses get ahead of it
+    interval: 1m
+    input_series:
+      - {series: 'candor_backup_lag_seconds{instance="a"}', values: "2 2 90 2 2+60x16"}
+      - {series: 'candor_backup_stalled{instance="a"}', values: "0x14 1x5"}
+      - {series: 'candor_backup_failing{instance="a", step="copy"}', values: "0x4 1x15"}
+      - {series: 'candor_backup_failing{instance="a", step="probe"}', values: "0x20"}
+    promql_expr_test:
+      - expr: 'group by () (ALERTS{alertname="CandorBackupBehind", alertstate="firing"})'
+        eval_time: 4m
+        exp_samples: []
+      - expr: 'group by (instance) (ALERTS{alertname="CandorBackupBehind", alertstate="firing"})'
+        eval_time: 8m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+      - expr: 'group by () (ALERTS{alertname="CandorBackupStalled", alertstate="firing"})'
+        eval_time: 14m
+        exp_samples: []
+      - expr: 'group by (instance) (ALERTS{alertname="CandorBackupStalled", alertstate="firing"})'
+        eval_time: 15m
+        exp_samples: [{labels: '{instance="a"}', value: 1}]
+      - expr: 'group by (step) (ALERTS{alertname="CandorBackupFailing", alertstate="firing"})'
+        eval_time: 16m
+        exp_samples: [{labels: '{step="copy"}', value: 1}]

@@ -177,6 +177,14 @@ groups:
           summary: "The tenant {{ $labels.tenant }} has used its quota, so its writes are refused"
           description: "Raise the quota: docs/operate/tenants.md, Quotas."
 
+      - alert: CandorTokenExpires
+        expr: max by (job, cluster, namespace, tenant, actor) (candor_token_expiry_timestamp_seconds) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last token of {{ $labels.actor }} in {{ $labels.tenant }} expires within a week, or has expired"
+          description: "Give it a new token, or revoke the old one if it is no longer needed: docs/operate/tenants.md."
+
       - alert: CandorInternalError
         expr: increase(candor_errors_total{code="INTERNAL"}[1h]) > 0
         labels: {severity: warning}
@@ -184,15 +192,76 @@ groups:
           summary: "{{ $labels.instance }} hit an internal error"
           description: "Report it with the node's log."
 
-  # Scrape `candor anchor` as job "candor-anchor".
+  # Scrape each gateway as job "candor-gateway".
+  - name: candor-gateway
+    rules:
+      - alert: CandorGatewayDown
+        expr: up{job="candor-gateway"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The gateway {{ $labels.instance }} is down"
+          description: "Start it on the same directory: its journal may have calls that are not recorded yet."
+
+      - alert: CandorGatewayNotRecording
+        expr: candor_gateway_not_recording == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Calls through {{ $labels.instance }} do not reach the ledger ({{ $labels.cause }})"
+          description: "`candor doctor` and its /readyz say what to do: docs/operate/monitoring.md."
+
+      - alert: CandorGatewayRejecting
+        # For failures that are too brief for the rule above, but keep coming back.
+        expr: rate(candor_gateway_rejected_total{code="audit_unavailable"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps rejecting calls that it could not record"
+          description: "Read its log, and look for elections, slow disks or overload on the nodes."
+
+      - alert: CandorGatewayJournalFilling
+        expr: candor_gateway_journal_bytes / candor_gateway_journal_max_bytes > 0.5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The journal of {{ $labels.instance }} is more than half full"
+          description: "Find out why the ledger does not keep up, or raise `max_journal_bytes`. A full journal rejects all calls."
+
+      - alert: CandorGatewayDeadLetters
+        expr: candor_gateway_dead_letters > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The ledger has rejected records of {{ $labels.instance }}"
+          description: "Retry or drop them with `candor gateway dead-letters`: docs/guides/journal.md."
+
+      - alert: CandorGatewayTokenExpires
+        # The nodes cannot tell which of several tokens a gateway uses.
+        expr: 0 < candor_gateway_token_expiry_timestamp_seconds < time() + 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The token of {{ $labels.instance }} expires within a week"
+          description: "Write a new token to its token file. It needs no restart."
+
+      - alert: CandorGatewayReloadFailed
+        expr: candor_gateway_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its new configuration, and would not start with it"
+          description: "Its log says what is wrong with the file."
+
+  # Scrape `candor anchor` as job "candor-anchor", also where it only makes the backup.
   - name: candor-anchor
     rules:
       - alert: CandorAnchorDown
         expr: up{job="candor-anchor"} == 0
-        for: 10m
-        labels: {severity: warning}
+        for: 5m
+        labels: {severity: critical}
         annotations:
-          summary: New entries are not being witnessed, time-stamped or anchored
+          summary: "{{ $labels.instance }} is down, so it backs up, time-stamps and hands to witnesses no new entry"
           description: "Start `candor anchor`: docs/guides/anchoring.md."
 
       - alert: CandorDailyAnchorMissing
@@ -295,10 +364,33 @@ groups:
           summary: "The console {{ $labels.instance }} is down, so nobody is told of findings"
           description: "Start it again. It then sends what it has missed."
 
-  # Each run of `candor backup create` reports its times to the nodes. A node forgets them when it
-  # restarts, so the rules look back by a day and more. 0 means never.
   - name: candor-backup
     rules:
+      - alert: CandorBackupBehind
+        expr: candor_backup_lag_seconds > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup is {{ $value | humanizeDuration }} behind the ledger"
+          description: "`candor doctor` and the anchor's log name the cause: docs/operate/backup.md."
+
+      - alert: CandorBackupStalled
+        expr: candor_backup_stalled == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup has stalled, and witnesses now get entries that a restore would lose"
+          description: "`candor doctor` and the anchor's log name the cause: docs/operate/backup.md."
+
+      - alert: CandorBackupFailing
+        expr: candor_backup_failing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The step {{ $labels.step }} of the backup keeps failing"
+          description: "`candor doctor` and the anchor's log name the cause: docs/operate/backup.md."
+
+      # Every backup also reports its times to the nodes. A node forgets them when it restarts, so these rules look
+      # back by a day and more. 0 means never.
       - alert: CandorBackupOld
         # `abs`, because a time from a clock that was ahead would silence it. A new cluster gets a day.
         expr: |
