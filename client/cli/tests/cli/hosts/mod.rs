@@ -77,15 +77,19 @@ fn four_commands_lead_from_nothing_to_a_call_that_is_shown_anchored_and_backed_u
 
     let find = format!("candor record find {TENANT} --model gpt-4o-mini --evidence found.json");
     network.until(&find, "has exactly 1 entr");
-    let restore = "candor backup restore --from /var/lib/candor-backup/backup \
-                   --trust /etc/candor/backup/policy --folder /var/cache/restored";
-    let wait = "flock /var/lib/candor-backup.service.lock true";
-    let search = "grep -rl gpt-4o-mini /var/cache/restored/ledger";
-    network.run(&format!("ssh {three} '{wait} && {restore} && {search}'"));
 
     // Nothing has failed, but without a witness the check is incomplete.
-    let report = network.run("candor doctor || [ $? = 3 ]");
-    assert!(report.contains("backup was restored on trial"), "{report}");
+    let doctor = "candor doctor > report || { [ $? = 3 ] && cat report; }";
+    let report = network.until(doctor, "backup was restored on trial");
+    for (role, host) in [("gateway", &one), ("console", &two), ("backup", &three)] {
+        let line = format!("the {role} on {host} is healthy");
+        assert!(report.contains(&line), "{report}");
+    }
+
+    let restore = "candor backup restore --from /var/lib/candor-anchor/backup \
+                   --trust /etc/candor/anchor/policy --folder /var/cache/restored";
+    let search = "grep -rl gpt-4o-mini /var/cache/restored/ledger";
+    network.run(&format!("ssh {three} '{restore} && {search}'"));
 
     // A further application needs only a token.
     let create = "candor token create --tenant acme --actor app-billing --rights gateway";

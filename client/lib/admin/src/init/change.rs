@@ -3,7 +3,7 @@
 use candor_services::Usage;
 use candor_services::secrets::fill_random;
 
-use super::plan::{Host, Plan, Platform, Role};
+use super::plan::{BackupMode, Host, Plan, Platform, Role};
 
 pub(super) const DEFAULT_UPSTREAM: &str = "https://api.openai.com/v1";
 const DEFAULT_REPLICAS: u8 = 3;
@@ -220,6 +220,10 @@ pub(super) fn new_plan(origin: String, tenant: String, platform: Platform) -> Pl
         origin,
         tenant,
         upstream: DEFAULT_UPSTREAM.to_owned(),
+        backup_mode: match platform {
+            Platform::Systemd | Platform::Kubernetes => BackupMode::Continuous,
+            Platform::Compose => BackupMode::Hourly,
+        },
         ..Plan::default()
     }
 }
