@@ -100,7 +100,10 @@ class Site:
         config = f"live/hosts/{NODE if role == 'node' else SERVICES}/{role}/{role}.toml"
         with open(f"{role}.log", "a") as log:
             command = [str(self.program), role, "--config", config]
-            self.processes[role] = subprocess.Popen(command, stderr=log, env=os.environ | variables)
+            # SIGXFSZ stays ignored, so that a limit on file sizes fails writes as a full disk does.
+            self.processes[role] = subprocess.Popen(
+                command, stderr=log, env=os.environ | variables, restore_signals=False
+            )
 
     def stop(self, role: str) -> None:
         self.processes[role].kill()
