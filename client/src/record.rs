@@ -57,6 +57,7 @@ mod retraction;
 mod roles;
 mod schema;
 pub(crate) mod search;
+mod settings;
 pub(crate) mod stored_form;
 mod transcript;
 mod turn;

@@ -25,6 +25,7 @@ mod past;
 pub mod privileged;
 pub mod register;
 pub mod roles;
+pub mod settings;
 mod state;
 
 pub use allowed::{

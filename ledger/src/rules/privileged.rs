@@ -5,6 +5,7 @@ use candor_verify::entry::Subject;
 
 use super::erasure_request;
 use super::roles::{self, Role};
+use super::settings;
 use super::state::HOLD_KIND;
 
 /// The kind of the records that retract imported ones.
@@ -20,6 +21,7 @@ pub fn action<'r>(
     text: impl Fn(&str) -> Option<&'r str>,
 ) -> Option<&'static str> {
     match role(kind, text) {
+        Some(Role::Administer) if kind == settings::KIND => Some("changing the settings"),
         Some(Role::Administer) => Some("changing a role"),
         Some(Role::LiftHold) => Some("lifting a legal hold"),
         Some(Role::Resolve) => Some("closing a finding"),
@@ -37,7 +39,7 @@ pub fn role<'r>(kind: &str, text: impl Fn(&str) -> Option<&'r str>) -> Option<Ro
         FINDING_KIND if !matches!(text("step"), Some("assign" | "note" | "reopen")) => {
             Some(Role::Resolve)
         }
-        roles::KIND => Some(Role::Administer),
+        roles::KIND | settings::KIND => Some(Role::Administer),
         _ => None,
     }
 }

@@ -22,6 +22,9 @@ pub const KIND: &str = "candor.role";
 /// The schema of the records.
 pub const SCHEMA: &str = "candor.role/1";
 
+/// The start of the name of each actor whom a console signs in by their groups.
+pub const SIGN_IN_PREFIX: &str = "sso:";
+
 /// A position after every entry, at which [`Roles`] answers for the present.
 pub const NOW: Seq = Seq(u64::MAX);
 
@@ -39,7 +42,7 @@ pub fn is_subject(subject: &Subject) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Role {
-    /// Grants and revokes roles.
+    /// Grants and revokes roles, and changes the settings.
     Administer,
     /// Approves model versions.
     Approve,

@@ -2,7 +2,8 @@
 //! shows it.
 
 use super::principal::Right::{
-    self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Metrics, Operate, Read, Write,
+    self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Metrics, Operate, Read, SignIn,
+    Write,
 };
 
 /// Each call with the rights that permit it. Any one of them is sufficient.
@@ -110,8 +111,11 @@ pub const CALLS: [(&str, &[Right]); 60] = [
     ("/candor.cluster.v1.KeyService/install_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/test_keys", &[Operate]),
     ("/candor.cluster.v1.KeyService/rotate_keys", &[Operate]),
-    ("/candor.access.v1.AccessService/get_caller", &Right::ALL),
-    ("/candor.access.v1.AccessService/create_token", &[Admin]),
+    ("/candor.access.v1.AccessService/get_caller", Right::KNOWN),
+    (
+        "/candor.access.v1.AccessService/create_token",
+        &[Admin, SignIn],
+    ),
     (
         "/candor.access.v1.AccessService/list_tokens",
         &[Operate, Admin, Audit, Entries],
@@ -156,17 +160,19 @@ pub fn rights_for(call: &str) -> &'static [Right] {
 
 /// Renders the table as Markdown.
 pub fn table() -> String {
-    let names = Right::ALL.map(Right::as_str).join("` | `");
+    let names: Vec<_> = Right::KNOWN.iter().copied().map(Right::as_str).collect();
+    let names = names.join("` | `");
     let head = format!(
         "| call | `{names}` |\n|{}\n",
-        " --- |".repeat(Right::ALL.len() + 1)
+        " --- |".repeat(Right::KNOWN.len() + 1)
     );
 
     let rows = CALLS.iter().map(|(call, rights)| {
         // A call without rights is open to anyone who can reach the port.
-        let is_allowed = |right| rights.is_empty() || rights.contains(&right);
-        let marks = Right::ALL.map(|right| if is_allowed(right) { " ✓ |" } else { " |" });
-        format!("| {} |{}\n", display_name(call), marks.concat())
+        let is_allowed = |right: &Right| rights.is_empty() || rights.contains(right);
+        let mark = |right: &Right| if is_allowed(right) { " ✓ |" } else { " |" };
+        let marks: String = Right::KNOWN.iter().map(mark).collect();
+        format!("| {} |{marks}\n", display_name(call))
     });
     std::iter::once(head).chain(rows).collect()
 }

@@ -39,10 +39,29 @@ pub enum Right {
     Read,
     /// Store, supersede, revoke, reinstate, erase, and add any record.
     Write,
+    /// Create short-lived tokens for the tenant's users of single sign-on, and change their roles.
+    SignIn,
 }
 
 impl Right {
     /// Every right.
+    pub const KNOWN: &[Self] = &[
+        Self::Read,
+        Self::Append,
+        Self::Write,
+        Self::Audit,
+        Self::AuditAll,
+        Self::Operate,
+        Self::Metrics,
+        Self::Backup,
+        Self::Anchor,
+        Self::Gateway,
+        Self::Entries,
+        Self::Admin,
+        Self::SignIn,
+    ];
+
+    /// The first rights of [`Right::KNOWN`]. The length is a part of the type, and so stays.
     pub const ALL: [Self; 12] = [
         Self::Read,
         Self::Append,
@@ -72,6 +91,7 @@ impl Right {
             Self::Metrics => "metrics",
             Self::Operate => "operate",
             Self::Read => "read",
+            Self::SignIn => "sign-in",
             Self::Write => "write",
         }
     }
@@ -89,7 +109,10 @@ impl Right {
             "operator" => Some(Self::Operate),
             "reader" => Some(Self::Read),
             "writer" => Some(Self::Write),
-            text => Self::ALL.into_iter().find(|right| right.as_str() == text),
+            text => Self::KNOWN
+                .iter()
+                .copied()
+                .find(|right| right.as_str() == text),
         }
     }
 }
@@ -154,9 +177,9 @@ impl Principal {
             Some(period) => format!("@{}/{}", period.start(), period.end()),
             None => String::new(),
         };
-        Right::ALL
-            .into_iter()
-            .filter(|right| self.may(*right))
+        Right::KNOWN
+            .iter()
+            .filter(|right| self.may(**right))
             .map(|right| format!("{}{period}", right.as_str()))
             .collect()
     }

@@ -9,6 +9,7 @@ use std::io;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
 use candor_ledger::rules::roles::{self, RoleChange};
+use candor_ledger::rules::settings;
 use candor_ledger::rules::{
     AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
     RULES_V4, Request, Revoke, Supersede,
@@ -236,7 +237,8 @@ fn operation_to_repeat(entry: &Entry) -> Option<Operation> {
             if add.kind == HOLD_KIND
                 || tenant::is_register(entry)
                 || limits_access(entry, add)
-                || revokes_role(add) =>
+                || revokes_role(add)
+                || is_setting(entry, add) =>
         {
             Operation::AddRecord(Box::new(AddRecord {
                 subject: entry.subject.clone(),
@@ -248,6 +250,12 @@ fn operation_to_repeat(entry: &Entry) -> Option<Operation> {
         }
         _ => return None,
     })
+}
+
+/// Losing one could bring back a shorter retention rule, or a group's access. Readers know a
+/// repeated one by its actor, and neither erase nor admit by it until it is saved again.
+fn is_setting(entry: &Entry, add: &RecordAdd) -> bool {
+    add.kind == settings::KIND && settings::is_subject(&entry.subject)
 }
 
 /// Like a token, a later grant is not repeated.

@@ -165,7 +165,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
     let port = free_ports();
     let config = tls_config(folder.path(), port);
 
-    let mut lines: String = Right::ALL
+    let mut lines: String = Right::KNOWN
         .iter()
         .flat_map(|right| {
             let name = right.as_str();
@@ -177,7 +177,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
             ]
         })
         .collect();
-    let mut ordinary = Right::ALL.to_vec();
+    let mut ordinary = Right::KNOWN.to_vec();
     ordinary.retain(|right| *right != Right::Anchor);
 
     let all = token_line("expired", "acme", "a", &ordinary);
@@ -205,7 +205,7 @@ async fn each_call_requires_its_rights_and_rejects_expired_revoked_or_unknown_cr
     tokens.replace(&Tokens::parse(&lines).unwrap());
 
     for (call, rights) in CALLS {
-        for right in Right::ALL {
+        for &right in Right::KNOWN {
             let is_allowed = rights.is_empty() || rights.contains(&right);
             let denial = anonymous.denial(call, Some(right.as_str())).await;
             let code = denial.as_ref().map(|(code, _)| *code);

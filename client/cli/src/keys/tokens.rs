@@ -39,7 +39,7 @@ pub(crate) struct TokenArgs {
     #[arg(long)]
     actor: String,
     /// Comma-separated rights: read, append, write, audit, audit-all, operate, metrics, backup,
-    /// anchor, gateway, entries, admin.
+    /// anchor, gateway, entries, admin, sign-in.
     /// No right implies another.
     #[arg(long, default_value = "read,write")]
     rights: String,

@@ -27,7 +27,7 @@ pub(super) struct Arguments {
     #[arg(long)]
     tenant: Option<String>,
     /// Comma-separated rights: gateway, read, append, write, entries, audit, audit-all, operate,
-    /// admin, metrics, backup, anchor. No right implies another.
+    /// admin, metrics, backup, anchor, sign-in. No right implies another.
     #[arg(long, default_value = "read,append", value_delimiter = ',')]
     rights: Vec<String>,
     /// Lifetime of the token, such as `12h` or `90d`. Default: valid until revoked.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use candor_ledger::entry::reserved;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::RULES_V4;
+use candor_ledger::rules::roles::SIGN_IN_PREFIX;
 use candor_ledger::time::Micros;
 use candor_proto::access_v1::access_service_server::AccessService;
 use candor_proto::access_v1::{
@@ -21,7 +22,7 @@ use candor_proto::access_v1::{
 use tokio::sync::MutexGuard;
 
 use super::call::Call;
-use super::{Api, convert};
+use super::{Api, convert, sign_in};
 use crate::api::directory::{Directory, DirectoryChange, newest_change};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
 use crate::api::token_expiry;
@@ -55,6 +56,10 @@ impl<E: Env> Api<E> {
         let principal =
             parse_principal(&line).map_err(|problem| ApiError::field("grant", problem))?;
         let token_id = principal.token_id().unwrap_or_default().to_owned();
+        let is_sign_in = !call.principal.may(Right::Admin);
+        if is_sign_in {
+            sign_in::authorize_token(&call.principal, &principal, self.cluster.env.wall())?;
+        }
 
         let (_guard, mut directory) = self.begin_change().await?;
         let is_repeated = directory
@@ -62,7 +67,7 @@ impl<E: Env> Api<E> {
             .get(&token_id)
             .is_some_and(|issued| issued.line == line);
         if !is_repeated {
-            self.check_new_token(&directory, &principal)?;
+            self.check_new_token(&directory, &principal, is_sign_in)?;
             let change = DirectoryChange::TokenCreated {
                 token_id: token_id.clone(),
                 tenant: principal.tenant,
@@ -80,6 +85,7 @@ impl<E: Env> Api<E> {
         &self,
         directory: &Directory,
         principal: &Principal,
+        is_sign_in: bool,
     ) -> Result<(), ApiError> {
         if ![events::TENANT, reserved::TENANT].contains(&principal.tenant.as_str()) {
             self.require_tenant(directory, &principal.tenant)?;
@@ -102,6 +108,19 @@ impl<E: Env> Api<E> {
             |token: &&Token| token.seq.is_some() && token.status() == TokenStatus::Active;
         if tokens.iter().filter(is_counted).count() >= TOKENS_MAX {
             let message = format!("the ledger has {TOKENS_MAX} active tokens: revoke some first");
+            return Err(ApiError::field("grant", message));
+        }
+
+        let signed_in = tokens
+            .iter()
+            .filter(is_counted)
+            .filter_map(|token| token.grant.as_ref())
+            .filter(|grant| {
+                grant.tenant == principal.tenant && grant.actor.starts_with(SIGN_IN_PREFIX)
+            });
+        if is_sign_in && signed_in.count() >= sign_in::TOKENS_MAX {
+            let limit = sign_in::TOKENS_MAX;
+            let message = format!("the tenant has {limit} active tokens from sign-ins");
             return Err(ApiError::field("grant", message));
         }
         Ok(())
@@ -450,7 +469,7 @@ impl<E: Env> Api<E> {
 }
 
 fn to_grant(principal: &Principal) -> Grant {
-    let rights = Right::ALL.into_iter().filter(|right| principal.may(*right));
+    let rights = Right::KNOWN.iter().filter(|right| principal.may(**right));
     let period = principal.period.as_ref();
     Grant {
         tenant: principal.tenant.clone(),

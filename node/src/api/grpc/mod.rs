@@ -34,6 +34,7 @@ mod records;
 mod reserved;
 mod roles;
 mod search;
+mod sign_in;
 mod submission;
 mod tenant;
 mod validation;

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::index::Event;
-use candor_ledger::rules::{self, Index, privileged, roles};
+use candor_ledger::rules::{self, Index, privileged, roles, settings};
 
 use super::Api;
 use super::call::Call;
@@ -39,10 +39,10 @@ const METHODS: [&str; 14] = [
 const MODEL_KIND: &str = "model";
 
 /// The decision ids of a tenant's roles and settings.
-const GOVERNING_SUBJECTS: [&str; 2] = [roles::DECISION, "candor.settings"];
+const GOVERNING_SUBJECTS: [&str; 2] = [roles::DECISION, settings::DECISION];
 
 /// The kinds of model events, roles and settings.
-const GOVERNING_KINDS: [&str; 3] = [MODEL_KIND, roles::KIND, "candor.setting"];
+const GOVERNING_KINDS: [&str; 3] = [MODEL_KIND, roles::KIND, settings::KIND];
 
 /// The kinds of records that say what became of a case, as opposed to further work of a model.
 const SEQUEL_KINDS: [&str; 8] = [

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant;
-use candor_ledger::rules::{HOLD_KIND, Operation, Request, erasure_request, roles};
+use candor_ledger::rules::{HOLD_KIND, Operation, Request, erasure_request, roles, settings};
 use candor_proto::error_metadata;
 use tokio::time::Instant;
 
@@ -178,7 +178,8 @@ const RETENTION_KINDS: [&str; 2] = ["console_task", "removal"];
 fn adds_data(operation: &Operation) -> bool {
     match operation {
         Operation::AddRecord(add) => {
-            let is_duty = [HOLD_KIND, tenant::KIND, roles::KIND].contains(&add.kind.as_str())
+            let is_duty = [HOLD_KIND, tenant::KIND, roles::KIND, settings::KIND]
+                .contains(&add.kind.as_str())
                 || RETENTION_KINDS.contains(&add.kind.as_str())
                 || erasure_request::is_request(&add.subject, &add.kind);
             !is_duty

@@ -23,6 +23,7 @@ use super::convert::{FieldPrefix, parse_entry};
 use super::proofs::not_sealed;
 use super::roles::needs_role;
 use super::search::{Budget, SearchQuery};
+use super::sign_in::changes_role_of_user;
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
@@ -55,8 +56,10 @@ impl<E: Env> Api<E> {
             let request_id = item.request_id.clone();
             let (operation, contents) = parse_record(item, len_max.clone()?, at)?;
             self.authorize_kind(call, &operation)?;
-            self.authorize_record(call, &operation)?;
-            self.authorize_role(call, &operation, &roles)?;
+            if !changes_role_of_user(&call.principal, &operation) {
+                self.authorize_record(call, &operation)?;
+                self.authorize_role(call, &operation, &roles)?;
+            }
             self.queue(
                 call,
                 &log,

@@ -1,6 +1,6 @@
 //! Refuses the records that need one of the tenant's roles, if the caller lacks it.
 //!
-//! Those are changes of roles, and acts that release something. An approval, an evaluation or a
+//! Those are changes of roles and settings, and acts that release something. An approval, an evaluation or a
 //! review is always admitted, because refusing it would hide the event.
 
 use candor_ledger::canonical::{self, Value};
@@ -69,7 +69,9 @@ impl<E: Env> Api<E> {
                 if principal.may(Right::Admin) || roles.holds(actor, role, NOW) {
                     return Ok(());
                 }
-                format!("changing a role requires the role `{role}` or the right `admin`")
+                format!(
+                    "changing roles or settings requires the role `{role}` or the right `admin`"
+                )
             }
             Some(role) if !roles.permits(actor, role, NOW) => {
                 format!("this requires the role `{role}`, which `{actor}` does not hold")

@@ -8,6 +8,7 @@ use candor_ledger::entry::tenant::{self, PERSONS_FIELD, Register};
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_keys};
 use candor_ledger::rules::roles::{self, RoleChange};
+use candor_ledger::rules::settings;
 use candor_ledger::rules::{
     AddRecord, Key, Operation, RULES_V4, Record, Request, Set, StateView as _, ViewError,
 };
@@ -24,6 +25,7 @@ use crate::error::ApiError;
 const NOT_KEYED: &str = "is not under a registered tenant key, although the tenant is strict: \
     write with a client that has the tenant's current key";
 const RESERVED_FOR_ROLES: &str = "is reserved for the tenant's roles: use another id";
+const RESERVED_FOR_SETTINGS: &str = "is reserved for the tenant's settings: use another id";
 /// The role of the content that holds the key of a record's other contents.
 const KEY_ROLE: &str = "key";
 
@@ -100,6 +102,23 @@ fn check_role_change(add: &AddRecord) -> CheckResult {
     }
 }
 
+/// Keeps the subject of the settings free of other records, and of contents that could be erased.
+fn check_setting(add: &AddRecord) -> CheckResult {
+    match (
+        settings::is_subject(&add.subject),
+        add.kind == settings::KIND,
+    ) {
+        (false, false) => Ok(()),
+        (true, false) => refuse("subject", RESERVED_FOR_SETTINGS),
+        (false, true) => refuse("kind", "is reserved: use `candor-console settings`"),
+        (true, true) => require(
+            settings::is_well_formed(&add.record) && add.content.is_empty(),
+            "record",
+            "must have only a `section`, `revision` and `value`: use `candor-console settings`",
+        ),
+    }
+}
+
 /// Returns whether the request already took effect. A retry must get the first response, even if
 /// the request would be refused by now.
 pub(super) fn is_repeated(state: &LiveState, request: &Request) -> Result<bool, ViewError> {
@@ -133,6 +152,7 @@ impl Validator<'_> {
         }
 
         check_role_change(add)?;
+        check_setting(add)?;
         check_persons(&add.record)?;
         self.check_schema(add)?;
         if add.schema == "candor.model/1" && !matches!(add.subject, Subject::Model(_)) {
@@ -192,6 +212,9 @@ impl Validator<'_> {
         )?;
         if set.told.decision.as_deref() == Some(roles::DECISION) {
             return refuse("told.decision", RESERVED_FOR_ROLES);
+        }
+        if set.told.decision.as_deref() == Some(settings::DECISION) {
+            return refuse("told.decision", RESERVED_FOR_SETTINGS);
         }
         if !requires_keys(self.register) {
             return Ok(());

@@ -1,6 +1,22 @@
 //! `candor role`, and the acts that nodes refuse without a role.
 
-use super::{setup, start};
+use candor_client::Client;
+use candor_records::json::to_canonical;
+use candor_records::settings::{Organisation, Section, SignIn};
+use serde_json::{Value, json};
+
+use super::{Shell, setup, start};
+
+fn client(shell: &Shell, config: &str) -> Client {
+    Client::from_config(&shell.0.join(config)).unwrap()
+}
+
+/// Returns the error, if the nodes refuse the record.
+async fn set(client: &Client, section: Section, revision: u64, value: &Value) -> Option<String> {
+    let value = to_canonical(value.as_object().unwrap());
+    let recorded = Box::pin(client.record_setting(section, revision, value)).await;
+    recorded.err().map(|error| error.to_string())
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_an_administrator_grants_roles_and_a_reserved_act_needs_its_role() {
@@ -53,4 +69,96 @@ async fn only_an_administrator_grants_roles_and_a_reserved_act_needs_its_role() 
     let all = shell.json(&by("lead", "role list --all"));
     assert_eq!(all["roles"][0]["granted"]["by"], "operator");
     assert_eq!(all["roles"][2]["revoked"]["by"], "lead");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_right_to_sign_in_reaches_only_the_users_of_its_tenant() {
+    let (_cluster, shell) = start(setup(1)).await;
+    shell.token("console", "--rights audit,append,sign-in");
+    let by_console = |command: &str| format!("{command} --config console/client.toml");
+    let create = |flags: &str| by_console(&format!("token create {flags}"));
+
+    shell.run(&create(
+        "--actor sso:anna --rights audit,write --expires 12h",
+    ));
+    for (flags, limit) in [
+        ("--actor app --rights audit --expires 1h", "`sso:`"),
+        (
+            "--actor sso:a --rights audit --expires 1h --tenant ops",
+            "own tenant",
+        ),
+        ("--actor sso:a --rights admin --expires 1h", "the rights"),
+        ("--actor sso:a --rights sign-in --expires 1h", "the rights"),
+        ("--actor sso:a --rights audit --expires 15h", "14 hours"),
+        ("--actor sso:a --rights audit", "14 hours"),
+    ] {
+        shell.refused(&create(flags), limit);
+    }
+
+    shell.run(&by_console("role grant approve sso:anna"));
+    shell.refused(&by_console("role grant administer console"), "`write`");
+    let console = client(&shell, "console/client.toml");
+    let refusal = set(&console, Section::SignIn, 1, &json!({})).await;
+    assert!(refusal.unwrap().contains("changing the settings"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_repeats_revocations_and_settings_but_grants_nothing() {
+    let (mut cluster, shell) = start(setup(1)).await;
+    shell.token("operator", "--rights read,write,admin");
+    shell.token("app", "--rights read,write");
+    let role = |change: &str| shell.run(&format!("role {change} --config operator/client.toml"));
+    role("grant lift-hold app");
+    role("grant approve board");
+    cluster.settle().await.unwrap();
+    let backup = shell
+        .read("client.toml")
+        .replace("service-a.token", "root.token");
+    std::fs::write(shell.0.join("backup.toml"), backup).unwrap();
+    shell.run("backup create copy --config backup.toml");
+    role("revoke lift-hold app");
+    role("grant approve late");
+
+    // Of two editors who start from one revision, the first wins, also after the restore.
+    let operator = client(&shell, "operator/client.toml");
+    for name in ["First", "Second"] {
+        let refusal = set(
+            &operator,
+            Section::Organisation,
+            1,
+            &json!({ "name": name }),
+        )
+        .await;
+        assert_eq!(refusal, None);
+    }
+    let groups = json!({"group": [{"name": "everybody", "roles": ["administer"]}]});
+    assert_eq!(set(&operator, Section::SignIn, 1, &groups).await, None);
+    let app = client(&shell, "app/client.toml");
+    let refusal = set(&app, Section::SignIn, 2, &groups).await;
+    assert!(refusal.unwrap().contains("`administer`"));
+
+    cluster.settle().await.unwrap();
+    cluster.stop_all().await.unwrap();
+    let node = cluster.create_node().unwrap();
+    let restore = "backup restore --from copy --trust policy --reapply-from node-1";
+    shell.run(&format!("{restore} --folder node-{node}"));
+    shell.run(&format!(
+        "node recover --config node-{node}.toml --force-new-cluster"
+    ));
+    cluster.start(node).await.unwrap();
+    shell.until(&format!("health --config node-{node}.toml"), "ready\n");
+
+    let config = shell.at_node(&cluster, "app/client.toml", node);
+    let roles = shell.json(&format!("role list --all --config {config}"));
+    assert_eq!(roles["roles"].as_array().unwrap().len(), 2, "{roles}");
+    assert_eq!(roles["roles"][0]["actor"], "board");
+    assert_eq!(roles["roles"][1]["revoked"]["by"], "recovery");
+    let lift = "record add loan-1 --kind hold --field approver=legal --field action=lift";
+    shell.refused(&format!("{lift} --config {config}"), "the role `lift-hold`");
+
+    let settings = client(&shell, &config).settings().await.unwrap();
+    let Organisation { name, .. } = settings.organisation();
+    assert_eq!(name.as_deref(), Some("First"));
+    let suspension = settings.confirmed::<SignIn>().unwrap_err();
+    assert!(suspension.contains("suspended"), "{suspension}");
 }

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use serde::Serialize;
@@ -19,16 +19,11 @@ use crate::json::from_canonical;
 
 mod values;
 
+pub use candor_ledger::rules::settings::{DECISION, KIND, is_subject, subject};
 pub use values::{
     Alerts, Approvers, Duties, Exemption, Group, MessageFormat, Organisation, RETENTION_DAYS_MAX,
     Retention, RetentionRule, Schedule, SignIn, Webhook,
 };
-
-/// The decision id under which a tenant's settings are recorded.
-pub const DECISION: &str = "candor.settings";
-
-/// The kind of the records.
-pub const KIND: &str = "candor.setting";
 
 /// The actor under which a restore repeats later entries.
 const RESTORE_ACTOR: &str = "recovery";
@@ -71,16 +66,6 @@ pub struct Version {
 pub struct Settings {
     /// Includes the versions that never took effect.
     recorded: BTreeMap<Seq, Version>,
-}
-
-/// Returns the subject of the records.
-pub fn subject() -> Subject {
-    Subject::Decision(DECISION.to_owned())
-}
-
-/// Returns whether a subject is that of the settings, and so is no case.
-pub fn is_subject(subject: &Subject) -> bool {
-    matches!(subject, Subject::Decision(id) if id == DECISION)
 }
 
 impl Settings {
