@@ -31,9 +31,9 @@ pub struct Cause {
 }
 
 impl Cause {
-    /// Returns the cause of a case's violations, if they all concern the approval of its models or
-    /// the authority to use them. Any other violation needs a look at the case itself, and a case
-    /// with steps of its own keeps its own finding.
+    /// Returns the cause of a case's violations, if they all concern the approval of its models,
+    /// the authority to use them, or fields and contents that the program does not record. Any other
+    /// violation needs a look at the case itself, and a case with steps of its own keeps its finding.
     pub fn of<'e>(
         case: &Case<'_>,
         judgement: &Judgement,
@@ -63,6 +63,11 @@ impl Cause {
                 Question::Authorised => {
                     let approval = finding.cites.first().copied().unwrap_or_default();
                     format!("{approval} {}", record.entry.actor)
+                }
+                // A missed deadline is no such cause: it adds no entry, so a step that was recorded
+                // before it would seem to cover it.
+                Question::Reconstructable if !finding.lacks_required_record => {
+                    finding.cites.first()?.to_string()
                 }
                 _ => return None,
             };

@@ -69,7 +69,7 @@ pub struct Finding {
     /// The time at which the answer becomes "no" unless a missing record arrives.
     pub deadline: Option<Micros>,
     as_stated: bool,
-    pub(super) lacks_required_record: bool,
+    pub(crate) lacks_required_record: bool,
 }
 
 /// The findings about a case. Its `Display` output is safe to print.

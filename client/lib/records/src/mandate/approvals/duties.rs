@@ -64,6 +64,16 @@ pub(in crate::mandate) fn deciders(model_use: Record<'_>) -> Vec<&str> {
     actors
 }
 
+impl Case<'_> {
+    /// Returns the actors behind its decisions and model calls, also the retracted ones.
+    #[doc(hidden)]
+    pub fn deciders(&self) -> Vec<&str> {
+        let records = self.entries().filter_map(Record::of);
+        let uses = records.filter(|record| record.is_model_use());
+        uses.flat_map(deciders).collect()
+    }
+}
+
 impl Standing {
     /// Returns whether the record gives "as stated afterwards" in place of a "yes".
     pub(in crate::mandate) fn is_stated(self) -> bool {
@@ -157,12 +167,18 @@ impl Approvals {
 
     /// Returns whether an actor who closes a finding on a case, in the entry `at`, has closed it.
     pub fn may_resolve(&self, actor: &str, at: Seq, case: &Case<'_>) -> bool {
+        self.may_resolve_for(actor, at, &case.deciders())
+    }
+
+    /// Like [`Self::may_resolve`], for a finding on cases with these [deciders](Case::deciders).
+    #[doc(hidden)]
+    pub fn may_resolve_for(&self, actor: &str, at: Seq, deciders: &[&str]) -> bool {
         let author = Author {
             actor,
             seq: at,
             is_ingested: false,
         };
-        self.is_independent_of_case(author, Role::Resolve, case)
+        self.standing(author, Role::Resolve, deciders) == Standing::Independent
     }
 
     /// Returns whether an entitled actor who made none of a case's decisions wrote a record.
@@ -172,10 +188,7 @@ impl Approvals {
         role: Role,
         case: &Case<'_>,
     ) -> bool {
-        let records = case.entries().filter_map(Record::of);
-        let uses = records.filter(|record| record.is_model_use());
-        let actors: Vec<_> = uses.flat_map(deciders).collect();
-        self.standing(author, role, &actors) == Standing::Independent
+        self.standing(author, role, &case.deciders()) == Standing::Independent
     }
 
     /// Returns whether an approval leaves an earlier one in force, because its actor lacked the
