@@ -9,6 +9,7 @@ use crate::listener::ListenArgs;
 use crate::monitoring::Selection;
 use crate::monitoring::fairness::Analysis;
 use crate::reports::{CaseFilter, ReportArgs};
+use crate::settings::command::SettingsCommand;
 use crate::sql::output::Format;
 use crate::web::OutsideArgs;
 
@@ -26,7 +27,7 @@ pub(crate) struct Arguments {
     /// `audit` right.
     #[arg(long, value_name = "FILE", global = true)]
     pub(crate) config: Option<PathBuf>,
-    /// The directory that holds the replica and the console's settings, such as `alerts.toml`.
+    /// The directory that holds the replica, and any settings that are not in the ledger.
     #[arg(
         long,
         value_name = "DIR",
@@ -34,6 +35,10 @@ pub(crate) struct Arguments {
         global = true
     )]
     pub(crate) folder: PathBuf,
+    /// The directory with `NAME.url` and `NAME.secret` for each webhook of the settings. Keep it
+    /// outside `--folder`, so that it is not lost with that. Default: `secrets` in `--folder`.
+    #[arg(long, value_name = "DIR", global = true)]
+    pub(crate) secrets: Option<PathBuf>,
     /// The number of entries per Parquet file. Applies only to a new replica.
     #[arg(long, default_value_t = 16_384, value_parser = clap::value_parser!(u64).range(64..), global = true)]
     pub(crate) entries: u64,
@@ -88,12 +93,17 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     Analysis(AnalysisCommand),
-    /// List what needs attention, and set up the webhooks of `alerts.toml`, to which `serve` sends it.
+    /// List what needs attention, and try the webhooks to which `serve` sends it.
     #[command(subcommand)]
     Alerts(AlertsCommand),
     /// Apply retention rules to record contents, such as prompts and responses.
     #[command(subcommand)]
     Retention(RetentionCommand),
+    /// Show and change the tenant's settings in the ledger.
+    ///
+    /// A change needs the right `write`, and either the role `administer` or the right `admin`.
+    #[command(subcommand)]
+    Settings(SettingsCommand),
     /// Serve the web console.
     ///
     /// Users sign in with a cluster token and act with that token's rights.
@@ -108,8 +118,9 @@ pub(crate) enum Command {
         exit_with_stdin: bool,
         /// Enable single sign-on with OIDC, configured by this TOML file. Its keys are `issuer`,
         /// `client_id`, `client_secret_file` (optional), `address` (the console's public URL),
-        /// `tokens` (a directory with one cluster token per user, such as `anna@example.com.token`),
-        /// `claim` (the claim that identifies a user; default `email`) and `assume_email_verified`.
+        /// `claim` (the claim that identifies a user; default `email`), `assume_email_verified`,
+        /// `groups_claim` (default `groups`), `scopes` (further ones to request) and `tokens` (an
+        /// optional directory with one cluster token per user, such as `anna@example.com.token`).
         #[arg(long, value_name = "FILE")]
         oidc: Option<PathBuf>,
         /// The path under which a reverse proxy serves the console, such as `/audit`. Default: the
@@ -125,8 +136,8 @@ pub(crate) enum Command {
 pub(crate) enum AnalysisCommand {
     /// Judge each case against the approvals of its models, and list what is not in order.
     ///
-    /// The file `approvers` in the console's directory lists the actors whose approvals are
-    /// accepted, one per line.
+    /// The role `approve` names the actors whose approvals are accepted. Before its first grant, the
+    /// settings `approvers` do, or else the file `approvers` in the console's directory.
     Findings {
         #[command(flatten)]
         filter: CaseFilter,

@@ -12,6 +12,7 @@ use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::mandate::{Finding, Judgement, Question, Rating};
+use candor_records::settings::{Approvers, Settings};
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray, UInt64Array};
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -63,8 +64,15 @@ struct AnswerSet(u32);
 #[derive(Clone, Default)]
 pub(crate) struct Tally(BTreeMap<(Option<Question>, Rating), u64>);
 
-/// Reads the accepted approvers. They apply until the tenant first grants the role `approve`.
-pub(crate) fn approvers(folder: &Path) -> anyhow::Result<Vec<String>> {
+/// Returns the accepted approvers. They apply until the tenant first grants the role `approve`.
+pub(crate) fn approvers(settings: &Settings, folder: &Path) -> anyhow::Result<Vec<String>> {
+    match settings.get().map_err(anyhow::Error::msg)? {
+        Some(Approvers { actors }) => Ok(actors),
+        None => approvers_in_file(folder),
+    }
+}
+
+pub(crate) fn approvers_in_file(folder: &Path) -> anyhow::Result<Vec<String>> {
     let path = folder.join(APPROVERS_FILE);
     let read = || match std::fs::read(&path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(String::new()),
@@ -115,7 +123,7 @@ impl Judge {
     pub(crate) fn load(snapshot: &Snapshot, folder: &Path) -> anyhow::Result<Self> {
         Ok(Self {
             models: Models::load(snapshot)?,
-            approvers: approvers(folder)?,
+            approvers: approvers(&snapshot.settings, folder)?,
             as_of: snapshot.checkpoint.sealed(),
         })
     }
@@ -175,7 +183,7 @@ impl Judge {
     }
 
     /// Identifies the model events: their number, and the hash of the last.
-    fn events_seen(&self) -> (usize, Option<[u8; 32]>) {
+    pub(crate) fn events_seen(&self) -> (usize, Option<[u8; 32]>) {
         let events = &self.models.events;
         (events.len(), events.last().map(|event| event.hash))
     }

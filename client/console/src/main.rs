@@ -7,6 +7,7 @@
 //! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
 //!   drift.
 //! - [`findings`] tracks what needs attention, and sends it to webhooks.
+//! - [`settings`] checks and saves the tenant's settings in the ledger.
 //! - [`totals`] and [`numbering`] sum each segment for the overview and the dashboards.
 //! - [`reports`] and [`web`] present query results as HTML.
 #![forbid(unsafe_code)]
@@ -38,6 +39,7 @@ mod parquet_rows;
 mod replica;
 mod reports;
 mod retention;
+mod settings;
 mod sql;
 #[cfg(test)]
 mod testing;
@@ -52,7 +54,7 @@ use monitoring::{drift, fairness};
 use replica::derived::Key;
 use replica::store::ReplicaMismatch;
 use replica::{CheckResult, Replica};
-use reports::Sources;
+use reports::{ReportArgs, Sources};
 use retention::Rules;
 use sql::guard::STACK_BYTES;
 use sql::names::with_typed_names;
@@ -149,6 +151,12 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config_served(&config).await?;
     let folder = &arguments.folder;
+    if let Command::Settings(command) = &arguments.command {
+        return settings::command::run(command, &client, folder).await;
+    }
+
+    let secrets = arguments.secrets;
+    let secrets = secrets.unwrap_or_else(|| folder.join(findings::settings::SECRETS));
     let key = Key::from_config(&config)?;
 
     let bucket = arguments.bucket.as_deref().map(Bucket::open).transpose()?;
@@ -168,26 +176,11 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             () = candor_runtime::stop_signal()? => Ok(()),
         },
         Command::Check => run_check(&replica, folder).await,
-        Command::Report { args, out } => {
-            replica.refresh().await?;
-            let sources = Sources {
-                client: &replica.client,
-                engine: &Engine::new(REPORT_LIMITS)?,
-                snapshot: &replica.snapshot()?,
-                folder,
-                config: &config,
-            };
-            let report = args.report(&sources).await?;
-            for warning in &report.warnings {
-                eprintln!("warning: {warning}");
-            }
-
-            std::fs::write(&out, report.html)
-                .with_context(|| format!("cannot write `{}`", out.display()))?;
-            eprintln!("wrote `{}`: open it in a browser", out.display());
-            Ok(())
+        Command::Report { args, out } => run_report(&replica, folder, &config, args, &out).await,
+        Command::ParquetToJson | Command::Settings(_) => unreachable!("it has returned above"),
+        Command::Alerts(AlertsCommand::Test) => {
+            findings::command::test(&replica.client, folder, &secrets).await
         }
-        Command::ParquetToJson => unreachable!("it needs no replica, and has returned above"),
         Command::Analysis(command) => run_analysis(&replica, folder, command).await,
         Command::Alerts(command) => run_alerts(&replica, folder, command).await,
         Command::Retention(command) => run_retention(&replica, folder, command).await,
@@ -213,6 +206,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
                 replica,
                 folder,
                 config,
+                secrets,
                 bucket,
                 provider,
                 base_path: base_path.unwrap_or_default(),
@@ -221,6 +215,32 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
             web::serve(options, listener, link).await
         }
     }
+}
+
+async fn run_report(
+    replica: &Replica,
+    folder: &Path,
+    config: &Path,
+    args: ReportArgs,
+    out: &Path,
+) -> anyhow::Result<()> {
+    replica.refresh().await?;
+    let sources = Sources {
+        client: &replica.client,
+        engine: &Engine::new(REPORT_LIMITS)?,
+        snapshot: &replica.snapshot()?,
+        folder,
+        config,
+    };
+    let report = args.report(&sources).await?;
+    for warning in &report.warnings {
+        eprintln!("warning: {warning}");
+    }
+
+    std::fs::write(out, report.html)
+        .with_context(|| format!("cannot write `{}`", out.display()))?;
+    eprintln!("wrote `{}`: open it in a browser", out.display());
+    Ok(())
 }
 
 /// Files are written atomically, so exiting at any point is safe.
@@ -308,9 +328,8 @@ async fn run_alerts(
             let engine = Engine::new(REPORT_LIMITS)?;
             findings::command::resolve(replica, &engine, folder, &findings, remedy, &note).await
         }
-        AlertsCommand::Test => findings::command::test(&replica.client, folder).await,
-        // `static_output` has handled it.
-        AlertsCommand::Secret => Ok(()),
+        // `run` has handled these.
+        AlertsCommand::Secret | AlertsCommand::Test => Ok(()),
     }
 }
 
@@ -334,17 +353,17 @@ async fn apply_rules(
     folder: &Path,
     command: RetentionCommand,
 ) -> anyhow::Result<()> {
-    let rules = Rules::read(folder)?;
+    replica.refresh().await?;
+    let rules = Rules::in_force(replica, folder)?;
     if rules.is_empty() {
         let file = folder.join(retention::FILE);
         bail!(
-            "no retention rules: create `{}` (`candor-console retention example` prints a \
-                 template)",
+            "no retention rules: add them to the settings, or create `{}` (`candor-console \
+             retention example` prints a template)",
             file.display()
         );
     }
 
-    replica.refresh().await?;
     let snapshot = replica.snapshot()?;
     let tenant = Some(replica.client.tenant());
     let tables = Engine::new(REPORT_LIMITS)?

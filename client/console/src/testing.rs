@@ -129,6 +129,14 @@ impl Ledger {
         }
     }
 
+    /// Appends a revision of a section of the settings.
+    pub(crate) fn set(&self, section: &str, revision: u64, value: &Value) {
+        self.add(serde_json::json!({
+            "id": "candor.settings", "kind": "candor.setting", "by": "root",
+            "section": section, "revision": revision, "value": value,
+        }));
+    }
+
     pub(crate) fn erase(&self, id: &str, content: &str) {
         let erase = EraseValue {
             subject: parse_subject(id).unwrap(),

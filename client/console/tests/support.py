@@ -55,13 +55,17 @@ def add(records: list[dict[str, Any]]) -> None:
 
 
 def serve(
-    folder: Path, *options: str, entries: int = 64, serve_options: tuple[str, ...] = ()
+    folder: Path,
+    *options: str,
+    entries: int = 64,
+    port: int = 0,
+    serve_options: tuple[str, ...] = (),
 ) -> tuple[subprocess.Popen[bytes], str, str]:
     """Starts a console, and returns the process, its URL and its sign-in path."""
     log = folder.with_suffix(".log")
     command = [CONSOLE, "--folder", str(folder), "--entries", str(entries), *options]
     with log.open("w") as stderr:
-        served = [*command, "serve", "--listen", "127.0.0.1:0", "--link", *serve_options]
+        served = [*command, "serve", "--listen", f"127.0.0.1:{port}", "--link", *serve_options]
         console = subprocess.Popen(served, stderr=stderr)
     until = time.monotonic() + TIMEOUT_S
     while not (found := re.search(r"(http://[^/]*)(/sign-in\?code=\w+)\n", log.read_text())):

@@ -49,7 +49,7 @@ PLAIN_PAGES = [
         "/reports",
         "/integrity",
     ),
-    *("/readiness", "/access-request", "/erase", "/retention", "/retention/rules"),
+    *("/readiness", "/access-request", "/erase", "/retention", "/retention/rules", "/settings"),
 ]
 """An officer's pages. Only their folded details may use the operator's terms."""
 

@@ -1,7 +1,6 @@
 """Tests the web console in a real browser, and the replica with DuckDB and MinIO.
 
-Besides the variables of `support.py`, it needs `$MINIO`, the S3 server, and `$PROVIDER`, a
-directory with the npm package `oidc-provider`.
+Besides the variables of `support.py`, it needs `$MINIO`, the S3 server.
 """
 
 from __future__ import annotations
@@ -59,6 +58,7 @@ PAGES = [
     "/queries/savings?input=2.5&output=10",
     "/reports",
     "/retention",
+    "/settings",
     "/sql?sql=SELECT+*+FROM+decisions+LIMIT+5",
     "/integrity?until=2200-01-01",
 ]
@@ -200,7 +200,7 @@ class Pages(BrowserTest):
 
     def test_a_token_without_read_access_cannot_sign_in(self) -> None:
         tokens = Path(os.environ["CANDOR_CONFIG"]).parent / "tokens"
-        rights_by_tenant = {"other": "audit", "acme": "write"}
+        rights_by_tenant = {"other": "audit-all", "acme": "write"}
         for tenant, rights in rights_by_tenant.items():
             out = self.folder / f"{tenant}.token"
             options = [
@@ -422,77 +422,6 @@ class Pages(BrowserTest):
             output = page.locator("main").inner_text()
             self.assertIn(f"{victim.name}` is corrupt", output)
             self.assertIn("Statistics are unavailable until this is repaired", output)
-
-    def test_users_sign_in_with_oidc(self) -> None:
-        config = Path(os.environ["CANDOR_CONFIG"])
-        people = self.folder / "people"
-        people.mkdir()
-        options = [
-            "--tenant",
-            "acme",
-            "--actor",
-            f"anna-{uuid.uuid4().hex}",
-            "--rights",
-            "audit,write",
-        ]
-        token = people / "anna@example.com.token"
-        run(
-            CANDOR,
-            "keys",
-            "token",
-            "--file",
-            str(config.parent / "tokens"),
-            *options,
-            "--out",
-            str(token),
-        )
-        console, provider = free_port(), free_port()
-        address = f"http://127.0.0.1:{console}"
-        script = Path(__file__).with_name("provider.mjs")
-        served = subprocess.Popen(
-            ["node", str(script), os.environ["PROVIDER"], str(provider), f"{address}/sign-in/back"],
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
-        self.addCleanup(served.wait)
-        self.addCleanup(served.kill)
-        (self.folder / "secret").write_text("a secret of the test\n")
-        (self.folder / "oidc.toml").write_text(
-            f"issuer = 'http://127.0.0.1:{provider}'\nclient_id = 'candor'\n"
-            f"client_secret_file = 'secret'\naddress = '{address}'\ntokens = 'people'\n"
-        )
-        command = [CONSOLE, "--folder", str(self.folder / "replica"), "serve"]
-        pages = subprocess.Popen(
-            [
-                *command,
-                "--listen",
-                f"127.0.0.1:{console}",
-                "--oidc",
-                str(self.folder / "oidc.toml"),
-            ],
-            stderr=subprocess.DEVNULL,
-        )
-        self.addCleanup(pages.wait)
-        self.addCleanup(pages.send_signal, signal.SIGINT)
-        context = self.context()
-        self.addCleanup(context.close)
-        page = context.new_page()
-        for port in (console, provider):
-            wait_for(port)
-
-        def sign_in(person: str) -> None:
-            page.goto(address)
-            page.get_by_role("link", name="your organisation").click()
-            page.get_by_placeholder("Enter any login").fill(person)
-            page.get_by_placeholder("and password").fill("-")
-            page.get_by_role("button", name="Sign-in").click()
-            page.get_by_role("button", name="Continue").click()
-
-        sign_in("anna@example.com")
-        page.get_by_role("heading", name="Audit trail status").wait_for()
-        context.clear_cookies()
-        sign_in("berta@example.com")
-        page.get_by_text("no cluster token has been issued to berta@example.com").wait_for()
 
     def test_a_locked_bucket_stores_and_restores_the_replica(self) -> None:
         if "minio" in os.environ.get("CANDOR_CI_WAIVE", "").split(","):

@@ -116,14 +116,24 @@ class Roles(TenantTest):
         self.assertIn("anna resolved the finding", report)
         self.assertRegex(report, r"chair [0-9a-f]{16} [\w, ]+ whoever edits the nodes' token file")
 
-    def test_a_report_does_not_count_the_deciders_own_resolution(self) -> None:
+    def test_neither_console_nor_report_counts_the_deciders_own_resolution(self) -> None:
         self.approve("wild", "chair", MANDATE)
         self.decide("wild-1", "wild", prediction="deported")
         self.await_text("/case?id=wild-1", "Governed? No.")
         self.await_text("/findings", "wild")
         finding = re.search(r"/finding\?id=([\w-]+)", self.get("/case?id=wild-1"))[1]
         self.sign_in("service")
-        self.submit(f"/finding?id={finding}", "/findings", step="no_change", note="Fine.")
+        page = f"/finding?id={finding}"
+        refusal = self.submit(page, "/findings", step="no_change", note="Fine.")
+        self.assertIn("cannot close its finding", refusal)
+
+        # The nodes admit the step from another program.
+        basis = re.search(rf'name="{finding}" value="b(\w+)"', self.get(page))[1]
+        step = {"finding": finding, "finding_kind": "violation", "step": "accept", "basis": basis}
+        fields = [f"--field={name}={value}" for name, value in step.items()]
+        run(CANDOR, "record", "add", "wild-1", "--kind=finding_step", *fields, *self.service)
+        self.await_text(page, "This does not count")
+        self.assertIn("Violation Open", text(self.get(page)))
         report = self.report("--case", "wild-1")
         self.assertIn("Still open: 1.", report)
         self.assertIn("but made the decision", report)

@@ -353,7 +353,7 @@ class Tasks(BrowserTest):
         self.hold("bo-2", "set")
         page, form = preview()
         self.assertIn("bo-2 Blocked Nothing", text(page))
-        self.assertRegex(text(page), r"bo-1 Erase key of entry \d+, \w+ of entry")
+        self.assertRegex(text(page), r"bo-1 Erase \d+ contents")
         self.assert_accessible(page, "erase")
         self.assert_guarded(form)
         self.assertIn("Too little income.", self.contents("bo-1"))
@@ -382,7 +382,7 @@ class Tasks(BrowserTest):
         page.get_by_role("link", name="Edit the rules").click()
         page.get_by_label("Regulation").select_option("pci-dss")
         page.get_by_label("Days", exact=True).fill("30")
-        page.get_by_label("Only cases where").fill("category = 'old'")
+        page.get_by_label("Only this category").fill("old")
         press(page, "Preview")
         self.assertIn("less than the 366 days", text(page))
         page.get_by_label("Days", exact=True).first.fill("400")
@@ -576,11 +576,11 @@ class Tasks(BrowserTest):
             "The trust policy pins this ledger": "Passed",
             "Witnesses": "Needs attention .*lists no witness",
             "Daily anchors": "Unknown",
-            "No records are missing": "Unknown",
+            "Completeness of the records": "Unknown",
             "Approvers are named": "Needs attention",
             "Deciding models have mandates": "Needs attention .*approver's mandate: credit",
             "Cases are within what was approved": "Failed",
-            "No review is overdue": "Failed .*1 decision, of which 1 for more than 30 days",
+            "Timeliness of reviews": "Failed .*1 decision, of which 1 for more than 30 days",
             "An old case can be retrieved": "Passed .*, recorded .* ago",
             "A backup was started recently": "Unknown",
             "A tenant key protects pseudonyms": "Needs attention",
@@ -592,7 +592,7 @@ class Tasks(BrowserTest):
         self.candor("record", "add", "unreviewed", *review)
         page = self.open("/readiness", "Waiting for review: 0")
         self.assertRegex(
-            item(page, "No review is overdue"), "^Unknown .*For 1 decision, only the decider"
+            item(page, "Timeliness of reviews"), "^Unknown .*For 1 decision, only the decider"
         )
 
     @task("Check witnesses, time stamps and anchors")

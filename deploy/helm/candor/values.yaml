@@ -140,7 +140,7 @@ console:
   enabled: false
   # Its token needs `audit`.
   secret: candor-console
-  # Read-only files in the console's directory, such as `approvers` and `retention.toml`, by name.
+  # Read-only files in the console's directory, such as `fairness.toml`, by name.
   files: {}
   # Such as --oidc=/etc/candor/oidc.toml or --bucket=s3://audit/console.
   extraArgs: []

@@ -252,6 +252,7 @@ fn case_facts(
         details,
         model: model.map(|model| shorten(model.name)),
         version: model.and_then(|model| model.version).map(shorten),
+        deciders: case.deciders().into_iter().map(str::to_owned).collect(),
         entry: Some((seq.0, judged.entry.actor.clone())),
         basis,
         ..Facts::new(kind, &[&first_seq], summary)

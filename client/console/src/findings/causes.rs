@@ -66,6 +66,7 @@ impl CauseScan {
         breach: String,
     ) {
         let details = facts.details.clone();
+        let deciders = facts.deciders.clone();
         let finding = self
             .findings
             .entry(shared.id.clone())
@@ -82,6 +83,7 @@ impl CauseScan {
                 },
                 details: Vec::new(),
             });
+        finding.facts.deciders.extend(deciders);
         for detail in details {
             if finding.details.len() < DETAILS_MAX && !finding.details.contains(&detail) {
                 finding.details.push(detail);
@@ -153,7 +155,11 @@ impl SharedFinding {
             (count, None) => pluralize(count, "case"),
             (count, Some(_)) => format!("More than {}", pluralize(count, "case")),
         };
-        facts.summary = format!("{subject} {}.", cases.breach);
+        let mut breach = cases.breach.clone();
+        if cases.count != 1 {
+            breach = breach.replace("lacks", "lack");
+        }
+        facts.summary = format!("{subject} {breach}.");
         facts.shared = Some(cases);
         Some(facts)
     }

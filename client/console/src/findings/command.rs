@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_records::findings::{Action, Remedy};
+use candor_records::settings::Settings;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringArray, UInt64Array};
 
 use super::Monitor;
@@ -25,12 +26,21 @@ pub(crate) fn secret() -> String {
 }
 
 /// Sends a test message to each webhook.
-pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
-    let webhooks = AlertSettings::read(folder)?.webhooks;
+pub(crate) async fn test(client: &Client, folder: &Path, secrets: &Path) -> anyhow::Result<()> {
+    // A file's webhooks can be tried without a cluster.
+    let recorded = Box::pin(client.settings()).await.unwrap_or_else(|error| {
+        eprintln!("warning: cannot read the settings in the ledger: {error}");
+        Settings::default()
+    });
+    let AlertSettings {
+        webhooks, unusable, ..
+    } = AlertSettings::in_force(&recorded, folder, secrets)?;
+
+    let total = webhooks.len() + unusable.len();
     let file = folder.join(settings::FILE);
     ensure!(
-        !webhooks.is_empty(),
-        "there is no `[[webhook]]` in `{}`",
+        total > 0,
+        "there is no webhook in the settings, and no `[[webhook]]` in `{}`",
         file.display()
     );
 
@@ -39,7 +49,11 @@ pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
         tenant: client.tenant(),
         address: "",
     };
-    let mut failed = 0;
+    for (name, reason) in &unusable {
+        println!("{name}: failed: {reason}");
+    }
+
+    let mut failed = unusable.len();
     for webhook in &webhooks {
         match post(&http_client(webhook)?, webhook, &messages.test(webhook)).await {
             Ok(()) => println!("{}: delivered", webhook.name),
@@ -50,11 +64,7 @@ pub(crate) async fn test(client: &Client, folder: &Path) -> anyhow::Result<()> {
         }
     }
 
-    ensure!(
-        failed == 0,
-        "{failed} of {} webhooks failed",
-        webhooks.len()
-    );
+    ensure!(failed == 0, "{failed} of {total} webhooks failed");
     Ok(())
 }
 
@@ -126,12 +136,6 @@ fn closing_steps(
     actor: &str,
     draft: &StepDraft,
 ) -> anyhow::Result<Vec<(Facts, StepDraft)>> {
-    ensure!(
-        store.may_close(actor),
-        "`{}` is not one of those who may resolve findings, so nothing was recorded",
-        escaped(actor)
-    );
-
     let mut drafts = Vec::new();
     for id in ids.iter().collect::<BTreeSet<_>>() {
         let status = store.find(id).with_context(|| {
@@ -143,6 +147,7 @@ fn closing_steps(
         if status.lifecycle.closed_by.is_some() {
             println!("{id}: already closed.");
         } else {
+            store.require_may_close(actor, &status.finding.facts)?;
             drafts.push((status.finding.facts.clone(), draft.clone()));
         }
     }
@@ -154,7 +159,7 @@ async fn current_findings(
     engine: &Engine,
     folder: &Path,
 ) -> anyhow::Result<Monitor> {
-    let monitor = Monitor::open(replica, folder)?;
+    let monitor = Monitor::open(replica, folder, &folder.join(settings::SECRETS))?;
     monitor.judge_cases(replica, &engine.summaries).await;
     monitor.raise_failures(None);
     monitor.measure(replica);

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use candor_records::findings::Kind;
+use candor_records::settings::MessageFormat;
 use candor_runtime::{Backoff, now};
 use candor_storage::file;
 use reqwest::StatusCode;
@@ -18,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use tokio::task::{AbortHandle, JoinSet, block_in_place};
 
 use super::message::{Message, MessageBuilder};
-use super::settings::{MessageFormat, Webhook};
+use super::receipts::{Receipts, TURN_MS, message_key};
+use super::settings::Webhook;
 use super::store::FindingStatus;
 use super::{DIRECTORY, Monitor};
 
@@ -34,6 +36,9 @@ const SLACK_PAUSE: Duration = Duration::from_secs(1);
 /// The number of rejected messages that may wait for a retry while later ones go ahead.
 const REJECTED_MAX: usize = 32;
 
+/// The findings that depend on one console's own runs or files, so that another may lack them.
+const LOCAL_KINDS: [Kind; 3] = [Kind::CheckFailed, Kind::RetentionFailed, Kind::Fairness];
+
 /// A webhook's position in the announcements.
 #[derive(Default, Deserialize, Serialize)]
 struct Cursor {
@@ -44,6 +49,9 @@ struct Cursor {
     /// The findings whose message the receiver rejected.
     #[serde(rename = "refused")]
     rejected: VecDeque<String>,
+    /// Identifies this directory in receipts, so that a console keeps its turn when it restarts.
+    #[serde(default)]
+    sender: String,
 }
 
 /// The delivery statistics of a webhook.
@@ -71,12 +79,14 @@ struct RetryTimer {
     next_attempt: Instant,
 }
 
-/// A message about announcements that the cursor has not passed yet.
-struct NewMessage {
+/// A message that the receiver has not accepted yet.
+struct PendingMessage {
     message: Message,
     /// The last finding in the message, and the number of its announcement.
     finding_id: String,
     number: u64,
+    /// The keys of its announcements, for receipts.
+    keys: Vec<String>,
 }
 
 /// Sends the messages of one webhook.
@@ -89,6 +99,10 @@ pub(super) struct WebhookSender<'m> {
     new_timer: RetryTimer,
     /// A separate timer, so that retrying a rejected message does not delay new ones.
     rejected_timer: RetryTimer,
+    /// `None` for a webhook of `alerts.toml`.
+    receipts: Option<Receipts>,
+    /// Whether a finding that no other console may have has waited for a whole turn.
+    is_starved: bool,
 }
 
 impl Monitor {
@@ -104,6 +118,7 @@ impl Monitor {
                     task.abort();
                     self.webhooks.lock().remove(name);
                     self.report(&format!("webhook {name}"), Ok(()));
+                    self.report(&receipts_task(name), Ok(()));
                 }
                 is_current && !task.is_finished()
             });
@@ -158,12 +173,20 @@ impl<'m> WebhookSender<'m> {
         let stored = std::fs::read(&path)
             .ok()
             .and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let cursor = stored.unwrap_or_else(|| Cursor {
+        let mut cursor = stored.unwrap_or_else(|| Cursor {
             since: monitor.store().last_number,
             ..Cursor::default()
         });
+        if cursor.sender.is_empty() {
+            cursor.sender = format!("c{}", hex::encode(rand::random::<[u8; 8]>()));
+        }
 
+        let receipts = webhook
+            .is_shared
+            .then(|| open_receipts(monitor, &webhook, &cursor));
         Ok(Self {
+            receipts,
+            is_starved: false,
             monitor,
             http: http_client(&webhook)?,
             webhook,
@@ -182,26 +205,56 @@ impl<'m> WebhookSender<'m> {
     /// Sends what is due. Returns whether it tried.
     pub(super) async fn attempt(&mut self) -> bool {
         let (new, rejected) = self.next_messages();
-        let is_new_due = self.new_timer.is_due();
-        let mut has_attempted = false;
+        let is_finished = new.is_none() && rejected.is_none();
+        let new = if self.new_timer.is_due() { new } else { None };
+        let rejected = if self.rejected_timer.is_due() {
+            rejected
+        } else {
+            None
+        };
+        let has_work = new.is_some() || rejected.is_some();
 
-        if let Some(message) = rejected
-            && self.rejected_timer.is_due()
-        {
-            self.resend_rejected(&message).await;
-            has_attempted = true;
+        if let Some(receipts) = &mut self.receipts {
+            let must_wait = receipts.is_turn_of_another();
+            if receipts.is_due(has_work && !must_wait, is_finished) {
+                let monitor = self.monitor;
+                let holds = !is_finished && !must_wait;
+                let result = receipts
+                    .record(&monitor.client, &monitor.receipts, holds)
+                    .await;
+                let risk = "cannot record what was sent, so another console would send it again";
+                monitor.report(&receipts_task(&self.webhook.name), result.context(risk));
+
+                // Another console may have sent these messages meanwhile.
+                return true;
+            }
+            if must_wait && !self.is_starved {
+                return false;
+            }
         }
-        if let Some(message) = new
-            && is_new_due
-        {
+
+        if let Some(message) = rejected {
+            self.resend_rejected(message).await;
+        }
+        if let Some(message) = new {
             self.send_new(message).await;
-            has_attempted = true;
         }
-        has_attempted
+        has_work
     }
 
-    async fn resend_rejected(&mut self, message: &Message) {
-        let result = self.send(message).await;
+    fn note_delivery(&mut self, keys: Vec<String>) {
+        if let Some(receipts) = &mut self.receipts {
+            for key in keys {
+                receipts.add(key);
+            }
+        }
+    }
+
+    async fn resend_rejected(&mut self, rejected: PendingMessage) {
+        let result = self.send(&rejected.message).await;
+        if result.is_ok() {
+            self.note_delivery(rejected.keys);
+        }
 
         // A message that fails again goes to the back, so that it cannot block the others.
         if let Some(id) = self.cursor.rejected.pop_front()
@@ -213,8 +266,11 @@ impl<'m> WebhookSender<'m> {
             .schedule_next(&result, self.webhook.format);
     }
 
-    async fn send_new(&mut self, new: NewMessage) {
+    async fn send_new(&mut self, new: PendingMessage) {
         let result = self.send(&new.message).await;
+        if result.is_ok() {
+            self.note_delivery(new.keys);
+        }
 
         // A message for Slack covers several findings, so it cannot be queued under one ID.
         let should_defer = result.as_ref().is_err_and(|failure| failure.is_rejection)
@@ -239,68 +295,79 @@ impl<'m> WebhookSender<'m> {
     }
 
     /// Returns the next new message, and the next rejected one.
-    fn next_messages(&mut self) -> (Option<NewMessage>, Option<Message>) {
+    fn next_messages(&mut self) -> (Option<PendingMessage>, Option<PendingMessage>) {
+        if let Some(receipts) = &mut self.receipts {
+            receipts.update(&self.monitor.receipts.lock());
+        }
+
         let store = self.monitor.store();
-        let address = self.monitor.console_url();
         let webhook = &self.webhook;
         let since = self.cursor.since;
-
-        let is_wanted = |status: &FindingStatus<'_>| {
-            let kind = status.finding.facts.kind;
-            // Whoever can append can close a finding, so that alone must not silence it.
-            let is_new = status.finding.announcement.number > since && kind != Kind::ReviewDue;
-            webhook.kinds.contains(&kind) && (is_new || status.is_open())
+        let receipts = self.receipts.as_ref();
+        let was_sent = |status: &FindingStatus<'_>| {
+            receipts.is_some_and(|receipts| receipts.was_sent(&message_key(status)))
         };
-        self.cursor
-            .rejected
-            .retain(|id| store.find(id).is_some_and(|status| is_wanted(&status)));
 
-        let rejected: Vec<_> = self
-            .cursor
-            .rejected
-            .iter()
-            .filter_map(|id| Some(store.find(id)?.finding))
-            .collect();
+        let is_pending = |status| is_wanted(webhook, since, &status) && !was_sent(&status);
+        let rejected = &mut self.cursor.rejected;
+        rejected.retain(|id| store.find(id).is_some_and(is_pending));
+        let rejected: Vec<_> = rejected.iter().filter_map(|id| store.find(id)).collect();
+
         let mut new: Vec<_> = store
             .after(self.cursor.after)
-            .filter(is_wanted)
-            .map(|status| status.finding)
+            .filter(|status| is_wanted(webhook, since, status))
             .collect();
-        new.sort_unstable_by_key(|finding| finding.announcement.number);
+        new.sort_unstable_by_key(number);
 
+        // The cursor passes what another console, or this one in an earlier directory, has sent.
+        let passed = new.iter().take_while(|status| was_sent(status)).count();
+        if let Some(last) = new.drain(..passed).next_back() {
+            self.cursor.after = number(&last);
+        }
+        let batch_len = match webhook.format {
+            MessageFormat::Standard => 1,
+            MessageFormat::Slack => new.len(),
+        };
+        let mut batch: Vec<_> = new.iter().take(batch_len).copied().collect();
+        batch.retain(|status| !was_sent(status));
+
+        self.is_starved = new.iter().any(|status| {
+            let is_overdue = status.finding.announced().plus_millis(TURN_MS) < now();
+            LOCAL_KINDS.contains(&status.finding.facts.kind) && is_overdue && !was_sent(status)
+        });
         self.update_progress(|progress| {
             progress.pending = new.len() + rejected.len();
-            progress.oldest = new
-                .iter()
-                .chain(&rejected)
-                .map(|finding| finding.announcement.number)
-                .min();
+            progress.oldest = new.iter().chain(&rejected).map(number).min();
             if progress.oldest.is_none() {
                 progress.error = None;
             }
         });
 
+        let retry = rejected.get(..1).unwrap_or_default();
+        (self.message_for(&batch), self.message_for(retry))
+    }
+
+    /// Builds one message. Only one for Slack takes several findings.
+    fn message_for(&self, statuses: &[FindingStatus<'_>]) -> Option<PendingMessage> {
+        let last = statuses.last()?;
         let messages = MessageBuilder {
             ledger: &self.monitor.ledger,
             tenant: &self.monitor.tenant,
-            address: &address,
+            address: &self.monitor.console_url(),
         };
-        let next = match webhook.format {
-            MessageFormat::Standard => new
-                .first()
-                .map(|first| (messages.standard(webhook, first), first)),
-            MessageFormat::Slack => new.last().map(|last| (messages.slack(webhook, &new), last)),
+        let message = match self.webhook.format {
+            MessageFormat::Standard => messages.standard(&self.webhook, last.finding),
+            MessageFormat::Slack => {
+                let findings: Vec<_> = statuses.iter().map(|status| status.finding).collect();
+                messages.slack(&self.webhook, &findings)
+            }
         };
-        let next = next.map(|(message, finding)| NewMessage {
+        Some(PendingMessage {
             message,
-            finding_id: finding.facts.id.clone(),
-            number: finding.announcement.number,
-        });
-        let retry = rejected.first().map(|first| match webhook.format {
-            MessageFormat::Standard => messages.standard(webhook, first),
-            MessageFormat::Slack => messages.slack(webhook, &[first]),
-        });
-        (next, retry)
+            finding_id: last.finding.facts.id.clone(),
+            number: number(last),
+            keys: statuses.iter().map(message_key).collect(),
+        })
     }
 
     /// Posts a message, and counts the result. A repeated error is logged once.
@@ -329,6 +396,39 @@ impl<'m> WebhookSender<'m> {
         let mut webhooks = self.monitor.webhooks.lock();
         change(webhooks.entry(self.webhook.name.clone()).or_default());
     }
+}
+
+fn receipts_task(webhook: &str) -> String {
+    format!("receipts of {webhook}")
+}
+
+fn number(status: &FindingStatus<'_>) -> u64 {
+    status.finding.announcement.number
+}
+
+/// `since` is the last announcement from before the webhook existed.
+fn is_wanted(webhook: &Webhook, since: u64, status: &FindingStatus<'_>) -> bool {
+    let kind = status.finding.facts.kind;
+    // Whoever can append can close a finding, so that alone must not silence it.
+    let is_new = number(status) > since && kind != Kind::ReviewDue;
+    webhook.kinds.contains(&kind) && (is_new || status.is_open())
+}
+
+/// Reads a webhook's receipts, and adds what the cursor has passed without one: before an import of
+/// the settings, a change of the secret, or a crash.
+fn open_receipts(monitor: &Monitor, webhook: &Webhook, cursor: &Cursor) -> Receipts {
+    let mut receipts = Receipts::new(webhook, &cursor.sender);
+    receipts.update(&monitor.receipts.lock());
+
+    let store = monitor.store();
+    for status in store.all() {
+        let is_delivered =
+            number(&status) <= cursor.after && !cursor.rejected.contains(&status.finding.facts.id);
+        if is_delivered && is_wanted(webhook, cursor.since, &status) {
+            receipts.add(message_key(&status));
+        }
+    }
+    receipts
 }
 
 impl RetryTimer {

@@ -5,13 +5,14 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use candor_records::settings::MessageFormat;
 use candor_runtime::now;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 
 use super::measures::quote;
-use super::settings::{MessageFormat, Webhook};
+use super::settings::Webhook;
 use super::store::{StoredFinding, short_digest};
 
 /// The number of findings that one message for Slack lists. It counts the others.

@@ -5,6 +5,7 @@
 //!
 //! - [`cases`], [`causes`], [`measures`], [`strays`] and [`failures`] raise findings in the [`store`].
 //! - [`delivery`] sends each as a [`message`] to the webhooks of the [`settings`].
+//! - [`receipts`] tell other consoles what was sent.
 //! - [`steps`] records and reads owners, notes and resolutions.
 
 use std::collections::BTreeMap;
@@ -15,8 +16,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use candor_client::Client;
 use candor_ledger::time::Micros;
 use candor_records::findings::Kind;
+use candor_records::settings::Section;
 use candor_runtime::now;
 use candor_storage::file;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,7 +33,8 @@ mod failures;
 mod measures;
 mod message;
 mod metrics;
-mod settings;
+mod receipts;
+pub(crate) mod settings;
 pub(crate) mod steps;
 mod store;
 pub(crate) mod strays;
@@ -46,6 +50,7 @@ pub(crate) use delivery::DeliveryProgress;
 pub(crate) use failures::record_failure;
 use measures::{TestOutcome, TestResult};
 pub(crate) use measures::{collect_measurements, drift_id, is_analysis_finding};
+use receipts::ReceiptLog;
 use settings::AlertSettings;
 pub(crate) use store::{Disposition, Facts, FindingStatus, FindingStore};
 
@@ -59,6 +64,10 @@ const STORE_INTERVAL: Duration = Duration::from_mins(5);
 /// The findings of one console, shared by its pages and its background tasks.
 pub(crate) struct Monitor {
     folder: PathBuf,
+    /// The directory with the webhooks' URLs and secrets.
+    secrets: PathBuf,
+    client: Client,
+    receipts: Mutex<ReceiptLog>,
     ledger: String,
     tenant: String,
     started: Micros,
@@ -100,13 +109,18 @@ struct SearchInputs {
 
 impl Monitor {
     /// Fails if the settings are invalid, so that a mistake does not silence the alerts unnoticed.
-    pub(crate) fn open(replica: &Replica, folder: &Path) -> anyhow::Result<Self> {
-        let settings = AlertSettings::read(folder)?;
+    pub(crate) fn open(replica: &Replica, folder: &Path, secrets: &Path) -> anyhow::Result<Self> {
+        // `serve` opens it before the first refresh, and reloads after that.
+        let recorded = replica.settings().unwrap_or_default();
+        let settings = AlertSettings::in_force(&recorded, folder, secrets)?;
         let mut store = FindingStore::read(&folder.join(DIRECTORY).join(STORE_FILE))?;
         store.resolvers.clone_from(&settings.resolvers);
 
         Ok(Self {
             folder: folder.to_owned(),
+            secrets: secrets.to_owned(),
+            client: replica.client.clone(),
+            receipts: Mutex::default(),
             ledger: replica.ledger(),
             tenant: replica.client.tenant().to_owned(),
             started: now(),
@@ -182,13 +196,35 @@ impl Monitor {
         false
     }
 
-    /// Applies changed settings. Invalid ones leave the former in force.
-    pub(crate) fn reload(&self) {
-        let result = block_in_place(|| AlertSettings::read(&self.folder)).map(|settings| {
+    /// Applies changed settings, and reads new receipts. Invalid settings leave the former in force.
+    pub(crate) fn reload(&self, replica: &Replica) {
+        // The receipts come first, so that a new webhook's sender finds them.
+        let recorded = replica.settings().unwrap_or_default();
+        if recorded.version(Section::Alerts).is_some() {
+            let read = || self.receipts.lock().update(&replica.snapshot()?);
+            self.report("receipts", block_in_place(read));
+        }
+
+        let read = || AlertSettings::in_force(&recorded, &self.folder, &self.secrets);
+        let result = block_in_place(read).map(|settings| {
             self.store().resolvers.clone_from(&settings.resolvers);
             *self.settings.lock() = Arc::new(settings);
         });
         self.report("settings", result);
+
+        let describe = |(name, reason)| format!("the webhook `{name}` gets nothing: {reason}");
+        let unusable: Vec<_> = self.unusable_webhooks().into_iter().map(describe).collect();
+        let result = if unusable.is_empty() {
+            Ok(())
+        } else {
+            Err(anyhow::Error::msg(unusable.join("; ")))
+        };
+        self.report("secrets", result);
+    }
+
+    /// Returns the webhooks whose URL or secret this console lacks, each with the reason.
+    pub(crate) fn unusable_webhooks(&self) -> Vec<(String, String)> {
+        self.settings().unusable.clone()
     }
 
     /// Reads new steps, and raises or clears the findings on the cases that have changed.
@@ -245,7 +281,7 @@ impl Monitor {
 
         let inputs = Some(SearchInputs {
             entries: entries.clone(),
-            approvers: approvers(&self.folder)?,
+            approvers: approvers(&snapshot.settings, &self.folder)?,
             notice,
         });
         let sealed = snapshot.checkpoint.sealed().0;
@@ -267,6 +303,7 @@ impl Monitor {
         search.next_step = entries.end;
 
         let judge = Judge::load(&snapshot, &self.folder)?;
+        self.store().approvals.clone_from(&judge.models.approvals);
         let mut scan_cursor = self.store().scan_cursor.clone();
         let verdicts = summaries.update(&judge, &snapshot).await?;
         let mut changed_cases =

@@ -1,4 +1,7 @@
-//! Reads `alerts.toml`.
+//! Combines the settings of alerts, from the ledger or else from `alerts.toml`, with their secrets.
+//!
+//! A webhook's URL is always a file of this console. So the ledger keeps no secret, and changing the
+//! settings cannot make a console send requests to a place that its operator has not named.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -9,6 +12,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use candor_ledger::escape::escaped;
 use candor_ledger::text;
 use candor_records::findings::Kind;
+use candor_records::settings::{self as recorded, Alerts, MessageFormat, Settings};
 use candor_runtime::client::is_loopback;
 use reqwest::Url;
 use serde::Deserialize;
@@ -17,6 +21,9 @@ use crate::monitoring::saved::check_name;
 
 /// The name of the file in the console's directory.
 pub(crate) const FILE: &str = "alerts.toml";
+
+/// The default directory of the webhooks' URLs and secrets, in the console's directory.
+pub(crate) const SECRETS: &str = "secrets";
 
 const SECRET_PREFIX: &str = "whsec_";
 
@@ -33,6 +40,8 @@ pub(super) struct AlertSettings {
     /// The only actors who can close a finding, unless it is empty.
     pub(super) resolvers: Vec<String>,
     pub(super) webhooks: Vec<Webhook>,
+    /// The ledger's webhooks whose URL or secret this console lacks, each with the reason.
+    pub(super) unusable: Vec<(String, String)>,
 }
 
 #[derive(Clone, PartialEq)]
@@ -46,14 +55,8 @@ pub(super) struct Webhook {
     pub(super) kinds: Vec<Kind>,
     pub(super) case_ids: bool,
     pub(super) ca_file: Option<PathBuf>,
-}
-
-#[derive(Clone, Copy, Default, Deserialize, PartialEq)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum MessageFormat {
-    #[default]
-    Standard,
-    Slack,
+    /// Whether it is the ledger's, so that other consoles may have it too.
+    pub(super) is_shared: bool,
 }
 
 #[derive(Default, Deserialize)]
@@ -65,7 +68,7 @@ struct SettingsFile {
     webhook: Vec<WebhookTable>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WebhookTable {
     name: String,
@@ -88,25 +91,73 @@ pub(super) fn new_secret() -> String {
     )
 }
 
+/// Returns the ledger's form of `alerts.toml`.
+pub(crate) fn from_file(folder: &Path) -> anyhow::Result<Alerts> {
+    let file = SettingsFile::read(folder).with_context(|| file_error(folder))?;
+    let convert = |table: WebhookTable| recorded::Webhook {
+        name: table.name,
+        format: table.format,
+        kinds: table.kinds.unwrap_or_default(),
+        case_ids: table.case_ids,
+    };
+    Ok(Alerts {
+        address: file.address,
+        review_notice: file.review_notice,
+        resolvers: file.resolvers,
+        webhooks: file.webhook.into_iter().map(convert).collect(),
+    })
+}
+
+/// Checks a value before it becomes permanent.
+pub(crate) fn check(alerts: &Alerts) -> anyhow::Result<()> {
+    parse_notice(alerts.review_notice.as_deref())?;
+    if let Some(address) = &alerts.address {
+        let url = Url::parse(&parse_address(address)?)?;
+        ensure!(
+            url.username().is_empty() && url.password().is_none(),
+            "`address` must have no user or password, because it becomes permanent"
+        );
+    }
+    Ok(())
+}
+
+fn file_error(folder: &Path) -> String {
+    format!("cannot use `{}`", folder.join(FILE).display())
+}
+
 impl AlertSettings {
+    /// Returns the ledger's settings if it has any, and else those of the file.
+    pub(super) fn in_force(
+        settings: &Settings,
+        folder: &Path,
+        secrets: &Path,
+    ) -> anyhow::Result<Self> {
+        let Some(alerts) = settings.get::<Alerts>().map_err(anyhow::Error::msg)? else {
+            return Self::read(folder);
+        };
+
+        let mut webhooks = Vec::new();
+        let mut unusable = Vec::new();
+        for webhook in alerts.webhooks {
+            match complete(&webhook, folder, secrets) {
+                Ok(webhook) => webhooks.push(webhook),
+                Err(error) => unusable.push((webhook.name, format!("{error:#}"))),
+            }
+        }
+        Ok(Self {
+            address: alerts.address.as_deref().map(parse_address).transpose()?,
+            review_notice: parse_notice(alerts.review_notice.as_deref())?,
+            resolvers: alerts.resolvers,
+            webhooks,
+            unusable,
+        })
+    }
+
     /// Reads the settings in the console's directory. Without the file, nothing is sent.
     pub(super) fn read(folder: &Path) -> anyhow::Result<Self> {
-        let path = folder.join(FILE);
-        let read = || {
-            let text = match std::fs::read(&path) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-                bytes => text::read(&bytes?)?,
-            };
-
-            // The parser's own message quotes the line, which may have a secret.
-            let file = toml::from_str(&text).map_err(|error: toml::de::Error| {
-                let before = error.span().and_then(|span| text.get(..span.start));
-                let line = before.unwrap_or_default().matches('\n').count() + 1;
-                anyhow!("line {line}: {}", error.message())
-            })?;
-            Self::from_file(file, folder)
-        };
-        read().with_context(|| format!("cannot use `{}`", path.display()))
+        SettingsFile::read(folder)
+            .and_then(|file| Self::from_file(file, folder))
+            .with_context(|| file_error(folder))
     }
 
     fn from_file(file: SettingsFile, folder: &Path) -> anyhow::Result<Self> {
@@ -125,19 +176,76 @@ impl AlertSettings {
             );
         }
 
-        let notice = file
-            .review_notice
-            .as_deref()
-            .map(candor_runtime::duration::parse)
-            .transpose()
-            .map_err(|error| anyhow!("invalid `review_notice`: {error}"))?;
         Ok(Self {
             address: file.address.as_deref().map(parse_address).transpose()?,
-            review_notice: notice.unwrap_or(DEFAULT_NOTICE),
+            review_notice: parse_notice(file.review_notice.as_deref())?,
             resolvers: file.resolvers,
             webhooks,
+            unusable: Vec::new(),
         })
     }
+}
+
+impl SettingsFile {
+    fn read(folder: &Path) -> anyhow::Result<Self> {
+        let text = match std::fs::read(folder.join(FILE)) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+            bytes => text::read(&bytes?)?,
+        };
+
+        // The parser's own message quotes the line, which may have a secret.
+        toml::from_str(&text).map_err(|error: toml::de::Error| {
+            let before = error.span().and_then(|span| text.get(..span.start));
+            let line = before.unwrap_or_default().matches('\n').count() + 1;
+            anyhow!("line {line}: {}", error.message())
+        })
+    }
+}
+
+/// Gives a webhook of the ledger its URL and its secrets: from their directory, or else from the
+/// table of that name in `alerts.toml`.
+fn complete(webhook: &recorded::Webhook, folder: &Path, secrets: &Path) -> anyhow::Result<Webhook> {
+    let name = &webhook.name;
+    let path = |extension: &str| secrets.join(format!("{name}.{extension}"));
+    let existing = |extension: &str| Some(path(extension)).filter(|path| path.exists());
+
+    let (mut table, directory) = if let Some(url_file) = existing("url") {
+        let secret_file = match webhook.format {
+            MessageFormat::Slack => existing("secret"),
+            MessageFormat::Standard => Some(path("secret")),
+        };
+        let table = WebhookTable {
+            name: name.clone(),
+            url_file: Some(url_file),
+            secret_file,
+            ca_file: existing("crt"),
+            ..WebhookTable::default()
+        };
+        (table, Path::new(""))
+    } else {
+        let file = SettingsFile::read(folder).with_context(|| file_error(folder))?;
+        let table = file.webhook.into_iter().find(|table| table.name == *name);
+        let missing = || {
+            format!(
+                "its URL is missing: put it into `{}`",
+                path("url").display()
+            )
+        };
+        (table.with_context(missing)?, folder)
+    };
+
+    table.format = webhook.format;
+    table.kinds = Some(webhook.kinds.clone()).filter(|kinds| !kinds.is_empty());
+    table.case_ids = webhook.case_ids;
+    Ok(Webhook {
+        is_shared: true,
+        ..table.into_webhook(directory)?
+    })
+}
+
+fn parse_notice(text: Option<&str>) -> anyhow::Result<Duration> {
+    text.map_or(Ok(DEFAULT_NOTICE), candor_runtime::duration::parse)
+        .map_err(|error| anyhow!("invalid `review_notice`: {error}"))
 }
 
 fn parse_address(text: &str) -> anyhow::Result<String> {
@@ -194,6 +302,7 @@ impl WebhookTable {
             kinds,
             case_ids: self.case_ids,
             ca_file: self.ca_file.map(|file| folder.join(file)),
+            is_shared: false,
         })
     }
 }

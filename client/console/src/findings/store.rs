@@ -3,13 +3,17 @@
 //! Each announcement gets a number, so the store is also the queue of every webhook. A finding and
 //! its number are stored in one atomic write: whatever a crash loses is found and announced again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use candor_ledger::digest::sha256_parts;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, FindingState, Kind, Step};
+use candor_records::mandate::Approvals;
 use candor_records::names;
 use candor_runtime::now;
 use candor_storage::file;
@@ -44,6 +48,9 @@ pub(crate) struct Facts {
     pub(crate) model: Option<String>,
     pub(crate) version: Option<String>,
     pub(crate) month: Option<String>,
+    /// The actors behind its cases' decisions, who cannot close it.
+    #[serde(default)]
+    pub(super) deciders: BTreeSet<String>,
     /// The record that was judged, and its actor.
     pub(crate) entry: Option<(u64, String)>,
     /// A fingerprint of the cause. If it changes after the finding was closed, the finding reopens.
@@ -116,6 +123,9 @@ pub(crate) struct FindingStore {
     pub(super) steps: HashMap<String, Vec<Step>>,
     #[serde(skip)]
     pub(super) resolvers: Vec<String>,
+    /// It has the tenant's roles.
+    #[serde(skip)]
+    pub(super) approvals: Approvals,
     /// Whether the tenant has never approved a model.
     #[serde(skip)]
     pub(crate) has_no_approval: bool,
@@ -176,6 +186,7 @@ impl Facts {
             model: None,
             version: None,
             month: None,
+            deciders: BTreeSet::new(),
             entry: None,
             basis: String::new(),
         }
@@ -265,8 +276,28 @@ impl FindingStore {
         Some(self.status(finding.filter(|finding| finding.facts.case.is_some())?))
     }
 
-    /// Returns whether this actor's resolutions and accepted risks count.
-    pub(crate) fn may_close(&self, actor: &str) -> bool {
+    /// Returns whether an actor's resolution or accepted risk in the entry `at` closes a finding.
+    pub(crate) fn may_close(&self, actor: &str, at: Seq, facts: &Facts) -> bool {
+        let deciders: Vec<_> = facts.deciders.iter().map(String::as_str).collect();
+        self.is_resolver(actor) && self.approvals.may_resolve_for(actor, at, &deciders)
+    }
+
+    /// Fails if a step of this actor would not close a finding.
+    pub(crate) fn require_may_close(&self, actor: &str, facts: &Facts) -> anyhow::Result<()> {
+        let reason = if facts.deciders.contains(actor) {
+            "made a decision that was found, and cannot close its finding"
+        } else {
+            "is not one of those who may resolve findings"
+        };
+        ensure!(
+            self.may_close(actor, NOW, facts),
+            "`{}` {reason}, so nothing was recorded",
+            escaped(actor)
+        );
+        Ok(())
+    }
+
+    fn is_resolver(&self, actor: &str) -> bool {
         self.resolvers.is_empty() || self.resolvers.iter().any(|resolver| resolver == actor)
     }
 
@@ -275,9 +306,9 @@ impl FindingStore {
             .steps
             .get(&finding.facts.id)
             .map_or(&[][..], Vec::as_slice);
-        let valid_steps = steps
-            .iter()
-            .filter(|step| !step.action.closes() || self.may_close(&step.actor));
+        let valid_steps = steps.iter().filter(|step| {
+            !step.action.closes() || self.may_close(&step.actor, step.seq, &finding.facts)
+        });
 
         FindingStatus {
             finding,
@@ -354,7 +385,15 @@ impl FindingStore {
     /// Announces the findings whose cause has changed since the step that closed them.
     pub(super) fn announce_reopened(&mut self) {
         let reopened = self.findings.iter().filter_map(|(key, finding)| {
-            let closing_seq = Some(self.status(finding).lifecycle.outdated?.seq.0);
+            // A step also stops counting when its author makes a further decision that is found.
+            let steps = self.steps.get(&finding.facts.id)?.iter();
+            let steps = steps.filter(|step| !step.action.closes() || self.is_resolver(&step.actor));
+            let closing_seq = Some(
+                FindingState::of(steps, &finding.facts.basis)
+                    .outdated?
+                    .seq
+                    .0,
+            );
             let is_unannounced = finding.cleared.is_none()
                 && finding.announcement.after != closing_seq
                 && finding.announcement.basis != finding.facts.basis;

@@ -40,14 +40,15 @@ fn decide(ledger: &Ledger, records: &Value) {
 
 /// Starts a console's monitor on the ledger's directory, and runs each of its tasks once.
 async fn restart(ledger: &Ledger) -> Monitor {
-    let monitor = Monitor::open(&ledger.replica().await, ledger.folder()).unwrap();
+    let folder = ledger.folder();
+    let monitor = Monitor::open(&ledger.replica().await, folder, folder).unwrap();
     update(ledger, &monitor).await;
     monitor
 }
 
 async fn update(ledger: &Ledger, monitor: &Monitor) {
     let replica = ledger.replica().await;
-    monitor.reload();
+    monitor.reload(&replica);
     monitor
         .judge_cases(&replica, &tokio::sync::Mutex::default())
         .await;
@@ -310,8 +311,13 @@ fn a_resolution_covers_only_what_its_author_saw_and_each_opening_is_sent_once() 
             );
         }
 
-        ledger.write("alerts.toml", "resolvers = ['officer']");
-        for (by, state) in [("service", "open"), ("officer", "accepted")] {
+        // A decider's step never counts, and another's only if the list has them.
+        ledger.write("alerts.toml", "resolvers = ['officer', 'service']");
+        for (by, state) in [
+            ("service", "open"),
+            ("kim", "open"),
+            ("officer", "accepted"),
+        ] {
             close(&ledger, &violation(&monitor, case), "accept", by);
             update(&ledger, &monitor).await;
             assert_eq!(listed(&monitor), [format!("violation {case} {state}")]);
@@ -463,6 +469,41 @@ fn an_unapproved_version_is_one_finding_and_a_step_covers_the_cases_before_it() 
             shared(&monitor),
             [finding("resolved", "More than 100 cases")]
         );
+    });
+}
+
+#[test]
+fn a_field_that_a_program_omits_is_one_finding_and_a_missed_deadline_is_not() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let outcome = json!({"kind": "outcome", "within_hours": 1});
+        for (version, requires) in [
+            (1, json!({"fields": ["confidence"]})),
+            (2, json!({"records": [outcome]})),
+        ] {
+            ledger.add(json!({
+                "id": format!("model:m/{version}"), "kind": "model", "by": "risk",
+                "event": "deployment_approved", "mandate": {"requires": requires},
+            }));
+        }
+        ledger.advance(Duration::from_mins(1));
+        let cases = json!([{"id": "a"}, {"id": "b"}, {"id": "late", "model_version": "2"}]);
+        decide(&ledger, &cases);
+        ledger.advance(Duration::from_hours(3));
+
+        let monitor = restart(&ledger).await;
+        assert_eq!(
+            listed(&monitor),
+            ["violation - open", "violation late open"]
+        );
+        assert_eq!(shared(&monitor), ["open: 2 cases lack required data."]);
+
+        let facts = shared_facts(&monitor, "a");
+        let refusal = error_text(monitor.store().require_may_close("service", &facts));
+        assert_contains(&refusal, "made a decision");
+        close_shared(&ledger, &facts);
+        update(&ledger, &monitor).await;
+        assert_contains(&shared(&monitor).concat(), "resolved");
     });
 }
 

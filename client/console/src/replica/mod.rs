@@ -9,6 +9,7 @@ use candor_client::{Client, Follower, RangeItem, VerifiedCheckpoint};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::Frontier;
+use candor_records::settings::Settings;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::concat_batches;
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ pub(crate) mod partitions;
 mod retractions;
 pub(crate) mod rows;
 pub(crate) mod segment;
+mod settings;
 pub(crate) mod snapshot;
 pub(crate) mod store;
 #[cfg(test)]
@@ -39,6 +41,7 @@ use derived::Key;
 use retractions::Retractions;
 use rows::{EntryRow, schema, table};
 use segment::Segment;
+use settings::SettingsFollower;
 pub(crate) use snapshot::Snapshot;
 use store::{ReplicaMismatch, SegmentStore};
 
@@ -70,6 +73,7 @@ struct RefreshState {
     written: Option<(Instant, u64)>,
     retractions: Retractions,
     copies: Copies,
+    settings: SettingsFollower,
 }
 
 impl Replica {
@@ -87,6 +91,7 @@ impl Replica {
             written: None,
             retractions: Retractions::default(),
             copies: Copies::default(),
+            settings: SettingsFollower::default(),
         };
 
         // Whoever starts the console is about to look at it.
@@ -148,11 +153,13 @@ impl Replica {
             tail: Arc::clone(tail),
             retracted: Arc::default(),
             copies: Arc::default(),
+            settings: Arc::default(),
             checkpoint,
             derived: Arc::clone(&self.store.derived),
         };
         block_in_place(|| progress.retractions.apply(&mut snapshot))?;
         block_in_place(|| progress.copies.apply(&mut snapshot))?;
+        progress.settings.apply(&mut snapshot, &self.client).await?;
         progress.segments = snapshot.segments.to_vec();
         progress.tail = Arc::clone(&snapshot.tail);
 
@@ -238,6 +245,11 @@ impl Replica {
             snapshot.first = Seq(first.seqs.start);
         }
         Ok(snapshot)
+    }
+
+    /// Returns the tenant's settings as of the last refresh.
+    pub(crate) fn settings(&self) -> anyhow::Result<Arc<Settings>> {
+        Ok(self.unchecked_snapshot()?.settings)
     }
 
     fn mismatch_error(&self) -> ReplicaMismatch {

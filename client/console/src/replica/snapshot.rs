@@ -7,6 +7,7 @@ use std::sync::Arc;
 use candor_client::VerifiedCheckpoint;
 use candor_ledger::entry::tenant;
 use candor_ledger::ids::Seq;
+use candor_records::settings::Settings;
 
 use super::derived::Derived;
 use super::filter::{Filter, KeyColumn};
@@ -25,6 +26,7 @@ pub(crate) struct Snapshot {
     pub(crate) retracted: Arc<[u64]>,
     /// The records that repeat another observer's call, in order.
     pub(crate) copies: Arc<[u64]>,
+    pub(crate) settings: Arc<Settings>,
     pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
     pub(crate) derived: Arc<Derived>,
 }
@@ -68,6 +70,7 @@ impl Snapshot {
             tail: convert(&self.tail),
             retracted: Arc::default(),
             copies: Arc::default(),
+            settings: Arc::default(),
             checkpoint: Arc::clone(&self.checkpoint),
             derived,
         }

@@ -19,6 +19,7 @@ mod marks;
 mod periods;
 mod run;
 pub(crate) mod schedule;
+mod source;
 #[cfg(test)]
 mod tests;
 

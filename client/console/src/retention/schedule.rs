@@ -1,16 +1,20 @@
 //! The schedule of retention runs and their history, stored in the console's directory.
 //!
-//! The ledger records who changed the schedule, but does not control it: any token that can append
-//! could write such a record.
+//! Once the settings have a schedule, the one here only mirrors it, with this console's next run.
+//! The records of tasks never control it: any token that can append could write one.
 
 use std::path::Path;
 
 use anyhow::Context as _;
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::time::Micros;
+use candor_records::schema::RecordKind;
+use candor_records::settings;
 use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use super::DAY_MICROS;
+use crate::replica::Snapshot;
 
 const FILE: &str = "retention-schedule.json";
 
@@ -18,6 +22,10 @@ const FILE: &str = "retention-schedule.json";
 const RUNS_MAX: usize = 10;
 
 const HOUR_MICROS: u64 = DAY_MICROS / 24;
+
+/// How long a scheduled run keeps other consoles from starting theirs. It is less than the hour after
+/// which they try again.
+const EXCLUSIVE_MS: u64 = 50 * 60_000;
 
 #[derive(Clone, Default, Deserialize, Serialize)]
 pub(crate) struct ScheduleState {
@@ -77,6 +85,16 @@ impl ScheduleState {
             .with_context(|| format!("cannot write `{}`", path.display()))
     }
 
+    /// Returns the ledger's form of the schedule.
+    pub(crate) fn to_setting(&self) -> settings::Schedule {
+        let convert = |schedule: &Schedule| settings::Schedule {
+            every_days: schedule.every_days,
+            hour: schedule.hour,
+            approver: Some(schedule.approver.clone()),
+        };
+        self.schedule.as_ref().map(convert).unwrap_or_default()
+    }
+
     /// Adds a run that starts. Until it succeeds, the schedule repeats it in an hour.
     pub(crate) fn start(&mut self, run: &Run) {
         if run.is_scheduled
@@ -101,6 +119,32 @@ impl ScheduleState {
             last.clone_from(run);
         }
     }
+}
+
+/// Returns whether the actor of the scheduled run in `claim` has started another shortly before.
+/// Of two consoles, the one whose record comes second then waits.
+pub(crate) fn follows_another_run(snapshot: &Snapshot, claim: &Entry) -> anyhow::Result<bool> {
+    let mut is_found = false;
+    let mut has_older = false;
+    for part in snapshot.parts().rev() {
+        part.each_line(&[RecordKind::ConsoleTask.name()], |line| {
+            let entry = Entry::parse(line.as_bytes())?;
+            if entry.time.plus_millis(EXCLUSIVE_MS) < claim.time {
+                has_older = true;
+            } else if entry.seq < claim.seq && entry.actor == claim.actor {
+                is_found |= is_scheduled_run(&entry);
+            }
+            Ok(())
+        })?;
+        if is_found || has_older {
+            break;
+        }
+    }
+    Ok(is_found)
+}
+
+fn is_scheduled_run(entry: &Entry) -> bool {
+    matches!(&entry.body, Body::RecordAdd(add) if add.record.get("scheduled") == Some(&true.into()))
 }
 
 /// Returns the first time after `time` at which this hour of the day begins.

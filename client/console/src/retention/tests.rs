@@ -269,3 +269,28 @@ fn a_run_lists_each_case_once_and_reads_no_segment_that_has_nothing_due() {
         assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["k"]);
     });
 }
+
+#[test]
+fn a_scheduled_run_waits_only_for_a_recent_one_of_its_own_actor() {
+    with_ledger(async |ledger| {
+        for (minutes, by, is_scheduled, must_wait) in [
+            (0, "app", true, false),
+            (0, "console", false, false),
+            (0, "console", true, false),
+            (1, "console", true, true),
+            (60, "console", true, false),
+        ] {
+            ledger.advance(Duration::from_mins(minutes));
+            let run =
+                json!({"id": "t", "kind": "console_task", "by": by, "scheduled": is_scheduled});
+            ledger.add(run);
+            let seq = ledger.end().0 - 1;
+
+            let snapshot = ledger.replica().await.snapshot().unwrap();
+            let line = snapshot.lines_at(vec![seq]).unwrap().remove(&seq).unwrap();
+            let claim = candor_ledger::entry::Entry::parse(line.as_bytes()).unwrap();
+            let waits = super::schedule::follows_another_run(&snapshot, &claim).unwrap();
+            assert_eq!(waits, must_wait, "{by} after {minutes} minutes");
+        }
+    });
+}

@@ -69,7 +69,7 @@ impl Console {
 
     async fn watch_failures(self: Arc<Self>) {
         loop {
-            self.monitor.reload();
+            self.monitor.reload(&self.replica);
             self.monitor.raise_failures(self.failed_check().as_deref());
             tokio::time::sleep(INTERVAL).await;
         }

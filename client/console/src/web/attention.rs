@@ -211,7 +211,8 @@ impl Console {
     pub(super) async fn attention(&self) -> Attention {
         self.update_findings().await;
         let problems = self.problems();
-        let has_webhook = !self.monitor.webhooks().is_empty();
+        let has_webhook =
+            !self.monitor.webhooks().is_empty() || !self.monitor.unusable_webhooks().is_empty();
         let has_analysis =
             SavedAnalysis::read_all(&self.folder).is_ok_and(|analyses| !analyses.is_empty());
 

@@ -58,13 +58,33 @@ const CHARTED_GROUPS_MAX: usize = 12;
 
 const GROUP_LABEL_CHARS_MAX: usize = 36;
 
-/// The tables of a result: ID, title, and whether the rows are by month and by group.
-const LAYOUTS: [(&str, &str, bool, bool); 4] = [
-    ("groups", "By group", false, true),
-    ("versions", "By model version", false, false),
-    ("months", "By month", true, false),
-    ("both", "By month and group", true, true),
+/// The tables of a result: ID, title, whether the rows are by month, and their columns.
+const LAYOUTS: [(&str, &str, bool, Columns); 6] = [
+    ("groups", "By group", false, Columns::GroupRates),
+    ("versions", "By model version", false, Columns::Rates),
+    (
+        "ratios",
+        "Four-fifths rule by model version",
+        false,
+        Columns::Parity,
+    ),
+    ("months", "By month", true, Columns::Rates),
+    (
+        "monthly-ratios",
+        "Four-fifths rule by month",
+        true,
+        Columns::Parity,
+    ),
+    ("both", "By month and group", true, Columns::GroupRates),
 ];
+
+/// Rates and ratios have separate tables, because together they are wider than a screen.
+#[derive(Clone, Copy, PartialEq)]
+enum Columns {
+    Rates,
+    GroupRates,
+    Parity,
+}
 
 /// The columns that compare groups, in the order in which the tables end with them.
 const PARITY_COLUMNS: [&str; 6] = [
@@ -521,12 +541,13 @@ fn group_files(folder: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Makes one table for each combination of grouping by month and by group.
+/// Makes a table for each layout that applies.
 async fn tables(view: &View, rows: &[FairnessRow], has_groups: bool) -> anyhow::Result<Vec<Table>> {
     let all_rows = to_table(rows)?;
     let mut tables = Vec::new();
-    for (id, title, by_month, by_group) in LAYOUTS {
-        if by_group && !has_groups {
+    for (id, title, by_month, shown) in LAYOUTS {
+        let by_group = shown == Columns::GroupRates;
+        if shown != Columns::Rates && !has_groups {
             continue;
         }
 
@@ -541,8 +562,8 @@ async fn tables(view: &View, rows: &[FairnessRow], has_groups: bool) -> anyhow::
         let is_shown = |column: &usize| match name(column) {
             "month" => by_month,
             "group" => by_group,
-            name if PARITY_COLUMNS.contains(&name) => has_groups && !by_group,
-            _ => true,
+            "model" | "model_version" | "decisions" => true,
+            name => PARITY_COLUMNS.contains(&name) == (shown == Columns::Parity),
         };
         let mut columns: Vec<_> = (0..all_rows.num_columns()).filter(is_shown).collect();
         columns.sort_by_key(|column| {

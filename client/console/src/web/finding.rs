@@ -8,6 +8,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Redirect;
 use candor_client::Client;
+use candor_ledger::rules::roles::NOW;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Action, Cause, Kind, NOTE_ROLE, Remedy, Step};
 
@@ -93,11 +94,14 @@ impl StepForm {
     /// Offers what applies to findings that are closed, open, or both.
     pub(super) fn new(console: &Console, user: &User, items: &[FindingItem]) -> Self {
         let closed = items.iter().filter(|item| item.closing.is_some()).count();
+        let frame = Frame::current();
+        let store = console.monitor.store();
+        let open = items.iter().filter(|item| item.closing.is_none());
+        let mut open = open.filter_map(|item| store.find(&item.id));
         Self {
             guard: HiddenFields::new(user),
-            may_close: closed < items.len()
-                && Frame::current().may_write()
-                && console.monitor.store().may_close(Frame::current().actor()),
+            may_close: frame.may_write()
+                && open.any(|status| store.may_close(frame.actor(), NOW, &status.finding.facts)),
             may_reopen: closed > 0,
         }
     }
@@ -126,7 +130,8 @@ pub(super) async fn page(
         let history = newest.map(|step| HistoryItem {
             step: step.clone(),
             time: format_time(step.time),
-            is_counted: !step.action.closes() || store.may_close(&step.actor),
+            is_counted: !step.action.closes()
+                || store.may_close(&step.actor, step.seq, &status.finding.facts),
             note: None,
         });
         (
@@ -232,12 +237,7 @@ pub(super) async fn change(
     let form = submission.fields.clone();
     let client = submission.user.client.clone();
     let drafts = parse_steps(&form)?;
-    if drafts.iter().any(|draft| draft.action.closes())
-        && !console.monitor.store().may_close(Frame::current().actor())
-    {
-        let error = "Only the `resolvers` in `alerts.toml` may close a finding, and you are not one of them.";
-        return Err(PageError::Status(StatusCode::FORBIDDEN, error.to_owned()));
-    }
+    let actor = Frame::current().actor().to_owned();
 
     let page = match form.get("id") {
         "" => {
@@ -249,6 +249,13 @@ pub(super) async fn change(
     let shared = Arc::clone(&console);
     let change = async move {
         let findings = selected_findings(&shared, &form)?;
+        if drafts.iter().any(|draft| draft.action.closes()) {
+            let store = shared.monitor.store();
+            for facts in &findings {
+                store.require_may_close(&actor, facts)?;
+            }
+        }
+
         let pairs = findings.iter().flat_map(|facts| {
             drafts
                 .iter()

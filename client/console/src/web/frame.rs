@@ -52,6 +52,8 @@ pub(crate) struct Frame {
     pub(crate) range: Range,
     /// The zone in which times are shown and days are chosen.
     pub(crate) zone: Zone,
+    /// Whether the settings have a zone, which then applies in place of the browser's.
+    pub(crate) has_shared_zone: bool,
     /// The form that this page is shown again for.
     refused: Option<RejectedForm>,
 }
@@ -71,13 +73,16 @@ pub(super) async fn provide(State(console): Shared, request: Request, next: Next
         caller,
     };
     let params = Query::<Vec<(String, String)>>::try_from_uri(request.uri());
+    let settings = console.replica.settings().unwrap_or_default();
+    let shared_zone = settings.organisation().zone();
     let zone = cookie(request.headers(), ZONE_COOKIE).and_then(|name| Zone::named(&name));
     let mut frame = Frame {
         identity: console.sessions.holder(request.headers()).map(identify),
         path: navigation::current_path(request.uri().path()),
         params: params.map(|params| params.0).unwrap_or_default(),
         range: Range::default(),
-        zone: zone.unwrap_or_default(),
+        has_shared_zone: shared_zone.is_some(),
+        zone: zone.or(shared_zone).unwrap_or_default(),
         refused: request.extensions().get().cloned(),
     };
 
@@ -178,7 +183,7 @@ impl Frame {
         self.caller().is_none_or(has_any)
     }
 
-    fn caller(&self) -> Option<&Caller> {
+    pub(super) fn caller(&self) -> Option<&Caller> {
         self.identity.as_ref()?.caller.as_ref()
     }
 

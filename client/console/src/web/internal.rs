@@ -1,11 +1,12 @@
 //! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
 
 use candor_ledger::entry::{Entry, tenant};
-use candor_ledger::rules::roles;
+use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     roles::KIND,
+    settings::KIND,
     tenant::KIND,
     "console_task",
     "content_search",

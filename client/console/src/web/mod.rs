@@ -17,6 +17,7 @@ use candor_runtime::now;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
+mod administrator;
 mod alerts;
 mod analyses;
 mod attention;
@@ -41,6 +42,7 @@ mod governed;
 mod health;
 mod internal;
 mod listing;
+mod membership;
 mod models;
 pub(crate) mod navigation;
 mod oidc;
@@ -53,9 +55,11 @@ mod queries;
 pub(crate) mod range;
 mod refusal;
 mod report;
+mod retracted;
 mod return_to;
 mod search;
 mod session;
+mod settings;
 mod status;
 mod storage;
 mod submission;
@@ -124,6 +128,7 @@ struct Console {
     searches: search::phrase::PhraseRuns,
     trails: case::Trails,
     monitor: Arc<Monitor>,
+    retracted: retracted::RetractedCases,
     scrapers: alerts::Scrapers,
     submissions: submission::Submissions,
     base_path: BasePath,
@@ -152,6 +157,8 @@ pub(crate) struct ServerOptions {
     pub(crate) folder: PathBuf,
     /// The path of the cluster's `client.toml`.
     pub(crate) config: PathBuf,
+    /// The directory with the webhooks' URLs and secrets.
+    pub(crate) secrets: PathBuf,
     pub(crate) bucket: Option<Uploader>,
     pub(crate) provider: Option<Provider>,
     pub(crate) outside: OutsideArgs,
@@ -173,6 +180,8 @@ pub(crate) async fn serve(
         refreshed = console.replica.refresh() => refreshed?,
         () = &mut stop => return Ok(()),
     }
+
+    console.monitor.reload(&console.replica);
 
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
@@ -240,6 +249,8 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/search/stop", post(search::phrase::stop))
         .route("/search/api-key", get(search::ids::api_key_page))
         .route("/time-zone", get(time_zone::page).post(time_zone::choose))
+        .route("/settings", get(settings::page))
+        .route("/settings/{part}", post(settings::forms::change))
         .route("/trace", get(trace::page))
         .route("/entries", get(entries::list))
         .route("/entry", get(entries::entry))
@@ -297,9 +308,11 @@ async fn add_security_headers(mut response: Response) -> Response {
 
 impl Console {
     fn new(options: ServerOptions, with_sign_in_link: bool) -> anyhow::Result<Self> {
+        let monitor = Monitor::open(&options.replica, &options.folder, &options.secrets)?;
         Ok(Self {
             tasks: tasks::Tasks::new(options.outside, &options.replica.client)?,
-            monitor: Arc::new(Monitor::open(&options.replica, &options.folder)?),
+            monitor: Arc::new(monitor),
+            retracted: retracted::RetractedCases::default(),
             replica: options.replica,
             engine: Engine::new(LIMITS)?,
             folder: options.folder,
@@ -315,6 +328,11 @@ impl Console {
             submissions: submission::Submissions::default(),
             base_path: options.base_path,
         })
+    }
+
+    /// Returns the approvers of the settings, or else of the file.
+    fn approvers(&self) -> anyhow::Result<Vec<String>> {
+        crate::governance::approvers(&*self.replica.settings()?, &self.folder)
     }
 
     fn health(&self) -> Health {

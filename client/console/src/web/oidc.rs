@@ -1,7 +1,8 @@
-//! Single sign-on with OIDC. The provider establishes the user's identity; the cluster token issued
-//! to that user determines their rights.
+//! Single sign-on with OIDC. The provider establishes the user's identity. Their rights are those
+//! of their groups in the settings, unless the console has a file with a token of theirs.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,8 +13,11 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
+use candor_ledger::escape::escaped;
 use candor_ledger::text;
+use candor_records::settings::SignIn;
 use jsonwebtoken::jwk::JwkSet;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;
@@ -22,14 +26,21 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::Shared;
 use super::error::PageError;
+use super::health::is_token_refused;
+use super::membership::{IssuedTokens, Membership, actor_of, percent_encode, update_roles};
 use super::origin::{cookie, secure_attribute_at};
-use super::return_to;
 use super::session::{caller, client, new_secret};
+use super::{Console, Shared, return_to};
 
 /// The cookie that binds the provider's callback to the browser that started the sign-in.
 const COOKIE: &str = "candor-console-asked";
+
+const SCOPES: &str = "openid email profile";
+
+/// The number of times that a new token is tried, until the node that answers has its entry.
+const NEW_TOKEN_ATTEMPTS: usize = 20;
+const NEW_TOKEN_PAUSE: Duration = Duration::from_millis(250);
 
 /// The time allowed for signing in at the provider.
 const SIGN_IN_TIMEOUT: Duration = Duration::from_mins(15);
@@ -62,14 +73,20 @@ struct OidcSettings {
     client_secret_file: Option<PathBuf>,
     /// The console's public URL.
     address: String,
-    /// The directory with one cluster token per user.
-    tokens: PathBuf,
+    /// The directory with the cluster tokens that were issued to single users.
+    tokens: Option<PathBuf>,
     /// The claim that identifies a user.
     #[serde(default = "email")]
     claim: String,
     /// Whether to accept an email address if the provider omits `email_verified`.
     #[serde(default)]
     assume_email_verified: bool,
+    /// The claim with a user's groups. Dots lead into nested claims.
+    #[serde(default = "groups")]
+    groups_claim: String,
+    /// The scopes to request besides [`SCOPES`].
+    #[serde(default)]
+    scopes: Vec<String>,
 }
 
 /// An identity provider.
@@ -79,6 +96,16 @@ pub(crate) struct Provider {
     secret: Option<String>,
     http: reqwest::Client,
     pending: Mutex<BTreeMap<String, PendingSignIn>>,
+    issued: IssuedTokens,
+}
+
+/// A user whom the provider has authenticated.
+struct Person {
+    name: String,
+    /// The claims of the ID token.
+    claims: Value,
+    /// The URL of further claims, and the token for it.
+    userinfo: Option<(String, String)>,
 }
 
 /// A sign-in that is waiting for the provider's callback.
@@ -95,6 +122,8 @@ struct Discovery {
     token_endpoint: String,
     jwks_uri: String,
     userinfo_endpoint: Option<String>,
+    #[serde(default)]
+    token_endpoint_auth_methods_supported: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -115,6 +144,10 @@ fn email() -> String {
     "email".to_owned()
 }
 
+fn groups() -> String {
+    "groups".to_owned()
+}
+
 /// Redirects the browser to the provider.
 pub(super) async fn start(State(console): Shared) -> Result<Response, PageError> {
     let provider = console
@@ -128,13 +161,16 @@ pub(super) async fn start(State(console): Shared) -> Result<Response, PageError>
     let verifier = [new_secret(), new_secret()].concat();
     let challenge = URL_SAFE_NO_PAD.encode(sha256_parts(&[verifier.as_bytes()]));
 
+    let mut scopes = vec![SCOPES];
+    scopes.extend(provider.settings.scopes.iter().map(String::as_str));
+
     let mut authorization_url = Url::parse(&discovery.authorization_endpoint)?;
     authorization_url
         .query_pairs_mut()
         .append_pair("response_type", "code")
         .append_pair("client_id", &provider.settings.client_id)
         .append_pair("redirect_uri", &provider.redirect_uri())
-        .append_pair("scope", "openid email profile")
+        .append_pair("scope", &scopes.join(" "))
         .append_pair("state", &state)
         .append_pair("nonce", &nonce)
         .append_pair("code_challenge", &challenge)
@@ -183,12 +219,63 @@ pub(super) async fn callback(
         .context("the sign-in expired or was not started in this browser: try again")?;
 
     let person = provider.authenticate(params, &pending).await?;
-    let token = provider.read_cluster_token(&person)?;
+    let (client, membership) = if let Some(token) = provider.read_cluster_token(&person.name)? {
+        (client(&console, token.trim()).await?, None)
+    } else {
+        let (client, membership) = Box::pin(admit_by_groups(&console, provider, &person)).await?;
+        (client, Some(membership))
+    };
+
     let secure = secure_attribute_at(&provider.settings.address);
-    let client = client(&console, token.trim()).await?;
     let caller = caller(&client).await;
-    let session = console.sessions.open(client, caller, person, secure);
+    let session = console
+        .sessions
+        .open(client, caller, person.name, membership, secure);
     Ok((session, Redirect::to(&return_to::page(&headers))).into_response())
+}
+
+/// Gives a user the roles of their groups, and returns a client that acts as that user.
+async fn admit_by_groups(
+    console: &Console,
+    provider: &Provider,
+    person: &Person,
+) -> anyhow::Result<(Client, Membership)> {
+    let name = escaped(&person.name);
+    console.refresh().await?;
+    let mapping = console.replica.settings()?.confirmed::<SignIn>();
+    let mapping = mapping.map_err(anyhow::Error::msg)?.with_context(|| {
+        format!(
+            "no cluster token has been issued to {name}, and the settings name no group that may \
+             sign in: ask an administrator"
+        )
+    })?;
+
+    let own = &console.replica.client;
+    let actor = actor_of(&person.name);
+    let groups = provider.groups(person).await?;
+    let has_groups = !groups.is_empty();
+    let membership = Membership::new(&mapping, groups);
+
+    // Somebody who has left all groups also loses their roles.
+    update_roles(own, &mapping, &actor, membership.as_ref()).await?;
+    let Some(membership) = membership else {
+        let claim = &provider.settings.groups_claim;
+        ensure!(
+            has_groups,
+            "the identity provider names no group of {name} in the claim `{claim}`: ask an \
+             administrator"
+        );
+        bail!("{name} is in no group that may sign in: ask an administrator");
+    };
+
+    let token = provider.issued.token(own, &actor, &membership).await?;
+    for _ in 1..NEW_TOKEN_ATTEMPTS {
+        match client(console, &token).await {
+            Err(error) if is_token_refused(&error) => tokio::time::sleep(NEW_TOKEN_PAUSE).await,
+            result => return Ok((result?, membership)),
+        }
+    }
+    Ok((client(console, &token).await?, membership))
 }
 
 impl Provider {
@@ -203,7 +290,7 @@ impl Provider {
                     .and_then(|secret| Ok(text::read(&secret)?.trim().to_owned()))
                     .with_context(|| format!("`{}`", file.display()))
             });
-            settings.tokens = folder.join(&settings.tokens);
+            settings.tokens = settings.tokens.map(|tokens| folder.join(tokens));
 
             let address = Url::parse(&settings.address).context("`address`")?;
             let http = candor_runtime::client::builder().timeout(TIMEOUT);
@@ -213,6 +300,7 @@ impl Provider {
                 secret: secret.transpose()?,
                 http: http.build()?,
                 pending: Mutex::default(),
+                issued: IssuedTokens::default(),
             })
         };
         read().with_context(|| format!("`{}`", path.display()))
@@ -247,7 +335,7 @@ impl Provider {
         &self,
         params: CallbackParams,
         pending: &PendingSignIn,
-    ) -> anyhow::Result<String> {
+    ) -> anyhow::Result<Person> {
         if let Some(error) = params.error {
             let description = params.error_description.unwrap_or_default();
             bail!("the identity provider rejected the sign-in: {error} {description}");
@@ -267,7 +355,13 @@ impl Provider {
             ("code_verifier", &pending.verifier),
         ];
         let mut request = self.http.post(discovery.token_endpoint);
+        let methods = &discovery.token_endpoint_auth_methods_supported;
+        let offers = |method: &str| methods.iter().any(|offered| offered == method);
         match &self.secret {
+            Some(secret) if offers("client_secret_post") && !offers("client_secret_basic") => {
+                form.push(("client_id", client_id));
+                form.push(("client_secret", secret));
+            }
             Some(secret) => {
                 let client_id = urlencode_strict(client_id)?;
                 let secret = urlencode_strict(secret)?;
@@ -289,37 +383,67 @@ impl Provider {
         let keys: JwkSet = fetch_json(self.http.get(discovery.jwks_uri))
             .await
             .context("cannot fetch the identity provider's keys")?;
-        let mut claims = self.verify_id_token(&tokens.id_token, &keys)?;
+        let claims = self.verify_id_token(&tokens.id_token, &keys)?;
         ensure!(
             string_claim(&claims, "nonce") == Some(&pending.nonce),
             "the ID token's nonce does not match this sign-in"
         );
         check_authorized_party(&claims, client_id)?;
 
+        let mut person = Person {
+            name: String::new(),
+            claims,
+            userinfo: discovery.userinfo_endpoint.zip(tokens.access_token),
+        };
+        person.name = self.name(&person).await?;
+        Ok(person)
+    }
+
+    /// Returns the value of the claim that identifies users.
+    async fn name(&self, person: &Person) -> anyhow::Result<String> {
         let claim = &self.settings.claim;
         let lacks_verification = claim == "email"
-            && claims.get("email_verified").is_none()
+            && person.claims.get("email_verified").is_none()
             && !self.settings.assume_email_verified;
 
-        // Many providers return further claims only from the userinfo endpoint.
-        if (claims.get(claim).is_none() || lacks_verification)
-            && let (Some(url), Some(token)) = (discovery.userinfo_endpoint, tokens.access_token)
-        {
-            let userinfo: Value = fetch_json(self.http.get(url).bearer_auth(token)).await?;
-            ensure!(
-                userinfo.get("sub") == claims.get("sub"),
-                "the userinfo response is for a different subject than the ID token"
-            );
-            claims = userinfo;
+        let mut userinfo = None;
+        if person.claims.get(claim).is_none() || lacks_verification {
+            userinfo = self.userinfo(person).await?;
         }
+        let claims = userinfo.as_ref().unwrap_or(&person.claims);
 
-        let person = string_claim(&claims, claim)
+        let name = string_claim(claims, claim)
+            .filter(|name| !name.is_empty())
             .with_context(|| format!("the identity provider did not return the claim `{claim}`"))?;
         if claim != "email" {
-            return Ok(person.to_owned());
+            return Ok(name.to_owned());
         }
-        check_email_verified(&claims, self.settings.assume_email_verified)?;
-        Ok(person.to_lowercase())
+        check_email_verified(claims, self.settings.assume_email_verified)?;
+
+        // Full case folding would turn the Kelvin sign into somebody else's `k`.
+        Ok(name.to_ascii_lowercase())
+    }
+
+    async fn groups(&self, person: &Person) -> anyhow::Result<Vec<String>> {
+        let claim = &self.settings.groups_claim;
+        if let Some(groups) = groups_in(&person.claims, claim)? {
+            return Ok(groups);
+        }
+        let userinfo = self.userinfo(person).await?.unwrap_or_default();
+        Ok(groups_in(&userinfo, claim)?.unwrap_or_default())
+    }
+
+    /// Fetches further claims, which many providers return only from this endpoint.
+    async fn userinfo(&self, person: &Person) -> anyhow::Result<Option<Value>> {
+        let Some((url, token)) = &person.userinfo else {
+            return Ok(None);
+        };
+        let userinfo: Value = fetch_json(self.http.get(url).bearer_auth(token)).await?;
+        ensure!(
+            userinfo.get("sub") == person.claims.get("sub"),
+            "the userinfo response is for a different subject than the ID token"
+        );
+        Ok(Some(userinfo))
     }
 
     /// Verifies an ID token's signature, audience, issuer and expiry, and returns its claims.
@@ -345,22 +469,60 @@ impl Provider {
         Ok(decode(token, &DecodingKey::from_jwk(key)?, &validation)?.claims)
     }
 
-    /// Reads the cluster token issued to a user.
-    fn read_cluster_token(&self, person: &str) -> anyhow::Result<String> {
-        let is_allowed = |char: char| char.is_ascii_alphanumeric() || "@._+-".contains(char);
-        ensure!(
-            person.chars().all(is_allowed) && !person.starts_with('.'),
-            "the user name `{person}` cannot be used as a file name"
-        );
+    /// Reads the cluster token that was issued to a user, if there is one.
+    fn read_cluster_token(&self, person: &str) -> anyhow::Result<Option<String>> {
+        let Some(directory) = &self.settings.tokens else {
+            return Ok(None);
+        };
 
-        let path = self.settings.tokens.join(format!("{person}.token"));
-        let token = std::fs::read(&path)
-            .map_err(anyhow::Error::from)
-            .and_then(|token| Ok(text::read(&token)?));
-        token.with_context(|| {
-            format!("no cluster token has been issued to {person}: ask the cluster's operator")
-        })
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"@._+-".contains(&byte);
+        let mut name = percent_encode(person, is_plain);
+        if name.starts_with('.') {
+            name.replace_range(..1, "%2E");
+        }
+
+        match std::fs::read(directory.join(format!("{name}.token"))) {
+            Ok(token) => Ok(Some(text::read(&token)?)),
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    ErrorKind::NotFound | ErrorKind::InvalidFilename
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error).context("cannot read your token: ask the console's operator"),
+        }
     }
+}
+
+/// Returns the groups in a claim, or `None` if it is absent. Fails if the provider has left them
+/// out, as Entra ID does above 200: that must not pass for having none.
+fn groups_in(claims: &Value, claim: &str) -> anyhow::Result<Option<Vec<String>>> {
+    // A claim's own name may have dots, as a URL does.
+    let nested = || {
+        claim
+            .split('.')
+            .try_fold(claims, |outer, name| outer.get(name))
+    };
+    match claims.get(claim).or_else(nested) {
+        Some(Value::String(group)) => return Ok(Some(vec![group.clone()])),
+        Some(Value::Array(groups)) => {
+            let names = groups.iter().filter_map(Value::as_str);
+            return Ok(Some(names.map(str::to_owned).collect()));
+        }
+        _ => {}
+    }
+
+    let is_elsewhere = claims
+        .get("_claim_names")
+        .and_then(|names| names.get(claim));
+    ensure!(
+        is_elsewhere.is_none() && (claim != "groups" || claims.get("hasgroups").is_none()),
+        "you are in too many groups for the identity provider to list them: ask its administrator \
+         to send only the groups that are assigned to this application, or application roles"
+    );
+    Ok(None)
 }
 
 /// A token that another client requested may also list this console as an audience.
@@ -424,6 +586,40 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn groups_are_read_as_providers_state_them_and_an_overage_is_not_taken_for_none() {
+        let url = "https://example.com/groups";
+        for (claims, claim, expected) in [
+            (json!({"groups": ["/risk/board"]}), "groups", "/risk/board"),
+            (
+                json!({"realm_access": {"roles": ["risk"]}}),
+                "realm_access.roles",
+                "risk",
+            ),
+            (json!({"hd": "example.com"}), "hd", "example.com"),
+            (json!({url: ["risk"]}), url, "risk"),
+            (
+                json!({"roles": ["risk"], "hasgroups": true}),
+                "roles",
+                "risk",
+            ),
+            (json!({}), "groups", "absent"),
+            (
+                json!({"_claim_names": {"groups": "src1"}}),
+                "groups",
+                "refused",
+            ),
+            (json!({"hasgroups": true}), "groups", "refused"),
+        ] {
+            let found = match groups_in(&claims, claim) {
+                Ok(Some(groups)) => groups.concat(),
+                Ok(None) => "absent".to_owned(),
+                Err(_) => "refused".to_owned(),
+            };
+            assert_eq!(found, expected, "{claims}");
+        }
+    }
 
     #[test]
     fn a_token_for_another_client_or_an_unverified_address_is_refused() {

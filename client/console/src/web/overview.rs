@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
+use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
 use super::attention::Attention;
@@ -59,6 +60,11 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     let bar = GovernedBar::new(&tally, awaits_first_approval);
     let governed = if awaits_first_approval {
         Verdict::new("Governed?", None, "Not yet.")
+    } else if console.rests_on_retraction(&view.snapshot, &judge, &tally)? {
+        let mut verdict = Verdict::new("Governed?", None, &format!("{}.", Rating::AsStated));
+        let text = "Further cases would not have passed, but their import was retracted.";
+        verdict.add_reason(text.to_owned(), Some("/queries/retractions".to_owned()));
+        verdict
     } else {
         governed(&tally, view.tables.is_pruned())
     };

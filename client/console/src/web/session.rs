@@ -19,6 +19,7 @@ use serde::Deserialize;
 
 use super::error::{PageError, PageResult, render};
 use super::health::is_token_refused;
+use super::membership::Membership;
 use super::origin::{cookie, secure_attribute};
 use super::{Console, Shared, return_to};
 
@@ -45,6 +46,8 @@ struct Session {
     name: String,
     /// The token's actor and rights, as of the last access check.
     caller: Option<Caller>,
+    /// Set if the user's groups gave the token.
+    membership: Option<Arc<Membership>>,
     form_token: String,
     since: Instant,
     /// The time of the last access check.
@@ -88,7 +91,7 @@ pub(super) async fn sign_in_page(
         let caller = caller(&client).await;
         let secure = secure_attribute(&headers);
         return Ok((
-            console.sessions.open(client, caller, name, secure),
+            console.sessions.open(client, caller, name, None, secure),
             Redirect::to(&return_to::page(&headers)),
         )
             .into_response());
@@ -118,7 +121,7 @@ pub(super) async fn sign_in(
             let actor = caller.as_ref().map(|caller| caller.actor.clone());
             let name = actor.unwrap_or_else(|| token_name(token));
             Ok((
-                console.sessions.open(client, caller, name, secure),
+                console.sessions.open(client, caller, name, None, secure),
                 Redirect::to(&return_to::page(&headers)),
             )
                 .into_response())
@@ -184,7 +187,13 @@ pub(super) async fn client(console: &Console, token: &str) -> anyhow::Result<Cli
     };
 
     let tenant = client.tenant();
-    let can_read = console.replica.is_readable_by(&client).await?;
+    // Another tenant's `audit-all` reads the entries too, but the console would lend it the key to
+    // this tenant's persons.
+    let is_own = client
+        .caller()
+        .await?
+        .is_none_or(|caller| caller.tenant == tenant);
+    let can_read = is_own && console.replica.is_readable_by(&client).await?;
     anyhow::ensure!(
         can_read,
         "this token may not read the records of `{tenant}`, or only those of a period"
@@ -210,6 +219,7 @@ impl Sessions {
         client: Client,
         caller: Option<Caller>,
         name: String,
+        membership: Option<Membership>,
         secure: &str,
     ) -> AppendHeaders<[(HeaderName, String); 2]> {
         let secret = new_secret();
@@ -221,6 +231,7 @@ impl Sessions {
             client,
             name,
             caller,
+            membership: membership.map(Arc::new),
             form_token: new_secret(),
             since: now,
             checked_at: now,
@@ -292,8 +303,16 @@ impl FromRequestParts<Arc<Console>> for User {
             client,
             form_token,
             checked_at,
+            membership,
             ..
         } = sessions.find_unexpired(&secret).ok_or(PageError::SignIn)?;
+
+        if let Some(membership) = membership
+            && !membership.is_current(&*console.replica.settings()?)
+        {
+            sessions.record_access_check(&secret, false, None);
+            return Err(PageError::SignIn);
+        }
 
         // Access cannot be tested until the tenant has an entry, so no result is kept until then.
         if checked_at.elapsed() > RECHECK_INTERVAL || !console.replica.has_own_entries() {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use askama::Template;
@@ -85,6 +86,8 @@ struct SubmissionState {
     /// The form token of the session that may see the result.
     owner: String,
     outcome: OnceCell<Outcome>,
+    /// Whether the replica lacked the change when its result was first shown.
+    is_behind: AtomicBool,
 }
 
 impl FromRequest<Arc<Console>> for Submission {
@@ -137,8 +140,9 @@ impl Submission {
         let client = self.user.client.clone();
         let task = tokio::spawn(async move {
             submitted.outcome.get_or_try_init(|| change).await?;
-            // The change is made. If the replica lags, pages say which checkpoint they show.
-            drop(tokio::time::timeout(REPLICATION_WAIT, wait_for_replica(console, client)).await);
+            let wait = tokio::time::timeout(REPLICATION_WAIT, wait_for_replica(console, client));
+            let is_behind = !matches!(wait.await, Ok(Ok(())));
+            submitted.is_behind.store(is_behind, Ordering::Relaxed);
             anyhow::Ok(())
         });
         task.await?.map_err(explain)?;
@@ -246,7 +250,12 @@ impl OutcomeParams {
         if submitted.owner != user.form_token {
             return None;
         }
-        submitted.outcome.get().cloned()
+
+        let mut outcome = submitted.outcome.get().cloned()?;
+        if submitted.is_behind.swap(false, Ordering::Relaxed) {
+            outcome.text += " The rest of this page may not show that yet: reload it in a moment.";
+        }
+        Some(outcome)
     }
 }
 
@@ -263,6 +272,7 @@ impl Submissions {
                     since: Instant::now(),
                     owner: submission.user.form_token.clone(),
                     outcome: OnceCell::new(),
+                    is_behind: AtomicBool::new(false),
                 })
             });
         Arc::clone(submitted)

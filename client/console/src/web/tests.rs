@@ -23,13 +23,13 @@ const PAGES: &str = "/ /cases /case?id=a /case/evidence?id=a /case/page?id=a /fi
     /queries/holds?format=csv /dashboards/calls /sql /reports /report /integrity /cache \
     /questions /questions/holds /sheets/calls /access-request /erase /retention /retention/rules \
     /cached-answers/ab /models /model?name=m /model/document?contents=3 /readiness \
-    /search/api-key /time-zone /unknown";
+    /search/api-key /time-zone /settings /unknown";
 
 /// The forms that change something, or whose effect is recorded.
 const CHANGES: &str = "/case /fairness /access-request/answered /erase/confirm /retention \
     /retention/rules /retention/run /retention/schedule /cached-answers/revoke /savings /case/hold \
     /model/draft /model/approve /model/discard /model/document /findings /fairness/saved \
-    /model/withdraw /model/countersign \
+    /model/withdraw /model/countersign /settings/organisation \
     /search/contents /search/stop";
 
 const SEARCHES: &str = "/cases /search /queries/person /report /access-request /erase /cache";
@@ -59,6 +59,7 @@ impl Browser {
             replica: ledger.replica().await,
             folder: ledger.folder().to_owned(),
             config: ledger.folder().join("client.toml"),
+            secrets: ledger.folder().join("secrets"),
             bucket: None,
             provider: None,
             base_path: super::BasePath::default(),
@@ -454,6 +455,35 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
         user.get("/case?id=candor.tenant")
             .await
             .expect(404, "not a case");
+    });
+}
+
+#[test]
+fn retracting_a_violation_does_not_turn_the_overview_green() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let mandate = json!({
+            "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
+            "authorities": [{"name": "desk", "decide": ["service"]}],
+        });
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
+        }));
+        ledger.advance(Duration::from_mins(1));
+        let common = json!({"model": "m", "model_version": "1", "source_id": "row"});
+
+        for (prediction, answer) in [("no", "Yes."), ("maybe", "As stated afterwards.")] {
+            let records = json!([{"id": "kept", "prediction": "no"}, {"id": prediction, "prediction": prediction}]);
+            ledger.add_all(&common, &records);
+            ledger.add(json!({
+                "id": prediction, "kind": "import_retraction", "by": "officer",
+                "retracted_entries": [ledger.end().0 - 1],
+            }));
+
+            let user = Browser::new(&ledger).await.signed_in().await;
+            let verdict = format!("Governed?</h3>\n<p class=\"answer\">{answer}");
+            user.get("/").await.expect(200, &verdict);
+        }
     });
 }
 

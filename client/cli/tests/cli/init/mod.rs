@@ -132,7 +132,7 @@ fn each_process_gets_only_its_own_secrets_and_rights() {
         "ops prometheus metrics",
         "acme app gateway",
         "acme gateway read,append",
-        "acme console audit",
+        "acme console audit,append",
         "_anchor anchor anchor,audit-all",
         "ops backup backup",
         "ops feed audit-all",

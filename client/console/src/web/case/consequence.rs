@@ -1,7 +1,6 @@
 //! Judges a case as it would be with one more review, before that becomes permanent.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use candor_client::Story;
 use candor_ledger::canonical::Object;
@@ -13,8 +12,6 @@ use candor_records::findings::violations;
 use candor_records::mandate::{Approvals, Finding, Judgement, Rating, judge};
 use candor_records::schema::RecordKind;
 use candor_runtime::now;
-
-use crate::governance::approvers;
 
 /// A case, with everything that its verdict depends on.
 pub(super) struct CaseJudge<'s> {
@@ -32,15 +29,14 @@ pub(super) struct Consequence {
 }
 
 impl<'s> CaseJudge<'s> {
-    /// `folder` is the console's directory.
-    pub(super) fn new(story: &'s Story, folder: &Path) -> anyhow::Result<Self> {
+    pub(super) fn new(story: &'s Story, approvers: Vec<String>) -> Self {
         let mut approvals = story.approvals();
         approvals.prefer_roles();
-        Ok(Self {
+        Self {
             story,
             approvals,
-            approvers: approvers(folder)?,
-        })
+            approvers,
+        }
     }
 
     /// Returns the verdict as of the case's checkpoint.

@@ -11,7 +11,7 @@ use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::roles;
+use candor_ledger::rules::{roles, settings};
 use candor_records::review::ReviewAction;
 use candor_records::transcript::{RAW_LEN_MAX, Transcript};
 use candor_records::view::Record;
@@ -80,6 +80,8 @@ async fn fetch_story(
         "This is the tenant's register, not a case. Ledger entries lists its records.".to_owned()
     } else if roles::is_subject(&subject) {
         "These are the tenant's roles, not a case. Ledger entries lists their records.".to_owned()
+    } else if settings::is_subject(&subject) {
+        "These are the tenant's settings, not a case. The page Settings shows them.".to_owned()
     } else {
         let story = match trails {
             Some(trails) => trails.story(client, &subject).await,
@@ -119,7 +121,7 @@ pub(super) async fn timeline(
     let tree = Tree::for_case(entries().filter(|entry| is_on_page(entry.seq)));
     let mut timeline = Timeline::from_story(&story, tree.is_some(), conversation.is_some());
     timeline.retain(is_on_page);
-    let judge = CaseJudge::new(&story, &console.folder)?;
+    let judge = CaseJudge::new(&story, console.approvers()?);
     let judgement = judge.verdict();
     let checkpoint = trail.checkpoint.as_ref();
     let as_of = checkpoint.map(|checkpoint| as_of(checkpoint, Seq(0)));

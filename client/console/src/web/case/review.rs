@@ -1,7 +1,5 @@
 //! Records a human review of a case.
 
-use std::path::Path;
-
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::{ChangeOptions, Client, NewRecord};
@@ -85,10 +83,10 @@ pub(in crate::web) async fn record(
     // A script names no page on which it could be asked, and means its request.
     let is_confirmed = form.get(DESPITE_VIOLATION) == "yes" || !form.has("page");
     let actor = Frame::current().actor().to_owned();
-    let folder = console.folder.clone();
+    let approvers = console.approvers()?;
     let change = async move {
         if !is_confirmed {
-            Box::pin(refuse_violation(&client, &folder, &actor, &record)).await?;
+            Box::pin(refuse_violation(&client, approvers, &actor, &record)).await?;
         }
 
         let entry = client.add_record(record, ChangeOptions::default()).await?;
@@ -106,13 +104,13 @@ pub(in crate::web) async fn record(
 /// user's role may have changed since the page was shown.
 async fn refuse_violation(
     client: &Client,
-    folder: &Path,
+    approvers: Vec<String>,
     actor: &str,
     review: &NewRecord,
 ) -> anyhow::Result<()> {
     let story = client.story(&review.subject, false).await?;
     let fields = client.ledger_fields(review);
-    let consequence = CaseJudge::new(&story, folder)?.consequence(actor, fields);
+    let consequence = CaseJudge::new(&story, approvers).consequence(actor, fields);
     match consequence.as_ref().and_then(describe_violation) {
         Some(text) => Err(invalid(
             DESPITE_VIOLATION,

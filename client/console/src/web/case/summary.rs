@@ -89,7 +89,7 @@ fn headline(case: &Case<'_>, calls: usize) -> String {
         (Some(ending), _) if case.decision().is_some() => format!("Decided: {}", escaped(&ending)),
         (Some(ending), _) => format!("No decision stands: {}", escaped(&ending)),
         (None, 0) => "No decision is recorded".to_owned(),
-        (None, calls) => format!("{}, and no decision", pluralize(calls, "model call")),
+        (None, calls) => pluralize(calls, "model call"),
     }
 }
 

@@ -23,7 +23,7 @@ use serde_json::json;
 use super::approvals::Approval;
 use super::terms::Proposal;
 use super::version_in_form;
-use crate::governance::{Judge, approvers};
+use crate::governance::Judge;
 use crate::web::error::PageError;
 use crate::web::form::{Fields, invalid};
 use crate::web::status::Status;
@@ -227,7 +227,7 @@ pub(super) async fn require_approver(console: &Console, client: &Client) -> anyh
         return Ok(());
     }
 
-    let accepted = approvers(&console.folder)?;
+    let accepted = console.approvers()?;
     ensure!(
         accepted.is_empty() || accepted.contains(actor),
         "`{actor}` is not in the console's list of approvers, and nothing was recorded."

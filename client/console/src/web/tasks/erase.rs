@@ -53,7 +53,8 @@ struct Preview {
 struct PreviewRow {
     name: String,
     url: String,
-    erased: Vec<String>,
+    /// The number of contents or cached answers.
+    erased: usize,
     hold: Option<String>,
     stays: Vec<String>,
 }
@@ -212,12 +213,8 @@ impl Preview {
         let contents = preview.erasable.len() - cached_answers;
 
         let mut subjects = BTreeMap::<Subject, PreviewRow>::new();
-        for (subject, description) in preview.erasable {
-            subjects
-                .entry(subject)
-                .or_default()
-                .erased
-                .push(description);
+        for (subject, _) in preview.erasable {
+            subjects.entry(subject).or_default().erased += 1;
         }
 
         for item in preview.remaining {

@@ -85,7 +85,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 
 /// Returns the checklist, and the time of its oldest result if some are not current.
 async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
-    let rules = Rules::read(&console.folder);
+    let rules = Rules::in_force(&console.replica, &console.folder);
     let forecast = async {
         let rules = rules
             .as_ref()
@@ -154,10 +154,11 @@ pub(in crate::web) async fn record_items(
         .await?;
 
     let tables = &view.tables;
+    let rests_on_retraction = console.rests_on_retraction(&view.snapshot, &judge, &tally)?;
     let complete = overview::completeness(&view);
     Ok(vec![
         ChecklistItem::from_result(
-            "No records are missing",
+            "Completeness of the records",
             complete.map(|verdict| verdict_check(&verdict)),
         )
         .next_step(
@@ -174,10 +175,10 @@ pub(in crate::web) async fn record_items(
         .link("/models", "Models"),
         ChecklistItem::new(
             "Cases are within what was approved",
-            check_verdicts(&tally, tables),
+            check_verdicts(&tally, tables, rests_on_retraction),
         )
         .link("/findings", "Findings"),
-        ChecklistItem::from_result("No review is overdue", check_reviews(tables, &tally).await)
+        ChecklistItem::from_result("Timeliness of reviews", check_reviews(tables, &tally).await)
             .link("/dashboards/reviews", "Reviews"),
         ChecklistItem::from_result(
             "An old case can be retrieved",
@@ -209,18 +210,20 @@ fn verdict_check(verdict: &Verdict) -> Check {
 }
 
 /// Fails on any violation, and passes only if every case is governed and none was pruned.
-fn check_verdicts(tally: &Tally, tables: &Tables) -> Check {
+fn check_verdicts(tally: &Tally, tables: &Tables, rests_on_retraction: bool) -> Check {
     let [yes, stated, unevidenced, no] = Rating::ALL.map(|answer| tally.count(GOVERNED, answer));
     let status = if no > 0 {
         Status::Failed
-    } else if yes > 0 && stated + unevidenced == 0 && !tables.is_pruned() {
+    } else if yes > 0 && stated + unevidenced == 0 && !tables.is_pruned() && !rests_on_retraction {
         Status::Ok
     } else {
         Status::Unknown
     };
 
-    let pruned = if tables.is_pruned() {
+    let caveat = if tables.is_pruned() {
         " Pruned cases were not judged."
+    } else if rests_on_retraction {
+        " Further cases would not have passed, but their import was retracted."
     } else {
         ""
     };
@@ -231,7 +234,7 @@ fn check_verdicts(tally: &Tally, tables: &Tables) -> Check {
     let no = format_thousands(no);
     let text = format!(
         "Of {total} with a decision or model call, {no} had a violation, {unevidenced} lacked \
-         evidence, {stated} passed only as stated afterwards, and {yes} passed.{pruned}"
+         evidence, {stated} passed only as stated afterwards, and {yes} passed.{caveat}"
     );
     (status, text)
 }

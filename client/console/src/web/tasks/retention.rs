@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
 use candor_client::{Client, ErrorCode};
+use candor_records::settings::Section;
 
 use super::cached::Dated;
 use super::runs::RunRow;
@@ -34,6 +35,11 @@ struct RetentionPage {
     schedule: Option<Schedule>,
     runs: Vec<RunRow>,
     tables: Vec<Table>,
+    /// Whether the user may change the rules, and the schedule. In the ledger they need a role.
+    may_edit: bool,
+    may_switch_off: bool,
+    /// The revision of the settings' schedule.
+    revision: u64,
     guard: HiddenFields,
     as_of: String,
 }
@@ -57,7 +63,10 @@ pub(super) async fn page(
     Query(done): Query<OutcomeParams>,
 ) -> PageResult {
     let view = console.view().await?;
-    let plan = async { Plan::compute(&console, &Rules::read(&console.folder)?).await };
+    let plan = async {
+        let rules = Rules::in_force(&console.replica, &console.folder)?;
+        Plan::compute(&console, &rules).await
+    };
     let tables = async {
         anyhow::Ok(vec![
             view.table("holds").await?,
@@ -75,7 +84,15 @@ pub(super) async fn page(
         .collect();
     let state = state.unwrap_or_default();
 
+    let is_administrator = console.may_administer().await?;
+    let may_write = Frame::current().may_write();
+    let revision = view.snapshot.settings.revision(Section::Schedule);
+    let has_recorded_rules = console.is_recorded(Section::Retention)?;
+
     render(&RetentionPage {
+        may_edit: is_administrator || (may_write && !has_recorded_rules),
+        may_switch_off: is_administrator || (may_write && revision == 0),
+        revision,
         outcome: done.outcome(&console, &user),
         errors,
         plan: plan.ok(),

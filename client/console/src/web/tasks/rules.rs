@@ -11,22 +11,24 @@ use axum::response::{IntoResponse as _, Response};
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::escape::escaped;
+use candor_records::settings::{
+    RETENTION_DAYS_MAX as DAYS_MAX, Retention, RetentionRule, Section, SectionValue as _, Settings,
+};
 use candor_storage::file;
 
 use super::record_task;
 use super::retention::Plan;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
+use crate::settings::Change;
 use crate::web::error::{PageError, PageResult, render};
 use crate::web::form::{Fields, InField as _, InvalidInput};
+use crate::web::frame::Frame;
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{HiddenFields, Outcome, Submission, require_erase_right};
-use crate::web::{Console, Shared};
+use crate::web::{Console, Shared, administrator};
 
 const RULES_MAX: usize = 50;
-
-/// A hundred years. Far longer periods overflow the timestamps of queries.
-const DAYS_MAX: u32 = 36_525;
 
 /// The directory that keeps every version of the rules file, named by its SHA-256.
 const HISTORY: &str = "retention-history";
@@ -36,13 +38,16 @@ const HISTORY: &str = "retention-history";
 struct RulesPage {
     rows: Vec<RuleInput>,
     replica_days: String,
-    /// The digest of the file that the user started from.
+    /// Identifies the rules that the user started from.
     base: String,
     error: Option<String>,
     /// The part of the form that has the error, such as `rule-1`.
     invalid_part: String,
     preview: Option<Plan>,
     is_scheduled: bool,
+    /// An administrator's rules go into the ledger. Until then, the right `write` edits the file.
+    saves_to_ledger: bool,
+    may_save: bool,
     guard: HiddenFields,
 }
 
@@ -53,21 +58,30 @@ struct RuleInput {
     name: String,
     days: String,
     at_most: bool,
+    kind: String,
+    model: String,
+    category: String,
     condition: String,
 }
 
 pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
-    let base = digest(&read_rules_file(&console.folder)?);
-    let rules = Rules::read(&console.folder);
-    let error = rules
+    let settings = console.replica.settings()?;
+    let base = base_of(&settings, &console.folder)?;
+    let retention = match settings.get() {
+        Ok(Some(retention)) => Ok(retention),
+        Ok(None) => Rules::read(&console.folder).and_then(|rules| rules.to_setting()),
+        Err(problem) => Err(anyhow::Error::msg(problem)),
+    };
+    let error = retention
         .as_ref()
         .err()
         .map(|error| format!("The stored rules are invalid: {error:#}"));
 
-    let rules = rules.unwrap_or_default();
-    let rows = rules.rule.iter().map(RuleInput::from_rule).collect();
-    let days = rules.replica_days.map(|days| days.to_string());
-    let page = RulesPage::new(&console, &user, rows, days.unwrap_or_default(), base);
+    let retention = retention.unwrap_or_default();
+    let rows = retention.rules.iter().map(RuleInput::from_rule).collect();
+    let days = retention.replica_days.map(|days| days.to_string());
+    let days = days.unwrap_or_default();
+    let page = RulesPage::new(&console, &user, rows, days, base).await?;
     render(&RulesPage { error, ..page })
 }
 
@@ -78,21 +92,30 @@ pub(super) async fn change(
 ) -> Result<Response, PageError> {
     let form = &submission.fields;
     let rows = RuleInput::from_form(form);
+    let parsed = parse(&rows, form.get("replica-days"));
     let base = form.get("base").to_owned();
-    let rules = parse(&rows, form.get("replica-days"));
-    if let Ok(rules) = &rules
-        && form.get("save") == rules.digest()?
-    {
-        let client = submission.user.client.clone();
-        let change = save(Arc::clone(&console), client, rules.clone(), base);
-        let saved = submission.once(&console, "/retention", change).await?;
-        return Ok(saved.into_response());
-    }
-
     let days = form.get("replica-days").to_owned();
-    let mut page = RulesPage::new(&console, &submission.user, rows, days, base);
-    let plan = match rules {
-        Ok(rules) => Plan::compute(&console, &rules).await,
+    let mut page = RulesPage::new(&console, &submission.user, rows, days, base.clone()).await?;
+
+    let settings = console.replica.settings()?;
+    let checked = parsed.and_then(|retention| {
+        let mut change = None;
+        if page.saves_to_ledger {
+            let recorded = Change::of(base.parse().unwrap_or(0), &retention)?;
+            recorded.refuse_new_sql(&settings)?;
+            change = Some(recorded);
+        }
+        Ok((Rules::from_setting(&retention)?, change))
+    });
+
+    let plan = match checked {
+        Ok((rules, change)) if form.get("save") == rules.digest()? => {
+            let client = submission.user.client.clone();
+            let save = save(Arc::clone(&console), client, rules, change, base);
+            let saved = submission.once(&console, "/retention", save).await?;
+            return Ok(saved.into_response());
+        }
+        Ok((rules, _)) => Plan::compute(&console, &rules).await,
         Err(error) => Err(error),
     };
     match plan {
@@ -113,11 +136,21 @@ pub(super) async fn change(
     Ok((status, render(&page)?).into_response())
 }
 
-/// Records and stores the rules, unless their file no longer has the digest `base`.
+/// Identifies the rules in force: by their revision in the ledger, or else by their file's digest.
+fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
+    Ok(match settings.version(Section::Retention) {
+        Some(version) => version.revision.to_string(),
+        None => digest(&read_rules_file(folder)?),
+    })
+}
+
+/// Saves `change` in the ledger, or without one the rules in their file. Fails unless `base` is
+/// still in force.
 async fn save(
     console: Arc<Console>,
     client: Client,
     rules: Rules,
+    change: Option<Change>,
     base: String,
 ) -> anyhow::Result<Outcome> {
     require_erase_right(&client).await?;
@@ -126,14 +159,18 @@ async fn save(
 
     let folder = &console.folder;
     let _changing = console.tasks.settings.lock().await;
-    let former = read_rules_file(folder)?;
-    let text = rules.to_toml()?;
     ensure!(
-        digest(&former) == base,
+        base_of(&*console.replica.settings()?, folder)? == base,
         "Someone changed the rules while you edited them, and nothing was saved. Open the editor \
          again."
     );
 
+    if let Some(change) = change {
+        return administrator::save(&change, &client).await;
+    }
+
+    let former = read_rules_file(folder)?;
+    let text = rules.to_toml()?;
     let history = folder.join(HISTORY);
     let unwritable = || format!("cannot write to `{}`", folder.display());
     std::fs::create_dir_all(&history).with_context(unwritable)?;
@@ -178,7 +215,7 @@ fn digest(bytes: &[u8]) -> String {
     hex::encode(sha256_parts(&[bytes]))
 }
 
-fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Rules> {
+fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Retention> {
     ensure!(
         rows.len() <= RULES_MAX,
         "The editor takes at most {RULES_MAX} rules."
@@ -188,10 +225,12 @@ fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Rules> {
         let rule = row.parse().with_context(|| format!("Rule {number}"));
         rule.in_field(&format!("rule-{number}"))
     });
-    Ok(Rules {
-        rule: rules.collect::<anyhow::Result<_>>()?,
+    let retention = Retention {
+        rules: rules.collect::<anyhow::Result<_>>()?,
         replica_days: parse_days(replica_days).in_field("replica-days")?,
-    })
+    };
+    retention.check().map_err(anyhow::Error::msg)?;
+    Ok(retention)
 }
 
 fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
@@ -210,17 +249,22 @@ fn parse_days(text: &str) -> anyhow::Result<Option<u32>> {
 }
 
 impl RulesPage {
-    fn new(
+    async fn new(
         console: &Console,
         user: &User,
         mut rows: Vec<RuleInput>,
         replica_days: String,
         base: String,
-    ) -> Self {
+    ) -> anyhow::Result<Self> {
+        let is_administrator = console.may_administer().await?;
+        let is_recorded = console.is_recorded(Section::Retention)?;
+
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
-        Self {
+        Ok(Self {
+            saves_to_ledger: is_administrator || is_recorded,
+            may_save: is_administrator || (!is_recorded && Frame::current().may_write()),
             rows,
             replica_days,
             base,
@@ -229,7 +273,7 @@ impl RulesPage {
             preview: None,
             is_scheduled: state.is_ok_and(|state| state.schedule.is_some()),
             guard: HiddenFields::new(user),
-        }
+        })
     }
 
     fn error_in(&self, part: &str) -> Option<&str> {
@@ -242,13 +286,16 @@ impl RulesPage {
 }
 
 impl RuleInput {
-    fn from_rule(rule: &Rule) -> Self {
+    fn from_rule(rule: &RetentionRule) -> Self {
         Self {
             preset: rule.preset.clone().unwrap_or_default(),
-            name: rule.name.clone().unwrap_or_default(),
-            days: rule.days.map(|days| days.to_string()).unwrap_or_default(),
+            name: rule.name.clone(),
+            days: rule.days.to_string(),
             at_most: rule.at_most,
-            condition: rule.condition.clone().unwrap_or_default(),
+            kind: rule.kind.clone().unwrap_or_default(),
+            model: rule.model.clone().unwrap_or_default(),
+            category: rule.category.clone().unwrap_or_default(),
+            condition: rule.legacy_sql.clone().unwrap_or_default(),
         }
     }
 
@@ -263,13 +310,16 @@ impl RuleInput {
                 name: field("name"),
                 days: field("days"),
                 at_most: field("bound") == "maximum",
+                kind: field("kind"),
+                model: field("model"),
+                category: field("category"),
                 condition: field("where").replace("\r\n", "\n"),
             }
         });
         rows.filter(|row| *row != Self::default()).collect()
     }
 
-    fn parse(&self) -> anyhow::Result<Rule> {
+    fn parse(&self) -> anyhow::Result<RetentionRule> {
         let optional = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let rule = Rule {
             preset: optional(&self.preset),
@@ -279,7 +329,20 @@ impl RuleInput {
             condition: optional(&self.condition),
         };
         // This also validates the rule's name and its preset.
-        rule.days()?;
+        let mut rule = rule.to_setting()?;
+
+        if [&self.kind, &self.model, &self.category]
+            .iter()
+            .any(|field| !field.is_empty())
+        {
+            ensure!(
+                self.condition.is_empty(),
+                "select the cases either by kind, model and category, or with SQL"
+            );
+            rule.kind = optional(&self.kind);
+            rule.model = optional(&self.model);
+            rule.category = optional(&self.category);
+        }
         Ok(rule)
     }
 }

@@ -1,5 +1,6 @@
 //! Retention runs: started by a user with their own token, or by the schedule with the console's.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,16 +8,20 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
+use candor_records::settings::{self, Section};
 use candor_runtime::now;
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::OwnedMutexGuard;
+use tokio::task::block_in_place;
 
 use super::{pluralize, record_task};
 use crate::replica::CheckResult;
 use crate::retention::Rules;
-use crate::retention::schedule::{self, Run, Schedule, next_hour};
+use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_hour};
+use crate::settings::Change;
 use crate::sql::{Engine, Limits};
+use crate::web::administrator::save;
 use crate::web::error::{PageError, describe_error};
 use crate::web::form::Fields;
 use crate::web::status::Status;
@@ -69,6 +74,16 @@ struct Job {
     _running: OwnedMutexGuard<()>,
 }
 
+/// Ends a scheduled run that is not this console's to make now.
+#[derive(Debug)]
+struct Postponed;
+
+impl fmt::Display for Postponed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("another console has started a run, or has switched the schedule off")
+    }
+}
+
 pub(super) async fn run_now(
     State(console): Shared,
     submission: Submission,
@@ -82,7 +97,7 @@ pub(super) async fn run_now(
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
-        require_same_rules(&Rules::read(&shared.folder)?, &rules)?;
+        require_same_rules(&Rules::in_force(&shared.replica, &shared.folder)?, &rules)?;
 
         let running = Arc::clone(&shared.tasks.runs.running).try_lock_owned();
         let job = Job {
@@ -117,6 +132,9 @@ pub(super) async fn switch(
         let _changing = shared.tasks.settings.lock().await;
         match form.get("action") {
             "on" => switch_on(&shared, &client, &form).await,
+            "off" if shared.is_recorded(Section::Schedule)? => {
+                record_schedule(&shared, &client, &form, &settings::Schedule::default()).await
+            }
             "off" => switch_off(&shared, &client).await,
             _ => bail!("Choose whether to switch the schedule on or off."),
         }
@@ -124,7 +142,11 @@ pub(super) async fn switch(
     submission.once(&console, "/retention", change).await
 }
 
-async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow::Result<Outcome> {
+async fn switch_on(
+    console: &Arc<Console>,
+    client: &Client,
+    form: &Fields,
+) -> anyhow::Result<Outcome> {
     form.require_confirmation()?;
     let approver = form.word("approver")?;
     let every_days = form
@@ -135,7 +157,10 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
         .context("Choose a daily or a weekly schedule.")?;
     let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
     let hour = hour.context("Choose an hour from 0 to 23.")?;
-    require_same_rules(&Rules::read(&console.folder)?, form.get("rules"))?;
+    require_same_rules(
+        &Rules::in_force(&console.replica, &console.folder)?,
+        form.get("rules"),
+    )?;
 
     let console_client = &console.replica.client;
     require_erase_right(console_client).await.map_err(|error| {
@@ -145,6 +170,15 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
             describe_error(&error)
         )
     })?;
+
+    if console.is_recorded(Section::Retention)? || console.is_recorded(Section::Schedule)? {
+        let schedule = settings::Schedule {
+            every_days,
+            hour,
+            approver: Some(approver),
+        };
+        return record_schedule(console, client, form, &schedule).await;
+    }
 
     let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
     let enabled = record_task(client, "retention_schedule_on", fields).await?;
@@ -170,6 +204,63 @@ async fn switch_on(console: &Console, client: &Client, form: &Fields) -> anyhow:
     let next = format_time(next);
     let text = format!("The schedule is on, and first runs at {next}. Recorded in entry {seq}.");
     Ok(Outcome::new(Status::Ok, text))
+}
+
+/// Saves the schedule in the settings, for every console.
+async fn record_schedule(
+    console: &Arc<Console>,
+    client: &Client,
+    form: &Fields,
+    schedule: &settings::Schedule,
+) -> anyhow::Result<Outcome> {
+    let base = form.get("revision").parse().unwrap_or(0);
+    let outcome = save(&Change::of(base, schedule)?, client).await?;
+
+    // The change is made. If this fails, the next tick of the schedule catches up.
+    let mirror = async {
+        wait_for_replica(Arc::clone(console), client.clone()).await?;
+        mirror_settings(console).await
+    };
+    drop(tokio::time::timeout(RESULT_WAIT, mirror).await);
+    Ok(outcome)
+}
+
+/// Makes this console's schedule that of the settings, once they have one.
+async fn mirror_settings(console: &Console) -> anyhow::Result<()> {
+    let recorded = console.replica.settings()?;
+    let Some(version) = recorded.version(Section::Schedule) else {
+        return Ok(());
+    };
+
+    let stored = schedule::ScheduleState::read(&console.folder)?.schedule;
+    let wanted = recorded.confirmed::<settings::Schedule>();
+    let Ok(Some(
+        wanted @ settings::Schedule {
+            every_days: 1.., ..
+        },
+    )) = &wanted
+    else {
+        if stored.is_some() {
+            update_stored_state(console, |state| state.schedule = None)?;
+        }
+        return wanted.map(drop).map_err(anyhow::Error::msg);
+    };
+    if stored.is_some_and(|stored| stored.entry == version.seq.0) {
+        return Ok(());
+    }
+
+    let caller = console.replica.client.caller().await?;
+    let schedule = Schedule {
+        every_days: wanted.every_days,
+        hour: wanted.hour,
+        approver: wanted.approver.clone().unwrap_or_default(),
+        acts_as: caller.unwrap_or_default().actor,
+        enabled_by: version.actor.clone(),
+        enabled_at: version.time,
+        entry: version.seq.0,
+        next: next_hour(now(), wanted.hour),
+    };
+    update_stored_state(console, |state| state.schedule = Some(schedule))
 }
 
 async fn switch_off(console: &Console, client: &Client) -> anyhow::Result<Outcome> {
@@ -216,6 +307,7 @@ async fn run_if_due(console: &Arc<Console>) -> anyhow::Result<()> {
         let schedule = schedule::ScheduleState::read(&console.folder)?.schedule;
         anyhow::Ok(schedule.filter(|schedule| schedule.next <= now()))
     };
+    mirror_settings(console).await?;
     if due()?.is_none() {
         return Ok(());
     }
@@ -261,6 +353,14 @@ impl Job {
         update_stored_state(&self.console, |state| state.start(&run))?;
 
         let result = self.erase(&mut run).await;
+        if result.as_ref().is_err_and(anyhow::Error::is::<Postponed>) {
+            // Its start has put the next attempt off by an hour.
+            update_stored_state(&self.console, |state| {
+                state.runs.retain(|other| other.started != run.started);
+            })?;
+            return Ok(run);
+        }
+
         run.error = result.err().map(|error| describe_error(&error));
         run.is_finished = true;
         update_stored_state(&self.console, |state| state.finish(&run))?;
@@ -276,17 +376,23 @@ impl Job {
             bail!("the console's copy of the ledger failed its check: {error}");
         }
 
-        let rules = Rules::read(&console.folder)?;
+        let rules = Rules::in_force(&console.replica, &console.folder)?;
         ensure!(!rules.is_empty(), "there are no retention rules");
         if let Some(digest) = &self.confirmed_rules {
             require_same_rules(&rules, digest)?;
+        }
+
+        // A console that cannot erase must not keep another from it.
+        let is_shared = run.is_scheduled && console.is_recorded(Section::Schedule)?;
+        if is_shared {
+            require_erase_right(client).await?;
         }
 
         let fields = json!({
             "approver": approver, "rules_sha256": rules.digest()?, "scheduled": run.is_scheduled,
         });
         let recorded = record_task(client, "retention_run", fields).await?;
-        run.actor = recorded.entry.actor;
+        run.actor.clone_from(&recorded.entry.actor);
 
         // A missing record could be the one that makes a longer rule apply.
         let replicated = wait_for_replica(Arc::clone(console), client.clone());
@@ -294,6 +400,23 @@ impl Job {
         replicated.context("the console's copy is behind the ledger")??;
 
         let snapshot = console.replica.snapshot()?;
+        if is_shared && block_in_place(|| follows_another_run(&snapshot, &recorded.entry))? {
+            bail!(Postponed);
+        }
+
+        // The replica may only now have learnt of a change in another console.
+        let current = Rules::in_force(&console.replica, &console.folder)?;
+        require_same_rules(&current, &rules.digest()?)?;
+        if is_shared {
+            mirror_settings(console).await?;
+            if schedule::ScheduleState::read(&console.folder)?
+                .schedule
+                .is_none()
+            {
+                bail!(Postponed);
+            }
+        }
+
         let engine = Engine::new(LIMITS)?;
         let tables = engine
             .tables(&snapshot, Some(client.tenant()), None)

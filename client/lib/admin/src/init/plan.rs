@@ -348,7 +348,7 @@ impl Role {
         Some(match self {
             Self::Node => return None,
             Self::Gateway => Grant::new(tenant, "read,append"),
-            Self::Console => Grant::new(tenant, "audit"),
+            Self::Console => Grant::new(tenant, "audit,append"),
             Self::Anchor => Grant::new("_anchor", "anchor,audit-all"),
             Self::Backup => Grant::new(OPERATORS, "backup"),
             Self::Feed => Grant::new(OPERATORS, "audit-all"),

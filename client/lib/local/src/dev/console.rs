@@ -28,7 +28,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let console_folder = folder.path("console");
     reporter.notice(&format!(
-        "the console's settings, such as `alerts.toml`, go into {}",
+        "the console's directory is {}",
         console_folder.display()
     ));
 

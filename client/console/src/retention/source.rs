@@ -1,0 +1,123 @@
+//! Takes the retention rules from the ledger's settings, or else from the console's file.
+
+use std::path::Path;
+
+use candor_records::names;
+use candor_records::settings::{Retention, RetentionRule};
+
+use super::{Rule, Rules};
+use crate::replica::Replica;
+
+/// The columns that a rule can select cases by, without SQL.
+const SCOPE_COLUMNS: [&str; 3] = ["kind", "model", "category"];
+
+impl Rules {
+    /// Returns the rules as of the replica's last refresh. Once the ledger has any, the file is
+    /// ignored, also while the ledger's are invalid or suspended.
+    pub(crate) fn in_force(replica: &Replica, folder: &Path) -> anyhow::Result<Self> {
+        let recorded = replica.settings()?.confirmed();
+        match recorded.map_err(anyhow::Error::msg)? {
+            Some(retention) => Self::from_setting(&retention),
+            None => Self::read(folder),
+        }
+    }
+
+    /// Validates the ledger's form of the rules, and turns each scope into a condition.
+    pub(crate) fn from_setting(retention: &Retention) -> anyhow::Result<Self> {
+        let mut rules = Self {
+            replica_days: retention.replica_days,
+            rule: Vec::new(),
+        };
+        for recorded in &retention.rules {
+            let rule = Rule {
+                preset: recorded.preset.clone(),
+                name: Some(recorded.name.clone()),
+                days: Some(recorded.days),
+                at_most: recorded.at_most,
+                condition: condition(recorded),
+            };
+            rule.days()?;
+            rules.rule.push(rule);
+        }
+        Ok(rules)
+    }
+
+    /// Returns the ledger's form of the rules.
+    pub(crate) fn to_setting(&self) -> anyhow::Result<Retention> {
+        let rules = self.rule.iter().map(Rule::to_setting);
+        Ok(Retention {
+            replica_days: self.replica_days,
+            rules: rules.collect::<anyhow::Result<_>>()?,
+        })
+    }
+}
+
+impl Rule {
+    /// Returns the ledger's form. A condition stays SQL unless a scope says exactly the same.
+    pub(crate) fn to_setting(&self) -> anyhow::Result<RetentionRule> {
+        let (name, days) = self.days()?;
+        let scope = self.condition.as_deref().and_then(parse_scope);
+        let legacy_sql = if scope.is_some() {
+            None
+        } else {
+            self.condition.clone()
+        };
+
+        let [kind, model, category] = scope.unwrap_or_default();
+        Ok(RetentionRule {
+            name: name.to_owned(),
+            days,
+            at_most: self.at_most,
+            preset: self.preset.clone(),
+            kind,
+            model,
+            category,
+            legacy_sql,
+        })
+    }
+}
+
+fn condition(rule: &RetentionRule) -> Option<String> {
+    let model = rule.model.as_deref().map(names::name);
+    let values = [&rule.kind, &model, &rule.category];
+    let terms: Vec<_> = SCOPE_COLUMNS
+        .into_iter()
+        .zip(values)
+        .filter_map(|(column, value)| {
+            let literal = value.as_ref()?.replace('\'', "''");
+            Some(format!("{column} = '{literal}'"))
+        })
+        .collect();
+
+    if terms.is_empty() {
+        return rule.legacy_sql.clone();
+    }
+    Some(terms.join(" AND "))
+}
+
+/// Reads a condition such as `model = 'm' AND category = 'loan'`, in the order of [`SCOPE_COLUMNS`].
+fn parse_scope(condition: &str) -> Option<[Option<String>; 3]> {
+    let mut scope = [None, None, None];
+    for term in condition.split(" AND ") {
+        let (column, literal) = term.split_once('=')?;
+        let column = column.trim();
+        let text = literal.trim().strip_prefix('\'')?.strip_suffix('\'')?;
+        if text.contains(['\'', '\\']) || text.trim().is_empty() {
+            return None;
+        }
+
+        let mut value = text.to_owned();
+        if column == "model" {
+            value = names::display(text).into_owned();
+            if names::name(&value) != text {
+                return None;
+            }
+        }
+
+        let position = SCOPE_COLUMNS.iter().position(|known| *known == column)?;
+        if scope.get_mut(position)?.replace(value).is_some() {
+            return None;
+        }
+    }
+    Some(scope)
+}

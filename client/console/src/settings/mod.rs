@@ -1,0 +1,219 @@
+//! Checks and saves the tenant's settings, for the page and the [`command`].
+//!
+//! Each section is in force from the ledger once it is recorded there. Until then, the files in the
+//! console's directory apply. The modules that use a section read it from the replica's snapshot.
+
+use std::fmt;
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use candor_client::Client;
+use candor_ledger::entry::RECORD_LEN_MAX;
+use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
+use candor_records::json::to_canonical;
+use candor_records::settings::{
+    Alerts, Approvers, Duties, Organisation, Retention, Schedule, Section, SectionValue, Settings,
+    SignIn, Version, parse,
+};
+use serde_json::{Map, Value};
+
+pub(crate) mod command;
+pub(crate) mod laws;
+#[cfg(test)]
+mod tests;
+
+use crate::replica::format_time;
+use crate::retention::Rules;
+use crate::retention::schedule::ScheduleState;
+use crate::{findings, governance};
+
+/// The room for a value in a record, beside its section and revision.
+const VALUE_LEN_MAX: usize = RECORD_LEN_MAX - 100;
+
+/// A checked value of a section, which is yet to be saved.
+pub(crate) struct Change {
+    pub(crate) section: Section,
+    /// The revision that its author started from.
+    base: u64,
+    value: Map<String, Value>,
+}
+
+/// The error of a change whose author did not see the revision in force.
+#[derive(Debug)]
+struct Conflict {
+    section: Section,
+    current: Option<Version>,
+}
+
+impl Change {
+    /// Checks a section's new value.
+    pub(crate) fn new(
+        section: Section,
+        base: u64,
+        fields: Map<String, Value>,
+    ) -> anyhow::Result<Self> {
+        let value = match section {
+            Section::Organisation => checked(fields, check_organisation),
+            Section::Duties => checked::<Duties>(fields, laws::check),
+            Section::Retention => checked(fields, |rules| Rules::from_setting(rules).map(drop)),
+            Section::Schedule => checked::<Schedule>(fields, |_| Ok(())),
+            Section::Alerts => checked::<Alerts>(fields, findings::settings::check),
+            Section::SignIn => checked::<SignIn>(fields, |_| Ok(())),
+            Section::Approvers => checked::<Approvers>(fields, |_| Ok(())),
+        }?;
+
+        let len = to_canonical(&value).to_text().len();
+        ensure!(
+            len <= VALUE_LEN_MAX,
+            "the settings `{section}` take {len} bytes, and one record holds {VALUE_LEN_MAX}"
+        );
+        Ok(Self {
+            section,
+            base,
+            value,
+        })
+    }
+
+    pub(crate) fn of<T: SectionValue>(base: u64, value: &T) -> anyhow::Result<Self> {
+        Self::new(T::SECTION, base, to_fields(value)?)
+    }
+
+    /// Returns whether saving it would change nothing. Saving also confirms a restored value.
+    fn is_in_force(&self, settings: &Settings) -> bool {
+        settings.version(self.section).is_some_and(|version| {
+            !version.is_restored() && to_canonical(&version.value) == to_canonical(&self.value)
+        })
+    }
+
+    /// Fails if the section has changed since its author saw it.
+    fn require_current_base(&self, settings: &Settings) -> anyhow::Result<()> {
+        if settings.revision(self.section) == self.base {
+            return Ok(());
+        }
+        Err(self.conflict(settings))
+    }
+
+    fn conflict(&self, settings: &Settings) -> anyhow::Error {
+        anyhow::Error::new(Conflict {
+            section: self.section,
+            current: settings.version(self.section).cloned(),
+        })
+    }
+
+    /// Fails if it would make an SQL condition permanent that is not yet. One may name a person.
+    pub(crate) fn refuse_new_sql(&self, settings: &Settings) -> anyhow::Result<()> {
+        if self.section != Section::Retention {
+            return Ok(());
+        }
+
+        let new: Retention = parse(self.value.clone()).map_err(anyhow::Error::msg)?;
+        let former: Retention = settings.get().ok().flatten().unwrap_or_default();
+        for rule in new.rules.iter().filter(|rule| rule.legacy_sql.is_some()) {
+            let mut former = former.rules.iter();
+            ensure!(
+                former.any(|known| known.legacy_sql == rule.legacy_sql),
+                "the rule `{}` selects its cases with SQL, which would become permanent and which no \
+                 auditor can apply: select them by kind, model and category, or move a file's rules \
+                 as they are with `candor-console settings import --keep-sql`",
+                rule.name
+            );
+        }
+        Ok(())
+    }
+
+    /// Records the change under the client's actor. Returns its entry, or `None` if it was in force.
+    pub(crate) async fn save(&self, client: &Client) -> anyhow::Result<Option<Seq>> {
+        let before = Box::pin(client.settings()).await?;
+        if self.is_in_force(&before) {
+            return Ok(None);
+        }
+        self.require_current_base(&before)?;
+
+        let value = to_canonical(&self.value);
+        let recorded = Box::pin(client.record_setting(self.section, self.base + 1, value)).await?;
+        let seq = recorded.seq();
+
+        // Somebody else may have recorded the same revision since the check above.
+        let after = Box::pin(client.settings()).await;
+        let after = after.with_context(|| {
+            format!("the change is recorded in entry {seq}, but may not have taken effect")
+        })?;
+        if after.history().iter().any(|version| version.seq == seq) {
+            return Ok(Some(seq));
+        }
+        Err(self.conflict(&after))
+    }
+}
+
+/// Returns a section's value in the files of the console's directory, if they have one.
+pub(crate) fn from_files(
+    section: Section,
+    folder: &Path,
+) -> anyhow::Result<Option<Map<String, Value>>> {
+    match section {
+        Section::Retention => unless_default(&Rules::read(folder)?.to_setting()?),
+        Section::Schedule => unless_default(&ScheduleState::read(folder)?.to_setting()),
+        Section::Alerts => unless_default(&findings::settings::from_file(folder)?),
+        Section::Approvers => {
+            let actors = governance::approvers_in_file(folder)?;
+            unless_default(&Approvers { actors })
+        }
+        Section::Organisation | Section::Duties | Section::SignIn => Ok(None),
+    }
+}
+
+fn unless_default<T: SectionValue + PartialEq>(
+    value: &T,
+) -> anyhow::Result<Option<Map<String, Value>>> {
+    if *value == T::default() {
+        return Ok(None);
+    }
+    to_fields(value).map(Some)
+}
+
+/// Parses a value, and returns it with its defaults filled in.
+fn checked<T: SectionValue>(
+    fields: Map<String, Value>,
+    check: impl FnOnce(&T) -> anyhow::Result<()>,
+) -> anyhow::Result<Map<String, Value>> {
+    let value = parse(fields).map_err(anyhow::Error::msg)?;
+    check(&value)?;
+    to_fields(&value)
+}
+
+fn to_fields<T: SectionValue>(value: &T) -> anyhow::Result<Map<String, Value>> {
+    match serde_json::to_value(value)? {
+        Value::Object(fields) => Ok(fields),
+        _ => bail!("the settings `{}` are no object", T::SECTION),
+    }
+}
+
+fn check_organisation(organisation: &Organisation) -> anyhow::Result<()> {
+    if let Some(name) = &organisation.time_zone
+        && organisation.zone().is_none()
+    {
+        let name = escaped(name);
+        bail!("unknown time zone `{name}`: expected a name such as Europe/Berlin");
+    }
+    Ok(())
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the settings `{}` were not changed: ", self.section)?;
+        match &self.current {
+            Some(version) => write!(
+                f,
+                "{} saved revision {} at {}, and your change did not start from it",
+                escaped(&version.actor),
+                version.revision,
+                format_time(version.time)
+            )?,
+            None => f.write_str("the ledger has no revision of them")?,
+        }
+        f.write_str(". Load them again, and repeat your change")
+    }
+}
+
+impl std::error::Error for Conflict {}
