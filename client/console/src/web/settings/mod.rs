@@ -164,10 +164,10 @@ impl SettingsPage {
         law.map_or(id, |law| &law.name)
     }
 
-    fn why_unusable(&self, webhook: &Webhook) -> Option<&str> {
+    fn why_unusable(&self, webhook: &Webhook) -> Option<String> {
         let mut unusable = self.unusable.iter();
         let (_, reason) = unusable.find(|(name, _)| *name == webhook.name)?;
-        Some(reason)
+        Some(reason.replace('`', ""))
     }
 
     fn describe_schedule(&self) -> String {
