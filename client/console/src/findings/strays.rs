@@ -60,6 +60,7 @@ fn facts(id: String, cause: StrayCause) -> Facts {
     Facts {
         id,
         details,
+        deciders: [cause.actor.clone()].into(),
         entry: Some((*first, cause.actor)),
         basis: Cause::basis(Seq(cause.sum.newest)),
         ..Facts::new(Kind::Gap, &[], summary)

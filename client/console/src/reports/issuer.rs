@@ -2,28 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Context as _;
+use candor_client::Client;
 use candor_client::access::messages::{Token, TokenStatus};
-use candor_client::{Client, ErrorCode};
 use candor_ledger::time::Micros;
-use candor_records::settings::{self, Settings};
+use candor_records::settings::Settings;
 use candor_records::zone::Zone;
 use candor_report::{Issuer, LocalZone, Table};
 
 /// The most tokens that a report lists.
 const TOKENS_MAX: usize = 500;
-
-pub(super) async fn read_settings(client: &Client) -> anyhow::Result<Settings> {
-    match client.auditlog(&settings::subject().to_string()).await {
-        Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => {
-            Ok(Settings::default())
-        }
-        trail => {
-            let trail = trail.context("cannot read the tenant's settings")?;
-            Ok(Settings::of(trail.entries.iter().map(|event| &event.entry)))
-        }
-    }
-}
 
 /// Names the organisation and the author. `until` is the latest time that the report can show.
 pub(super) async fn describe(

@@ -274,7 +274,7 @@ impl Duty {
                     // Its first sentence has the count.
                     Some(text) => text.split_inclusive(". ").next().unwrap_or(text).trim_end(),
                     None if found == 0 && self.none.is_none() => "No record shows it.",
-                    None => caveat,
+                    None => caveat.strip_prefix("Not evidenced. ").unwrap_or(caveat),
                 };
                 (Some(caveat.to_owned()), Coverage::Gap(reason.to_owned()))
             }

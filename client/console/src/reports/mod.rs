@@ -316,9 +316,9 @@ impl ReportArgs {
     pub(crate) async fn report(mut self, sources: &Sources<'_>) -> anyhow::Result<Report> {
         let client = sources.client;
         let snapshot = sources.snapshot;
-        let settings = issuer::read_settings(client).await?;
-        self.filter.prepare(client, &settings).await?;
-        let laws = self.laws(&settings)?;
+        let settings = &*snapshot.settings;
+        self.filter.prepare(client, settings).await?;
+        let laws = self.laws(settings)?;
 
         let scope = self.filter.report_scope();
         let tables = self.filter.tables(sources).await?;
@@ -357,7 +357,7 @@ impl ReportArgs {
         let stated = &mut bundle.unverified;
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
-        stated.issuer = Some(issuer::describe(client, &settings, candor_runtime::now()).await?);
+        stated.issuer = Some(issuer::describe(client, settings, candor_runtime::now()).await?);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);
         }

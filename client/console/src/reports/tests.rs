@@ -4,15 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use candor_report::strays::Reason;
 use candor_test_support::mock::TENANT;
 use serde_json::{Value, json};
 
 use super::annex::Annexes;
+use super::events::PeriodEvents;
 use super::law::Law;
-use super::{CaseFilter, backdated};
+use super::{CaseFilter, ReportArgs, Sources, backdated, select_cases};
 use crate::governance::Judge;
 use crate::sql::Engine;
-use crate::testing::{Ledger, assert_contains, tables, with_ledger};
+use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 /// Returns the evidence in a report on one case, by the start of each section.
 async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String, String> {
@@ -91,6 +93,10 @@ fn only_a_timely_review_by_someone_else_evidences_a_human_intervention() {
             let found =
                 sections.map(|section| !rows.get(section).unwrap().starts_with("Not evidenced"));
             assert_eq!(found, expected, "{case}: {rows:#?}");
+
+            // A report that counts overrides must say why they are no evidence.
+            let overrides = rows.get("Article 14(4)(d)").unwrap();
+            assert_eq!(overrides.contains("does not count"), case == "none");
         }
     });
 }
@@ -212,5 +218,108 @@ fn a_period_counts_the_cases_that_a_stated_time_moves_out_of_it() {
         let tally = filter.backdated(&tables, &judge).await;
         let warning = backdated::warning(&tally.unwrap()).unwrap();
         assert_contains(&warning, ": 1, of which 1 with a violation");
+    });
+}
+
+#[test]
+fn a_period_has_its_cases_and_its_strays_from_every_segment() {
+    with_ledger(async |ledger| {
+        let bounds = json!([{"field": "prediction", "one_of": ["yes"]}]);
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "mandate": {"bounds": bounds},
+        }));
+        let loan =
+            json!({"model": "m", "model_version": "1", "category": "loan", "prediction": "yes"});
+        ledger.add_all(&loan, &json!([{"id": "earlier", "category": "Loan"}]));
+        ledger.add(json!({"id": "kept", "kind": "hold", "action": "set"}));
+        ledger.fill_segment();
+
+        ledger.advance(Duration::from_hours(48));
+        let records = json!([
+            {"id": "kept"},
+            {"id": "card", "category": "card"},
+            {"id": "forbidden", "category": "Loan", "prediction": "never"},
+            {"id": "foreign", "category": "Loan", "tenant": "other"},
+        ]);
+        ledger.add_all(&loan, &records);
+        ledger.fill_segment();
+        ledger.fill_segment();
+        let records = json!([{"id": "odd", "kind": "mortgage"}, {"id": "kept", "kind": "outcome"}]);
+        ledger.add_all(&loan, &records);
+
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        let sources = Sources {
+            client: &ledger.client,
+            engine: &Engine::new(crate::REPORT_LIMITS).unwrap(),
+            snapshot: &snapshot,
+            folder: ledger.folder(),
+            config: ledger.folder(),
+        };
+        let mut filter = CaseFilter {
+            since: Some("2025-05-15".to_owned()),
+            category: Some("loan".to_owned()),
+            ..CaseFilter::default()
+        };
+        let events = PeriodEvents {
+            client: &ledger.client,
+            snapshot: &snapshot,
+            judge: &Judge::load(&snapshot, ledger.folder()).unwrap(),
+            scope: &filter.report_scope(),
+        };
+
+        let tables = filter.tables(&sources).await.unwrap();
+        let sql = "SELECT kind FROM entries ORDER BY seq";
+        let kinds = tables.query(sql, Vec::new(), None).await.unwrap();
+        assert_eq!(rows(&kinds, "kind"), ["hold", "decision", "outcome"]);
+
+        let (ids, _) = select_cases(&tables, &events).await.unwrap();
+        let last = snapshot.checkpoint.size().last().unwrap();
+        let counts = events.count(&ids, last).await.unwrap();
+        let reasons: BTreeSet<_> = counts.strays.iter().map(|group| group.reason).collect();
+        assert_eq!(reasons, [Reason::UnknownKind, Reason::Spelling].into());
+        assert_eq!((counts.other_scopes.total(), counts.breaches), (1, 1));
+
+        // A scope that only nearly matches is refused with the reason.
+        filter.category = Some("LOAN".to_owned());
+        let events = PeriodEvents {
+            scope: &filter.report_scope(),
+            ..events
+        };
+        let tables = filter.tables(&sources).await.unwrap();
+        let refusal = error_text(select_cases(&tables, &events).await);
+        assert_contains(&refusal, "3 events may belong to this scope");
+    });
+}
+
+#[test]
+fn the_settings_choose_the_laws_and_an_exemption_is_quoted_as_a_statement() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a", "model": "m", "model_version": "1"}));
+        let exemption =
+            json!({"law": "eu-ai-act", "section": "Article 73", "reason": "A deployer"});
+        let duties = json!({"laws": ["eu-ai-act"], "exemption": [exemption]});
+        ledger.set("duties", 1, &duties);
+
+        let tables = tables(&ledger.replica().await).await;
+        let judge = Judge::load(&tables.snapshot, ledger.folder()).unwrap();
+        let args = ReportArgs::default();
+        let mut annexes = Annexes {
+            tables: &tables,
+            judge: &judge,
+            filter: &args.filter,
+            laws: Vec::new(),
+            explained: BTreeSet::new(),
+        };
+        annexes.judge_all().await.unwrap();
+
+        let laws = args.laws(&tables.snapshot.settings).unwrap();
+        let result = laws.first().unwrap().evaluate(&tables).await.unwrap();
+        let statement =
+            "states that Article 73 does not apply to it: \"A deployer\" (stated by root";
+        assert_contains(&result.summary.text, statement);
+        let gaps = result.gaps.concat();
+        assert_contains(&gaps, "Article 14(4)(e): that people can stop it.");
+        assert!(!gaps.contains("Article 73") && !gaps.contains("12(3)"));
     });
 }
