@@ -29,9 +29,7 @@ class Retention(unittest.TestCase):
             f'[[routes]]\nname = "unused"\nupstream = "http://127.0.0.1:{self.port}"\n'
         )
         command = [CANDOR, "gateway", "--config", str(config)]
-        gateway = self.enterContext(
-            subprocess.Popen(command, stderr=subprocess.DEVNULL)
-        )
+        gateway = self.enterContext(subprocess.Popen(command, stderr=subprocess.DEVNULL))
         self.addCleanup(gateway.terminate)
         wait_for(self.port)
 
@@ -49,8 +47,7 @@ class Retention(unittest.TestCase):
             "startTimeUnixNano": str(start),
             "endTimeUnixNano": str(start + 1),
             "attributes": [
-                {"key": key, "value": {"stringValue": text}}
-                for key, text in attributes.items()
+                {"key": key, "value": {"stringValue": text}} for key, text in attributes.items()
             ],
         }
 
@@ -66,38 +63,24 @@ class Retention(unittest.TestCase):
             f"[[rule]]\nname = 'old'\ndays = {days}\nat_most = true\n"
             f"where = \"decision = '{self.case}'\"\n"
         )
-        return run(
-            CONSOLE, "--folder", str(replica), "retention", "erase", "--approver", "dpo"
-        )
+        return run(CONSOLE, "--folder", str(replica), "retention", "erase", "--approver", "dpo")
 
     def test_a_due_turn_keeps_what_a_later_one_needs_until_that_is_due_too(self):
         spans = [self.span(FIRST, age_days=30), self.span(SECOND, age_days=10)]
-        body = json.dumps(
-            {"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}
-        ).encode()
+        body = json.dumps({"resourceSpans": [{"scopeSpans": [{"spans": spans}]}]}).encode()
         url = f"http://127.0.0.1:{self.port}/v1/traces"
-        request = urllib.request.Request(
-            url, body, {"content-type": "application/json"}
-        )
+        request = urllib.request.Request(url, body, {"content-type": "application/json"})
         urllib.request.urlopen(request).close()
         wait_until(lambda: len(self.calls()) == 2)
         first, second = self.calls()
-        self.assertIn(
-            f"base={first['seq']}", second["body"]["content"]["request"]["media_type"]
-        )
+        self.assertIn(f"base={first['seq']}", second["body"]["content"]["request"]["media_type"])
 
         self.assertIn("are due: 1", self.erase_older_than(20))
-        self.assertEqual(
-            stdout_of(CANDOR, "record", "read", str(second["seq"]), "request"), SECOND
-        )
-        self.assertNotIn(
-            "30 days ago", run(CANDOR, "record", "show", self.case, "--contents")
-        )
+        self.assertEqual(stdout_of(CANDOR, "record", "read", str(second["seq"]), "request"), SECOND)
+        self.assertNotIn("30 days ago", run(CANDOR, "record", "show", self.case, "--contents"))
 
         self.assertIn("records erased: 2;", self.erase_older_than(5))
-        self.assertNotIn(
-            "word1", run(CANDOR, "record", "show", self.case, "--contents")
-        )
+        self.assertNotIn("word1", run(CANDOR, "record", "show", self.case, "--contents"))
 
 
 class Batches(unittest.TestCase):
@@ -112,9 +95,7 @@ class Batches(unittest.TestCase):
             }
             for number in range(300)
         ]
-        (folder / "rows.jsonl").write_text(
-            "".join(json.dumps(row) + "\n" for row in rows)
-        )
+        (folder / "rows.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
         run(CANDOR, "record", "import", str(folder / "rows.jsonl"))
         hold = ["--kind", "hold", "--field", "action=set", "--field", "approver=legal"]
         run(CANDOR, "record", "add", f"{name}-7", *hold)
@@ -127,9 +108,7 @@ class Batches(unittest.TestCase):
 
         erase = ["retention", "erase", "--approver", "dpo"]
         with ThreadPoolExecutor() as pool:
-            outputs = list(
-                pool.map(lambda replica: run(*console(replica), *erase), "ab")
-            )
+            outputs = list(pool.map(lambda replica: run(*console(replica), *erase), "ab"))
         for output in outputs:
             self.assertIn("legal hold: 1\n", output)
 
@@ -138,9 +117,7 @@ class Batches(unittest.TestCase):
             WHERE op = 'value.erase' AND decision LIKE '{name}-%'"""
         erased = json.loads(stdout_of(*console("a"), "sql", sql, "--format", "json"))
         self.assertEqual(erased, {"n": 2 * 299})
-        self.assertIn(
-            "reason 7", run(CANDOR, "record", "show", f"{name}-7", "--contents")
-        )
+        self.assertIn("reason 7", run(CANDOR, "record", "show", f"{name}-7", "--contents"))
 
 
 if __name__ == "__main__":

@@ -10,7 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_records::findings::Cause;
 use candor_records::schema::RecordKind;
 use candor_records::zone::Zone;
 use candor_runtime::now;
@@ -102,9 +104,9 @@ pub(super) fn message_key(status: &FindingStatus<'_>) -> String {
         reopened_after = status.lifecycle.outdated.map(|step| step.seq.0);
     }
 
-    // The basis of a shared finding moves with each case, without a new message.
-    let is_growing =
-        finding.facts.shared.is_some() && (announcement.is_first || reopened_after.is_some());
+    // The basis of a cause moves with each of its records, without a new message.
+    let is_cause = Cause::is_earlier(&announcement.basis, &Cause::basis(Seq(u64::MAX)));
+    let is_growing = is_cause && (announcement.is_first || reopened_after.is_some());
     let basis = if is_growing { "" } else { &announcement.basis };
 
     let after = reopened_after.unwrap_or(0).to_string();

@@ -140,7 +140,7 @@ async fn a_restore_repeats_revocations_and_settings_but_grants_nothing() {
     cluster.settle().await.unwrap();
     cluster.stop_all().await.unwrap();
     let node = cluster.create_node().unwrap();
-    let restore = "backup restore --from copy --trust policy --reapply-from node-1";
+    let restore = "backup restore --from copy --generation 1 --trust policy --reapply-from node-1";
     shell.run(&format!("{restore} --folder node-{node}"));
     shell.run(&format!(
         "node recover --config node-{node}.toml --force-new-cluster"
