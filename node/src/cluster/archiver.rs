@@ -117,12 +117,13 @@ impl<E: Env> Archiver<E> {
                 self.cluster.metrics.archive_failures.inc();
                 tracing::error!(problem = %error, "cannot archive a file; it stays on this node");
             }
+            self.mover.report_moves(moved.as_ref().copied());
             self.moves.record(moved.is_ok());
         }
 
         // During an outage, the remaining verifications stay due for the next round.
         while let Some(first) = self.due.first().copied() {
-            if !self.verify(first).await && self.reader().archive_status().unavailable.is_some() {
+            if !self.verify(first).await && self.reader().archive_status().is_unreachable {
                 break;
             }
             self.due.remove(&first);
@@ -130,7 +131,7 @@ impl<E: Env> Archiver<E> {
 
         while let Some(pack) = self.due_packs.first() {
             let is_intact = self.count_verification(self.values.mover.verify(pack).await);
-            if !is_intact && self.reader().archive_status().unavailable.is_some() {
+            if !is_intact && self.reader().archive_status().is_unreachable {
                 break;
             }
             self.due_packs.pop_first();

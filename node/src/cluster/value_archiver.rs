@@ -47,7 +47,9 @@ impl<E: Env> ValueArchiver<E> {
     /// Closes and moves the packs that are due. Cancel-safe.
     pub(super) async fn move_due_packs(&mut self, after_s: u64) -> Result<(), StoreError> {
         let now = self.cluster.ledger.applying.borrow().time;
-        let packs = self.mover.local_packs();
+        let mut packs = self.mover.local_packs();
+        // Moving another pack first would forget the keys of the object that may exist already.
+        packs.sort_by_key(|pack| !self.mover.is_pending(pack));
         self.update_ages(&packs, now)?;
 
         let cutoff = Micros(now.0.saturating_sub(after_s.saturating_mul(1_000_000)));

@@ -17,7 +17,8 @@ use super::{Env, Objects};
 
 /// The timeout of an operation that transfers little.
 const TIMEOUT_MIN: Duration = Duration::from_secs(8);
-const TIMEOUT_MAX: Duration = Duration::from_mins(10);
+/// Long enough for a full pack at the lowest rate.
+const TIMEOUT_MAX: Duration = Duration::from_mins(40);
 /// The transfer rate below which an operation times out: 1 Mbit/s.
 const BYTES_PER_SECOND_MIN: u64 = 128 << 10;
 

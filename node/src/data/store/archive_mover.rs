@@ -19,7 +19,7 @@ use candor_ledger::tree::{NodeHash, leaf_hashes, verify_consistency};
 use super::archive::index::IndexBuilder;
 use super::archive::{ArchiveTier, ArchivedFile, object, write_notice};
 use super::lengths::{byte_len, to_u64};
-use super::{ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
+use super::{ArchiveError, ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
 /// A name that no object has, to test the access to an empty archive.
@@ -73,6 +73,20 @@ impl<D: Disk> Mover<D> {
             archived.health.lock().locked = is_locked.ok();
         }
         Ok(())
+    }
+
+    /// Raises or clears the alarm for files that the archive does not take.
+    pub(crate) fn report_moves(&self, moved: Result<(), &StoreError>) {
+        let mut health = self.archived().health.lock();
+        match moved {
+            Ok(()) => health.move_failure = None,
+            // A damaged object of entries has an alarm of its own.
+            Err(StoreError::Archive(ArchiveError::Damaged { last: 1.., .. })) => {}
+            Err(StoreError::Archive(error)) => {
+                health.move_failure = Some(format!("archiving fails: {error}"));
+            }
+            Err(_) => {}
+        }
     }
 
     /// Returns whether the oldest local file is complete, and no entry in it is later than `cutoff`.

@@ -9,12 +9,13 @@
 //! | delete the pack | the same |
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::lengths::{byte_len, to_usize};
 use super::value_reader::alarm_key;
 use super::values::{ArchivedPack, Frame, FramePart, LocalPack, ObjectId, Row};
-use super::{LedgerReader, StoreError, marker, names};
+use super::{ArchiveError, LedgerReader, StoreError, marker, names};
 use crate::env::Disk;
 
 /// The number of bytes downloaded at once.
@@ -28,11 +29,33 @@ pub(crate) type Random<'a> = &'a (dyn Fn(&mut [u8]) + Send + Sync);
 /// Moves one ledger's packs. There is at most one, and it blocks its thread.
 pub(crate) struct ValueMover<D: Disk> {
     reader: LedgerReader<D>,
+    /// The move that failed last. Its retry uses the same object, and so stores no second copy.
+    pending: Mutex<Option<EncryptedPack>>,
+}
+
+#[derive(Clone)]
+struct EncryptedPack {
+    tenant: String,
+    number: u32,
+    id: ObjectId,
+    object: Bytes,
+    rows: Vec<Row>,
 }
 
 impl<D: Disk> ValueMover<D> {
     pub(crate) fn new(reader: LedgerReader<D>) -> Self {
-        Self { reader }
+        Self {
+            reader,
+            pending: Mutex::new(None),
+        }
+    }
+
+    /// Returns whether the move of this pack has begun, and failed.
+    pub(crate) fn is_pending(&self, pack: &LocalPack) -> bool {
+        let is_same = |pending: &EncryptedPack| {
+            pending.tenant == pack.tenant && pending.number == pack.number
+        };
+        self.pending.lock().as_ref().is_some_and(is_same)
     }
 
     pub(crate) fn local_packs(&self) -> Vec<LocalPack> {
@@ -92,6 +115,38 @@ impl<D: Disk> ValueMover<D> {
     ) -> Result<String, StoreError> {
         self.probe().await?;
 
+        let is_retry = self.is_pending(pack);
+        let pending = self.pending.lock().clone();
+        let EncryptedPack {
+            id, object, rows, ..
+        } = match pending {
+            Some(pending) if is_retry => pending,
+            _ => self.begin_move(pack, random).await?,
+        };
+
+        if !rows.is_empty() {
+            let uploaded = self.upload(id, object, is_retry).await;
+            if let Err(StoreError::Archive(ArchiveError::Damaged { .. })) = uploaded {
+                // The name is taken by other bytes.
+                *self.pending.lock() = None;
+            }
+            uploaded?;
+        }
+
+        self.lock_out_earlier_releases(&pack.tenant)?;
+        *self.pending.lock() = None;
+        let files = &*self.reader.files;
+        files.packs.lock().finish_move(&files.values, id, rows)?;
+        Ok(id.object())
+    }
+
+    /// Encrypts a pack. From here on, the writer notes which of its values are erased.
+    async fn begin_move(
+        &self,
+        pack: &LocalPack,
+        random: Random<'_>,
+    ) -> Result<EncryptedPack, StoreError> {
+        *self.pending.lock() = None;
         let files = &*self.reader.files;
         files.packs.lock().begin_move(&pack.tenant, pack.number);
         let encrypted = self.reader.report_damage(self.encrypt(pack, random).await);
@@ -104,12 +159,17 @@ impl<D: Disk> ValueMover<D> {
         let mut id = ObjectId::NONE;
         if !rows.is_empty() {
             random(&mut id.0);
-            self.upload(id, object.into()).await?;
         }
 
-        self.lock_out_earlier_releases(&pack.tenant)?;
-        files.packs.lock().finish_move(&files.values, id, rows)?;
-        Ok(id.object())
+        let encrypted = EncryptedPack {
+            tenant: pack.tenant.clone(),
+            number: pack.number,
+            id,
+            object: object.into(),
+            rows,
+        };
+        *self.pending.lock() = Some(encrypted.clone());
+        Ok(encrypted)
     }
 
     /// Encrypts each value of a pack with a new key, and returns the object and its key table.
@@ -145,11 +205,14 @@ impl<D: Disk> ValueMover<D> {
     }
 
     /// Creates an object, and checks that it reads back unchanged.
-    async fn upload(&self, id: ObjectId, object: Bytes) -> Result<(), StoreError> {
+    async fn upload(&self, id: ObjectId, object: Bytes, is_retry: bool) -> Result<(), StoreError> {
         let archived = &self.reader.files.archived;
         let name = id.object();
         let remote = archived.remote()?;
-        archived.track_availability(remote, remote.objects.create(&name, object.clone()).await)?;
+        if !is_retry || archived.download_object(&name, 0..1).await?.is_none() {
+            let created = remote.objects.create(&name, object.clone()).await;
+            archived.track_availability(remote, created)?;
+        }
 
         let mut start = 0;
         for expected in object.chunks(to_usize(RANGE_BYTES)) {

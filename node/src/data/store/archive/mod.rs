@@ -52,7 +52,10 @@ pub(crate) struct ArchiveStatus {
     pub(crate) index_bytes: u64,
     pub(crate) last_time: Option<Micros>,
     pub(crate) locked: Option<bool>,
+    /// The error of the last request, or else of the last attempt to move a file.
     pub(crate) unavailable: Option<String>,
+    /// Whether the last request failed.
+    pub(crate) is_unreachable: bool,
     /// The errors of the damaged objects, by their first entry.
     pub(crate) damaged: BTreeMap<u64, String>,
     /// The bytes downloaded since startup.
@@ -99,6 +102,8 @@ pub(super) struct Remote {
 pub(super) struct ArchiveHealth {
     pub(super) locked: Option<bool>,
     pub(super) unavailable: Option<String>,
+    /// Unlike `unavailable`, a successful read does not clear it.
+    pub(super) move_failure: Option<String>,
     pub(super) damaged: BTreeMap<u64, String>,
     pub(super) fetched_bytes: u64,
 }
@@ -297,6 +302,7 @@ impl ArchiveTier {
             Err(not_configured) if !files.is_empty() => Some(not_configured.to_string()),
             _ => health.unavailable.clone(),
         };
+        let is_unreachable = unavailable.is_some();
         let summaries = files.iter().filter_map(|file| file.summary);
 
         ArchiveStatus {
@@ -309,7 +315,8 @@ impl ArchiveTier {
             index_bytes: files.iter().map(|file| file.index_bytes).sum(),
             last_time: files.last().and_then(|file| Some(file.summary?.last_time)),
             locked: health.locked,
-            unavailable,
+            unavailable: unavailable.or_else(|| health.move_failure.clone()),
+            is_unreachable,
             damaged: health.damaged.clone(),
             fetched_bytes: health.fetched_bytes,
         }

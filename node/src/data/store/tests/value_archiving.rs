@@ -243,3 +243,20 @@ async fn a_pack_stays_if_it_is_damaged_or_its_object_does_not_read_back() {
     assert_eq!(value_files(&disk), before);
     assert_eq!(mover.local_packs().len(), 1);
 }
+
+#[tokio::test]
+async fn a_move_that_is_retried_stores_no_second_copy() {
+    let bucket = Arc::new(Bucket::default());
+    let opened = attached(&filled(), &bucket);
+    let mover = ValueMover::new(opened.ledger.reader());
+    let packs = mover.local_packs();
+    let pack = packs.first().unwrap();
+
+    bucket.set_down(true);
+    for _ in 0..3 {
+        mover.move_pack(pack, &random).await.unwrap_err();
+    }
+    bucket.set_down(false);
+    let object = mover.move_pack(pack, &random).await.unwrap();
+    assert_eq!(bucket.names(), [object]);
+}
