@@ -10,7 +10,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
 
-use crate::storage::is_missing_bucket;
+use crate::storage::{is_missing_bucket, put};
 
 /// A directory or bucket whose objects are created once and read by range. It has no way to replace
 /// or remove one.
@@ -68,10 +68,7 @@ impl Archive {
     pub async fn create(&self, name: &str, bytes: Bytes) -> anyhow::Result<()> {
         let store = self.open_store().await?;
         let path = Path::from(name);
-        match store
-            .put_opts(&path, bytes.into(), PutMode::Create.into())
-            .await
-        {
+        match put(&*store, &path, bytes, PutMode::Create).await {
             Ok(_) | Err(Error::AlreadyExists { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }

@@ -3,10 +3,12 @@
 //! Object Lock protects versions, not names: a writer can still put a new version or a delete
 //! marker on top of a locked one. A reader that distrusts the writer must therefore list versions.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use md5::{Digest as _, Md5};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::client::{
     HttpClient, HttpConnector as _, HttpRequest, HttpRequestBody, ReqwestConnector,
@@ -15,12 +17,15 @@ use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::signer::{SignedUrlOptions, Signer as _};
 use object_store::{ClientConfigKey, ClientOptions, GetOptions, ObjectStore as _, RetryConfig};
+use reqwest::header::{CONTENT_LENGTH, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Long enough to transfer a 40 MiB file at 1 Mbit/s.
-pub(crate) const TRANSFER_TIMEOUT: &str = "10 minutes";
+/// Long enough to transfer a pack of 256 MiB at 1 Mbit/s.
+pub(crate) const TRANSFER_TIMEOUT: &str = "40 minutes";
+/// The ID of an object that was stored without versioning.
+pub(crate) const NO_VERSION: &str = "null";
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables
@@ -51,6 +56,24 @@ pub struct Version {
     /// The length in bytes, or `None` for a delete marker.
     #[serde(rename = "Size")]
     pub len: Option<u64>,
+}
+
+/// Takes a version, and returns whether to go on.
+pub(crate) type Visitor<'a> = &'a mut (dyn FnMut(Version) -> bool + Send);
+
+/// The time until which a version cannot be deleted.
+pub(crate) struct Lock {
+    pub(crate) mode: String,
+    pub(crate) until: SystemTime,
+    /// The same time, as the store writes it.
+    pub(crate) until_text: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ObjectRetention {
+    mode: String,
+    retain_until_date: String,
 }
 
 #[derive(Deserialize)]
@@ -107,6 +130,7 @@ impl Bucket {
         })?;
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
 
+        require_no_profile()?;
         let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
@@ -121,7 +145,7 @@ impl Bucket {
         }
 
         let context = || format!("cannot open `{address}`");
-        let client = ReqwestConnector::default().connect(&client_options());
+        let client = ReqwestConnector::default().connect(&client_options("AWS_"));
         Ok(Self {
             store: builder.build().with_context(context)?,
             prefix: Path::from(prefix),
@@ -141,41 +165,90 @@ impl Bucket {
         self.list_versions("").await
     }
 
-    /// Checks whether an object is known to have a version. A failure to list counts as none,
-    /// because a bucket that never had versioning need not permit the request.
-    pub(crate) async fn has_known_version(&self, name: &str) -> bool {
-        let versions = self.list_versions(name).await.unwrap_or_default();
-        // The ID `null` marks an object that was stored without versioning.
-        versions
-            .iter()
-            .any(|version| version.name == name && version.id != "null")
+    /// Removes one version. Returns the code of a refusal.
+    pub(crate) async fn remove(&self, version: &Version) -> anyhow::Result<Option<String>> {
+        let path = Path::parse(self.object_key(&version.name))?;
+        let query = [("versionId", version.id.as_str())];
+        let (status, body) = self.request(&Method::DELETE, &path, &query, "").await?;
+        if status.is_success() {
+            return Ok(None);
+        }
+        Ok(Some(parse_xml::<ErrorBody>(status, &body)?.code))
     }
 
-    /// Removes every version of an object. Returns the reason if the bucket keeps one.
-    ///
-    /// The current version goes last, so that an object that is not entirely gone is still listed.
-    pub(crate) async fn remove_versions(&self, name: &str) -> anyhow::Result<Option<String>> {
-        let path = Path::parse(self.object_key(name))?;
-        let versions = self.list_versions(name).await?;
-        for version in versions.iter().filter(|version| version.name == name) {
-            let query = [("versionId", version.id.as_str())];
-            let (status, body) = self.request(&Method::DELETE, &path, &query).await?;
-            if !status.is_success() {
-                let ErrorBody { code } = parse_xml(status, &body)?;
-                return Ok(Some(format!(
-                    "the bucket refuses to delete its version ({code}): it is under Object Lock, \
-                     or the permission `s3:DeleteObjectVersion` is missing"
-                )));
-            }
+    /// Returns the retention of an object's current version, if the bucket locks new objects.
+    pub(crate) async fn lock(&self, name: &str) -> anyhow::Result<Option<Lock>> {
+        if self.default_retention().await?.is_none() {
+            return Ok(None);
         }
-        Ok(None)
+
+        let path = Path::parse(self.object_key(name))?;
+        let query = [("retention", "")];
+        let (status, body) = self.request(&Method::GET, &path, &query, "").await?;
+        if !status.is_success() {
+            let ErrorBody { code } = parse_xml(status, &body)?;
+            ensure!(
+                code == "NoSuchObjectLockConfiguration",
+                "cannot read the lock of `{name}` ({code}): check the permission \
+                 `s3:GetObjectRetention`"
+            );
+            return Ok(None);
+        }
+
+        let retention: ObjectRetention = parse_xml(status, &body)?;
+        let until: jiff::Timestamp = retention.retain_until_date.parse()?;
+        Ok(Some(Lock {
+            mode: retention.mode,
+            until: until.try_into()?,
+            until_text: until.to_string(),
+        }))
+    }
+
+    pub(crate) async fn set_lock(&self, name: &str, lock: &Lock) -> anyhow::Result<()> {
+        let retention = format!(
+            "<Retention xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"><Mode>{}</Mode>\
+             <RetainUntilDate>{}</RetainUntilDate></Retention>",
+            quick_xml::escape::escape(&*lock.mode),
+            lock.until_text
+        );
+        let path = Path::parse(self.object_key(name))?;
+        let query = [("retention", "")];
+        let (status, body) = self
+            .request(&Method::PUT, &path, &query, &retention)
+            .await?;
+        if !status.is_success() {
+            let ErrorBody { code } = parse_xml(status, &body)?;
+            bail!(
+                "cannot extend the lock of `{name}` ({code}): check the permission \
+                 `s3:PutObjectRetention`"
+            );
+        }
+        Ok(())
     }
 
     /// Lists the versions of the objects whose names begin with `start`, and have no later `/`.
-    async fn list_versions(&self, start: &str) -> anyhow::Result<Vec<Version>> {
+    pub(crate) async fn list_versions(&self, start: &str) -> anyhow::Result<Vec<Version>> {
+        let mut versions = Vec::new();
+        let mut collect = |version| {
+            versions.push(version);
+            true
+        };
+        self.visit_versions(start, &mut collect).await?;
+
+        // S3 lists the newest first, which decides between equal times.
+        versions.reverse();
+        versions.sort_by(|a, b| (&a.name, &a.uploaded).cmp(&(&b.name, &b.uploaded)));
+        Ok(versions)
+    }
+
+    /// Visits the same versions in the bucket's order. A page's delete markers follow its versions.
+    pub(crate) async fn visit_versions(
+        &self,
+        start: &str,
+        visit: Visitor<'_>,
+    ) -> anyhow::Result<()> {
         let prefix = self.object_key("");
         let start = self.object_key(start);
-        let mut versions = Vec::new();
         let mut markers = Vec::new();
         loop {
             let mut query = vec![("versions", ""), ("delimiter", "/"), ("prefix", &*start)];
@@ -189,15 +262,22 @@ impl Bucket {
                      permission `s3:ListBucketVersions`"
                 ),
             };
-            versions.extend(page.version);
 
             let without_len = |marker| Version {
                 len: None,
                 ..marker
             };
-            versions.extend(page.delete_marker.into_iter().map(without_len));
+            let delete_markers = page.delete_marker.into_iter().map(without_len);
+            for mut version in page.version.into_iter().chain(delete_markers) {
+                if version.name.starts_with(&prefix) {
+                    version.name.drain(..prefix.len());
+                }
+                if !visit(version) {
+                    return Ok(());
+                }
+            }
             if !page.is_truncated {
-                break;
+                return Ok(());
             }
 
             // A version marker has no meaning without a key marker.
@@ -213,16 +293,6 @@ impl Bucket {
             );
             markers = next;
         }
-
-        for version in &mut versions {
-            let name = version.name.strip_prefix(&prefix);
-            version.name = name.unwrap_or(&version.name).to_owned();
-        }
-
-        // S3 lists the newest first, which decides between equal times.
-        versions.reverse();
-        versions.sort_by(|a, b| (&a.name, &a.uploaded).cmp(&(&b.name, &b.uploaded)));
-        Ok(versions)
     }
 
     /// Reads one version of an object.
@@ -246,13 +316,16 @@ impl Bucket {
     /// # Errors
     /// Fails if the bucket does not tell, as when the request is denied.
     pub async fn is_locked(&self) -> anyhow::Result<bool> {
+        let retention = self.default_retention().await?;
+        Ok(retention.is_some_and(|retention| retention.mode == "COMPLIANCE"))
+    }
+
+    async fn default_retention(&self) -> anyhow::Result<Option<Retention>> {
         const UNLOCKED: [&str; 2] = ["ObjectLockConfigurationNotFoundError", "NotImplemented"];
         let found = self.query::<LockConfiguration>(&[("object-lock", "")]);
         match found.await? {
-            Ok(LockConfiguration { rule }) => {
-                Ok(rule.is_some_and(|rule| rule.default_retention.mode == "COMPLIANCE"))
-            }
-            Err(ErrorBody { code }) if UNLOCKED.contains(&code.as_str()) => Ok(false),
+            Ok(LockConfiguration { rule }) => Ok(rule.map(|rule| rule.default_retention)),
+            Err(ErrorBody { code }) if UNLOCKED.contains(&code.as_str()) => Ok(None),
             Err(ErrorBody { code }) => bail!(
                 "cannot read the bucket's Object Lock configuration ({code}): check the \
                  permission `s3:GetBucketObjectLockConfiguration`"
@@ -272,7 +345,9 @@ impl Bucket {
         &self,
         query: &[(&str, &str)],
     ) -> anyhow::Result<Result<T, ErrorBody>> {
-        let (status, body) = self.request(&Method::GET, &Path::default(), query).await?;
+        let (status, body) = self
+            .request(&Method::GET, &Path::default(), query, "")
+            .await?;
         if status.is_success() {
             parse_xml(status, &body).map(Ok)
         } else {
@@ -286,12 +361,13 @@ impl Bucket {
         method: &Method,
         path: &Path,
         query: &[(&str, &str)],
+        body: &str,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
         let started = Instant::now();
         let backoff = &self.retry.backoff;
         let mut delay = backoff.init_backoff;
         for _ in 0..self.retry.max_retries {
-            let response = self.request_once(method, path, query).await;
+            let response = self.request_once(method, path, query, body).await;
             let is_final = matches!(&response, Ok((status, _)) if !is_transient(*status));
             if is_final || started.elapsed() > self.retry.retry_timeout {
                 return response;
@@ -301,7 +377,7 @@ impl Bucket {
             delay = delay.mul_f64(backoff.base).min(backoff.max_backoff);
         }
 
-        self.request_once(method, path, query).await
+        self.request_once(method, path, query, body).await
     }
 
     async fn request_once(
@@ -309,12 +385,22 @@ impl Bucket {
         method: &Method,
         path: &Path,
         query: &[(&str, &str)],
+        body: &str,
     ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let options = SignedUrlOptions::new().with_query(query.iter().copied());
+        let mut options = SignedUrlOptions::new().with_query(query.iter().copied());
+        let mut request = HttpRequest::new(HttpRequestBody::from(body.to_owned()));
+        if !body.is_empty() {
+            let name = HeaderName::from_static("content-md5");
+            let checksum: HeaderValue = BASE64_STANDARD.encode(Md5::digest(body)).parse()?;
+            let headers = request.headers_mut();
+            headers.insert(CONTENT_LENGTH, body.len().into());
+            headers.insert(name.clone(), checksum.clone());
+            options = options.with_signed_header(name, checksum);
+        }
+
         let url = self
             .store
             .signed_url_opts(method.clone(), path, QUERY_TIMEOUT, &options);
-        let mut request = HttpRequest::new(HttpRequestBody::empty());
         *request.method_mut() = method.clone();
         *request.uri_mut() = url.await?.as_str().parse()?;
 
@@ -326,13 +412,24 @@ impl Bucket {
     }
 }
 
-/// Returns the HTTP settings that `object_store` takes from the environment.
-fn client_options() -> ClientOptions {
+/// The library reads no profiles, and would use the machine's identity in place of the chosen one.
+fn require_no_profile() -> anyhow::Result<()> {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    ensure!(
+        !is_set("AWS_PROFILE") || is_set("AWS_ACCESS_KEY_ID"),
+        "`AWS_PROFILE` is set, but profiles are not read: set the variables that `aws configure \
+         export-credentials --format env` prints, or unset it to use the machine's identity"
+    );
+    Ok(())
+}
+
+/// Returns the HTTP settings that `object_store` takes from the variables with this prefix.
+pub(crate) fn client_options(prefix: &str) -> ClientOptions {
     let mut options = ClientOptions::new();
     for (name, value) in std::env::vars_os() {
-        let name = name.to_str().filter(|name| name.starts_with("AWS_"));
-        let key = name.and_then(|name| name.to_ascii_lowercase().parse().ok());
-        if let (Some(AmazonS3ConfigKey::Client(key)), Some(value)) = (key, value.to_str()) {
+        let name = name.to_str().and_then(|name| name.strip_prefix(prefix));
+        let key = name.and_then(|name| name.to_ascii_lowercase().parse::<ClientConfigKey>().ok());
+        if let (Some(key), Some(value)) = (key, value.to_str()) {
             options = options.with_config(key, value);
         }
     }

@@ -15,6 +15,8 @@
 #[cfg(feature = "objects")]
 mod archive;
 #[cfg(feature = "s3")]
+mod azure;
+#[cfg(feature = "s3")]
 mod bucket;
 pub mod file;
 #[cfg(feature = "index")]
@@ -30,5 +32,8 @@ pub mod wrapping;
 pub use bucket::{Bucket, Version};
 #[cfg(feature = "s3")]
 pub use remote::Remote;
+#[cfg(feature = "objects")]
+#[doc(hidden)]
+pub use storage::Probed;
 #[cfg(feature = "objects")]
 pub use {archive::Archive, storage::Storage};

@@ -5,12 +5,22 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt as _, PutMode};
+use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt as _, PutMode, PutResult};
+
+mod probe;
+mod versions;
+
+pub use probe::Probed;
+
+/// Attempts of a conditional write that collides with another request.
+const CONFLICT_ATTEMPTS: u32 = 5;
+const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A local directory or, with the `s3` feature, a bucket.
 #[derive(Debug)]
@@ -140,33 +150,6 @@ impl Storage {
         }
     }
 
-    /// Removes a file with all its versions. If the bucket would keep one, the file stays, so that it
-    /// is not forgotten, and the reason is returned.
-    ///
-    /// Call it after a write, whose response shows whether the bucket has versions.
-    pub async fn purge(&self, file: &str) -> anyhow::Result<Option<String>> {
-        #[cfg(feature = "s3")]
-        if let Kind::Bucket(remote) = &self.kind {
-            let has_versions = self.has_versions.load(Relaxed);
-            match remote.s3() {
-                // A bucket whose versioning is suspended gives none, but keeps the earlier ones.
-                Some(bucket) if has_versions || bucket.has_known_version(file).await => {
-                    let refusal = bucket.remove_versions(file).await;
-                    return Ok(refusal.unwrap_or_else(|error| Some(format!("{error:#}"))));
-                }
-                None if has_versions && self.keeps_deleted_versions().await? => {
-                    let reason = "the bucket keeps deleted objects as versions, which Candor can \
-                                  remove only from S3: use a bucket without versioning";
-                    return Ok(Some(reason.to_owned()));
-                }
-                // No version would remain, so an ordinary removal is enough.
-                _ => {}
-            }
-        }
-
-        self.remove(file).await.map(|()| None)
-    }
-
     /// Returns the number of bytes that were read from files so far.
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read.load(Relaxed)
@@ -187,26 +170,6 @@ impl Storage {
         format!("`{}/{file}`", self.name.trim_end_matches('/'))
     }
 
-    /// Deletes an empty object, and looks for its version. Google numbers the objects of every
-    /// bucket, so a version alone tells nothing.
-    #[cfg(feature = "s3")]
-    async fn keeps_deleted_versions(&self) -> anyhow::Result<bool> {
-        const PROBE: &str = "probe";
-        let path = Path::from(PROBE);
-        let probe = async {
-            let version = self.store.put(&path, Bytes::new().into()).await?.version;
-            self.store.delete(&path).await?;
-            let options = object_store::GetOptions::new().with_version(version);
-            self.store.get_opts(&path, options).await
-        };
-
-        match probe.await {
-            Ok(_) => Ok(true),
-            Err(Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(self.failure("write and delete", PROBE, error)),
-        }
-    }
-
     async fn get(&self, file: &str) -> anyhow::Result<Option<GetResult>> {
         match self.store.get(&Path::from(file)).await {
             Ok(found) => Ok(Some(found)),
@@ -218,10 +181,7 @@ impl Storage {
     async fn put(&self, file: &str, bytes: Bytes, mode: PutMode) -> object_store::Result<()> {
         let path = Path::from(file);
         let len = bytes.len().try_into().unwrap_or(u64::MAX);
-        let result = self
-            .store
-            .put_opts(&path, bytes.into(), mode.into())
-            .await?;
+        let result = put(&*self.store, &path, bytes, mode).await?;
 
         self.has_versions
             .fetch_or(result.version.is_some(), Relaxed);
@@ -236,6 +196,35 @@ impl Storage {
             error.into()
         };
         cause.context(format!("cannot {action} {}", self.describe(file)))
+    }
+}
+
+/// Uploads an object. S3 asks for a retry after a conflict, which the library reports as if the
+/// object existed.
+pub(crate) async fn put(
+    store: &dyn ObjectStore,
+    path: &Path,
+    bytes: Bytes,
+    mode: PutMode,
+) -> object_store::Result<PutResult> {
+    let mut attempt = 1;
+    loop {
+        let upload = store.put_opts(path, bytes.clone().into(), mode.clone().into());
+        match upload.await {
+            Err(Error::AlreadyExists { source, .. })
+                if source.to_string().contains("ConditionalRequestConflict") =>
+            {
+                if attempt == CONFLICT_ATTEMPTS {
+                    return Err(Error::Generic {
+                        store: "S3",
+                        source,
+                    });
+                }
+            }
+            result => return result,
+        }
+        tokio::time::sleep(CONFLICT_PAUSE * attempt).await;
+        attempt += 1;
     }
 }
 

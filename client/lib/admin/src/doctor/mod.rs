@@ -15,6 +15,7 @@ use crate::service_list::Service;
 
 mod access;
 mod backup;
+mod bucket;
 mod certificates;
 mod clients;
 mod feed;
@@ -88,6 +89,10 @@ impl Installation<'_> {
                 outside::check_witnesses(self).boxed_local(),
             ),
         ];
+        if let Some(location) = self.options.backup {
+            let probe = bucket::check(location).map(|finding| Ok(Vec::from_iter(finding)));
+            checks.push(self.run_check(Check::Backup, probe.boxed_local()));
+        }
         if let Some(location) = &self.options.anchors {
             checks.push(self.run_check(
                 Check::Anchor,
