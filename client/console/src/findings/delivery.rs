@@ -31,6 +31,10 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_sec
 /// The longest pause that a receiver can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_hours(1);
 
+/// Standard Webhooks asks a sender to stop after 410.
+const GONE_PAUSE: Duration = Duration::from_hours(10 * 365 * 24);
+const REASON_LEN_MAX: usize = 64;
+
 const SLACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// The number of rejected messages that may wait for a retry while later ones go ahead.
@@ -506,10 +510,31 @@ pub(super) async fn post(
     }
 
     let retry_after = candor_runtime::client::retry_after(response.headers());
+    let reason = reason_code(response).await.unwrap_or_default();
+    if status == StatusCode::GONE {
+        return Err(DeliveryError {
+            error: anyhow!(
+                "the receiver responded with {status}{reason}, so nothing more is sent until the \
+                 webhook is changed or the console restarts"
+            ),
+            is_rejection: false,
+            retry_after: GONE_PAUSE,
+        });
+    }
+
     Err(DeliveryError {
-        error: anyhow!("the receiver responded with {status}"),
+        error: anyhow!("the receiver responded with {status}{reason}"),
         is_rejection: status == StatusCode::INTERNAL_SERVER_ERROR
             || (status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS),
         retry_after: retry_after.unwrap_or_default().min(RETRY_AFTER_MAX),
     })
+}
+
+/// Returns a body that is one word, such as Slack's `channel_is_archived`, in parentheses.
+async fn reason_code(mut response: reqwest::Response) -> Option<String> {
+    let body = response.chunk().await.ok()??;
+    let code = str::from_utf8(&body).ok()?.trim();
+    let is_word = |byte: u8| byte.is_ascii_lowercase() || byte == b'_';
+    let is_code = (1..=REASON_LEN_MAX).contains(&code.len()) && code.bytes().all(is_word);
+    is_code.then(|| format!(" ({code})"))
 }
