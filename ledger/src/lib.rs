@@ -20,6 +20,8 @@
 pub mod codec;
 mod fast;
 pub mod index;
+#[doc(hidden)]
+pub mod recovery;
 pub mod replay;
 pub mod rules;
 #[cfg(feature = "sign")]

@@ -15,6 +15,7 @@ use candor_ledger::export::{
 use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::policy::POLICY_LEN_MAX;
 use candor_ledger::receipt::{RECEIPT_LEN_MAX, Receipt};
+use candor_ledger::recovery::Recoveries;
 use candor_ledger::text::{self, TextError};
 use candor_ledger::verify::{Fault, Finding, Outcome, Verdict};
 
@@ -85,7 +86,12 @@ pub(crate) fn check(
         ));
     }
 
-    check.follow(&membership_changes(&args.dir.join(MEMBERS_FILE))?);
+    let changes = membership_changes(&args.dir.join(MEMBERS_FILE))?;
+    check.follow(&changes);
+    for recovery in Recoveries::in_receipts(&changes) {
+        check.remark(recovery.to_string());
+    }
+
     let proofs = outside_proofs(&args.dir.join(OUTSIDE_FILE))?;
     check.outside(proofs, saved_heads::options(&args.since)?);
     for name in DIGESTED_FILES {

@@ -341,6 +341,8 @@ impl Replay<'_> {
             });
         }
 
+        let recoveries = self.recoveries.found().iter();
+        caveats.extend(recoveries.map(ToString::to_string));
         caveats.extend(self.trust.caveats());
         caveats.extend(self.caveats.iter().cloned());
         if let Some(seq) = self.stopped {

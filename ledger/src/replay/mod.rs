@@ -16,10 +16,11 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use crate::recovery::{Recoveries, is_by_recovery};
 use crate::rules::{EvolveError, LogState};
 use candor_verify::checkpoint::{Checkpoint, CosignerPublic, check_cosigners, majority};
 use candor_verify::digest::ChainHash;
-use candor_verify::entry::{Body, Entry, Genesis, Member, Params};
+use candor_verify::entry::{Body, Entry, Genesis, Member, MemberChange, Params};
 use candor_verify::head::Head;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::note::Note;
@@ -84,6 +85,7 @@ pub struct Replay<'p> {
     sealed_since: Option<Micros>,
     /// See [`Replay::require_sealed_until`].
     sealed_until: Option<Micros>,
+    recoveries: Recoveries,
     findings: Vec<Finding>,
     caveats: Vec<String>,
     /// The entry at which the audit stopped, if it did.
@@ -151,6 +153,7 @@ impl<'p> Replay<'p> {
             allow_missing_checkpoints: false,
             sealed_since: None,
             sealed_until: None,
+            recoveries: Recoveries::default(),
             findings: Vec::new(),
             caveats: Vec::new(),
             stopped: None,
@@ -442,13 +445,21 @@ impl<'p> Replay<'p> {
 
     /// Follows the log's entries about itself: genesis, seals, members, keys and parameters.
     fn observe_log_entry(&mut self, entry: &Entry) {
+        self.recoveries.push(entry);
         match &entry.body {
             Body::Genesis(genesis) => self.check_genesis(genesis),
             Body::Seal(seal) => {
                 self.require_majority();
                 self.observe_seal(entry, seal.keyset);
             }
-            Body::Member(_) => self.recount_majority(),
+            Body::Member(change) => {
+                // The copy that was restored need not have had every recent checkpoint. The report
+                // names the restore instead.
+                if matches!(change, MemberChange::Join(_)) && is_by_recovery(entry) {
+                    self.missing_checkpoints.clear();
+                }
+                self.recount_majority();
+            }
             Body::Keys(change) => self.observe_rotation(change),
             Body::Params(change) => {
                 let after_ms = change.params.thin_minute_after_ms;

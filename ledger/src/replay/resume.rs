@@ -15,6 +15,14 @@ use crate::rules::Record;
 const VERSION: u8 = 1;
 
 impl<'p> Replay<'p> {
+    /// Starts an audit that leaves the tenants' rules to its caller, and so needs constant memory.
+    #[doc(hidden)]
+    pub fn without_tenant_rules(policy: &'p Policy) -> Self {
+        let mut replay = Self::new(policy);
+        replay.state = State::LogOnly;
+        replay
+    }
+
     /// Returns what [`Replay::resume`] needs, a few hundred bytes and up to two policies. Returns
     /// `None` unless the entries so far are proved by a checkpoint of exactly their size.
     pub fn save(&self) -> Option<Vec<u8>> {

@@ -10,6 +10,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Coverage, is_indexed};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::recovery::Recoveries;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::clock::check_dates;
 use candor_ledger::verify::known_trees::for_outcome;
@@ -186,7 +187,7 @@ pub fn verify(
             claims: Vec::new(),
             tests,
             findings,
-            caveats: caveats(expected, &signed.outside),
+            caveats: caveats(expected, &signed.outside, &changes),
         },
         outside: for_outcome(signed.outside, outcome),
     };
@@ -664,7 +665,7 @@ fn summaries(original: &Selection<'_>, current: &Selection<'_>) -> Vec<CaseSumma
     summaries.collect()
 }
 
-fn caveats(expected: &Expected, outside: &OutsideReport) -> Vec<String> {
+fn caveats(expected: &Expected, outside: &OutsideReport, changes: &[Receipt]) -> Vec<String> {
     let mut caveats = Vec::new();
     if !expected.has_scope() {
         caveats.push(caveats::SCOPE_UNSTATED.to_owned());
@@ -675,5 +676,7 @@ fn caveats(expected: &Expected, outside: &OutsideReport) -> Vec<String> {
 
     caveats.push(NOT_AUDITED.to_owned());
     caveats.extend_from_slice(&outside.caveats);
+    let recoveries = Recoveries::in_receipts(changes);
+    caveats.extend(recoveries.iter().map(ToString::to_string));
     caveats
 }
