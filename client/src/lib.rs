@@ -88,6 +88,7 @@ mod point_in_time;
 mod proof;
 mod range;
 mod record;
+mod recovery;
 mod renew;
 mod request;
 mod response;

@@ -14,6 +14,7 @@ use candor_ledger::head::Head;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::IndexEvidence;
 use candor_ledger::receipt::Receipt;
+use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -198,16 +199,20 @@ impl Client {
         heads.retain(|old| new.heads.iter().all(|head| head.note != old.note));
         let excess = (heads.len() + new.heads.len()).saturating_sub(HEADS_MAX);
         for mut head in heads.into_iter().skip(excess) {
-            head.path = self.link_note(checkpoint, &head.note).await?;
-            new.heads.push(head);
+            if let Some(path) = self.link_note(checkpoint, &head.note).await? {
+                head.path = path;
+                new.heads.push(head);
+            }
         }
 
         let mut stamps = old.timestamps.clone();
         stamps.retain(|old| new.timestamps.iter().all(|stamp| stamp.token != old.token));
         stamps.truncate(HEADS_MAX.saturating_sub(new.timestamps.len()));
         for mut stamp in stamps {
-            stamp.path = self.link_note(checkpoint, &stamp.note).await?;
-            new.timestamps.push(stamp);
+            if let Some(path) = self.link_note(checkpoint, &stamp.note).await? {
+                stamp.path = path;
+                new.timestamps.push(stamp);
+            }
         }
 
         let links = old
@@ -217,7 +222,13 @@ impl Client {
         let trees = links.map(|link| Head::new(&checkpoint.origin, link.size, link.root));
         let room = LINKS_MAX.saturating_sub(new.links.len());
         let trees: Vec<_> = trees.take(room).collect();
-        new.links.extend(self.links(checkpoint, &trees).await?);
+        let mut kept = Vec::new();
+        for tree in trees {
+            if self.link_unless_lost(checkpoint, &tree).await?.is_some() {
+                kept.push(tree);
+            }
+        }
+        new.links.extend(self.links(checkpoint, &kept).await?);
         Ok(())
     }
 
@@ -248,9 +259,31 @@ impl Client {
         Ok(proofs)
     }
 
-    async fn link_note(&self, checkpoint: &Head, note: &str) -> Result<Vec<NodeHash>, Error> {
+    async fn link_note(
+        &self,
+        checkpoint: &Head,
+        note: &str,
+    ) -> Result<Option<Vec<NodeHash>>, Error> {
         let tree = Head::parse_prefix(note).map_err(cannot_renew)?;
-        self.link_trees(checkpoint, &tree).await
+        self.link_unless_lost(checkpoint, &tree).await
+    }
+
+    /// Returns `None` for a tree with entries that an accepted recovery lost. The file's own entries
+    /// may all have survived.
+    async fn link_unless_lost(
+        &self,
+        checkpoint: &Head,
+        tree: &Head,
+    ) -> Result<Option<Vec<NodeHash>>, Error> {
+        let may_be_lost = self.recovered_from(tree.size, Micros(0)).await?.is_some();
+        if may_be_lost && tree.size > checkpoint.size {
+            return Ok(None);
+        }
+
+        match self.link_trees(checkpoint, tree).await {
+            Err(Error::Unproven { .. }) if may_be_lost => Ok(None),
+            linked => linked.map(Some),
+        }
     }
 
     async fn confirm_all(

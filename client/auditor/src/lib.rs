@@ -43,6 +43,9 @@ pub use args::{Command, EXIT_STATUS, Output};
 #[doc(hidden)]
 pub use candor_report::{coverage_json, later_change_warning};
 use read::ReadError;
+#[cfg(feature = "watch")]
+#[doc(hidden)]
+pub use watch::disk_rules::DiskRules;
 // For its fuzz target.
 #[cfg(feature = "watch")]
 #[doc(hidden)]

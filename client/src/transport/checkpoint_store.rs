@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
+use candor_ledger::recovery::abandoned_from;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
@@ -60,6 +61,7 @@ impl CheckpointStore {
         let mut former = None;
         if let Some(path) = &file
             && let Some(note) = read(path)?
+            && !set_aside_if_lost(path, &note, trust)
         {
             match trust.accept_saved(note.as_bytes()) {
                 Ok(checkpoint) => {
@@ -163,6 +165,28 @@ impl CheckpointStore {
     fn lock(&self) -> MutexGuard<'_, StoreState> {
         locked(&self.state)
     }
+}
+
+/// Renames a checkpoint that covers entries which a recovery lost, if the configured policy has
+/// accepted that recovery. The file proves that they existed. Returns whether it is such a one.
+fn set_aside_if_lost(path: &Path, note: &str, trust: &TrustStore) -> bool {
+    let policy = &trust.configured;
+    // Without `former` lines, no signature needs checking.
+    if policy.former_at(TreeSize(0)).is_none() {
+        return false;
+    }
+    let note = Note::parse(note.as_bytes()).ok();
+    let Some(size) = note.and_then(|note| abandoned_from(policy, &note)) else {
+        return false;
+    };
+
+    let mut kept = path.as_os_str().to_owned();
+    kept.push(format!(".lost-after-{size}"));
+    // If this fails, the next checkpoint replaces the file.
+    drop(fs::rename(path, &kept));
+    let file = kept.display();
+    tracing::warn!(%file, "the trust policy accepts that the entries from {size} on were lost");
+    true
 }
 
 fn parse_tree_head(note: &[u8]) -> Option<(TreeSize, NodeHash)> {

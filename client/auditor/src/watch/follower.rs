@@ -42,7 +42,7 @@ use crate::misbehaviour::seal_fault;
 /// The store's keys for the checkpoint that covers the tree, and for the followed changes.
 const SIGNED_KEY: &[u8] = b"\xf0signed";
 const CHANGES_KEY: &[u8] = b"\xf0changes";
-const CHECKPOINT_FILE: &str = "checkpoint";
+pub(super) const CHECKPOINT_FILE: &str = "checkpoint";
 
 /// Replays one ledger.
 pub(super) struct Follower {

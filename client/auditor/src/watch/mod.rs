@@ -26,6 +26,7 @@ use crate::{COULD_NOT_CHECK, trust};
 
 mod alarm;
 mod clock;
+pub(crate) mod disk_rules;
 mod download;
 mod error;
 mod follower;
@@ -33,6 +34,7 @@ mod keys;
 mod logs;
 mod metrics;
 mod policy;
+mod recovery;
 mod replayed;
 mod rules;
 mod server;
@@ -119,6 +121,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
     let (wake, wake_requests) = sync_channel(1);
     let mut follower = None;
     if let Some((origin, policy)) = trusted {
+        let policy = recovery::rewind(&dir, &origin, policy)?;
         let path = dir.path("replay/tree");
         let ledger = ReplayedLedger {
             origin,

@@ -69,7 +69,7 @@ impl From<WatchError> for Refusal {
     }
 }
 
-fn file_name(origin: &str) -> String {
+pub(super) fn file_name(origin: &str) -> String {
     format!("cosigned/{}", origin_hash(origin))
 }
 

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use candor_client::{Client, Follower, RangeItem, VerifiedCheckpoint};
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::recovery::Recovery;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::Frontier;
 use candor_records::settings::Settings;
@@ -26,6 +27,7 @@ pub(crate) mod key_index;
 mod lifecycles;
 pub(crate) mod outline;
 pub(crate) mod partitions;
+mod recovery;
 mod retractions;
 pub(crate) mod rows;
 pub(crate) mod segment;
@@ -38,6 +40,7 @@ mod tests;
 pub(crate) use checks::{CheckResult, Rechecker};
 use copies::Copies;
 use derived::Key;
+use recovery::KnownRecoveries;
 use retractions::Retractions;
 use rows::{EntryRow, schema, table};
 use segment::Segment;
@@ -74,6 +77,7 @@ struct RefreshState {
     retractions: Retractions,
     copies: Copies,
     settings: SettingsFollower,
+    recoveries: KnownRecoveries,
 }
 
 impl Replica {
@@ -92,6 +96,7 @@ impl Replica {
             retractions: Retractions::default(),
             copies: Copies::default(),
             settings: SettingsFollower::default(),
+            recoveries: KnownRecoveries::default(),
         };
 
         // Whoever starts the console is about to look at it.
@@ -111,6 +116,10 @@ impl Replica {
     pub(crate) async fn refresh(&self) -> anyhow::Result<()> {
         let progress = &mut *self.refreshing.lock().await;
         block_in_place(|| self.store.sync(&mut progress.segments))?;
+        if self.store.tree_after(&progress.segments) != progress.proved {
+            recovery::discard_lost(&self.client, &self.store, &mut progress.segments).await?;
+        }
+
         let tree = self.store.tree_after(&progress.segments);
         if tree.size().0 != progress.tail.seqs.start {
             progress.tail = empty_tail(&self.store, tree.size().0);
@@ -154,6 +163,7 @@ impl Replica {
             retracted: Arc::default(),
             copies: Arc::default(),
             settings: Arc::default(),
+            recoveries: progress.recoveries.up_to(&self.client, &checkpoint).await?,
             checkpoint,
             derived: Arc::clone(&self.store.derived),
         };
@@ -250,6 +260,13 @@ impl Replica {
     /// Returns the tenant's settings as of the last refresh.
     pub(crate) fn settings(&self) -> anyhow::Result<Arc<Settings>> {
         Ok(self.unchecked_snapshot()?.settings)
+    }
+
+    /// Returns the times that the ledger was restored or recovered, as of the last refresh.
+    pub(crate) fn recoveries(&self) -> Arc<[Recovery]> {
+        let published = self.published.lock();
+        let snapshot = published.as_ref();
+        snapshot.map_or_else(Arc::default, |snapshot| Arc::clone(&snapshot.recoveries))
     }
 
     fn mismatch_error(&self) -> ReplicaMismatch {

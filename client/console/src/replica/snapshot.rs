@@ -7,6 +7,7 @@ use std::sync::Arc;
 use candor_client::VerifiedCheckpoint;
 use candor_ledger::entry::tenant;
 use candor_ledger::ids::Seq;
+use candor_ledger::recovery::Recovery;
 use candor_records::settings::Settings;
 
 use super::derived::Derived;
@@ -27,6 +28,8 @@ pub(crate) struct Snapshot {
     /// The records that repeat another observer's call, in order.
     pub(crate) copies: Arc<[u64]>,
     pub(crate) settings: Arc<Settings>,
+    /// The times that the ledger was restored or recovered.
+    pub(crate) recoveries: Arc<[Recovery]>,
     pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
     pub(crate) derived: Arc<Derived>,
 }
@@ -71,6 +74,7 @@ impl Snapshot {
             retracted: Arc::default(),
             copies: Arc::default(),
             settings: Arc::default(),
+            recoveries: Arc::clone(&self.recoveries),
             checkpoint: Arc::clone(&self.checkpoint),
             derived,
         }

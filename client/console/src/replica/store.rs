@@ -172,14 +172,19 @@ impl SegmentStore {
             tracing::info!(
                 "`{folder}` has segments written by another version: fetching their entries again"
             );
-            self.partitions.remove(|other| other >= first)?;
-            remove_numbered(&self.folder, |other| other >= first)?;
+            self.remove_from(first)?;
             return Ok(None);
         }
 
         let verified = self.verify(before)?;
         tracing::info!("verified {} stored entries", first + self.entries);
         self.register(before, verified).map(Some)
+    }
+
+    /// Removes the segments from the entry `first` on.
+    pub(super) fn remove_from(&self, first: u64) -> anyhow::Result<()> {
+        self.partitions.remove(|other| other >= first)?;
+        remove_numbered(&self.folder, |other| other >= first)
     }
 
     /// Adds the segment that follows a tree.

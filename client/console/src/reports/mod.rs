@@ -357,6 +357,7 @@ impl ReportArgs {
         let stated = &mut bundle.unverified;
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
+        stated.remarks.extend(remarks::recoveries(sources));
         stated.issuer = Some(issuer::describe(client, settings, candor_runtime::now()).await?);
         if scope.person.is_none() {
             stated.tokens = Some(issuer::tokens(client, &outline.actors).await);

@@ -80,3 +80,12 @@ fn is_in_period(month: Option<&str>, scope: &Scope) -> bool {
         .and_then(|text| text.get(..month.len()));
     since.is_none_or(|first| first <= month) && until.is_none_or(|last| month <= last)
 }
+
+/// Names each time that the ledger was restored or recovered, and what that may have lost.
+pub(super) fn recoveries(sources: &Sources<'_>) -> Vec<Remark> {
+    let recoveries = sources.snapshot.recoveries.iter();
+    recoveries
+        .map(|recovery| format!("Note that {recovery}."))
+        .map(|text| Remark::new(Topic::Omission, String::new(), text, None))
+        .collect()
+}

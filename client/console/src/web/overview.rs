@@ -14,7 +14,7 @@ use super::frame::Frame;
 use super::governed::{GovernedBar, lacks_only_approvals};
 use super::panels::Tile;
 use super::session::User;
-use super::unit::{format_thousands, format_time, pluralize};
+use super::unit::{format_thousands, format_time, pluralize, with_plain_times};
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
@@ -119,6 +119,10 @@ pub(super) fn unaltered(console: &Console) -> Verdict {
             format!("The console's copy of the ledger cannot be updated: {error}."),
             None,
         );
+    }
+
+    for recovery in console.replica.recoveries().iter() {
+        verdict.add_reason(with_plain_times(&format!("Note that {recovery}.")), None);
     }
 
     if let Some(error) = health.upload_error {

@@ -12,11 +12,13 @@ use super::cursor::{Cursor, CursorFile};
 use super::delivery::Delivery;
 use super::line::FeedLine;
 use super::retry::{Backoff, Shutdown};
+use super::rewind::rewind;
 use super::sink::Sink;
 use super::{Event, Options, Report, position};
 
-const REMEDY: &str = "It was restored from a backup, or rewritten. Keep the cursor and the \
-                      delivered lines as evidence; to feed this ledger anyway, name a new cursor";
+const REMEDY: &str = "It was rewritten, or restored from a backup and the trust policy has not \
+                      accepted that. Keep the cursor and the delivered lines as evidence; to feed \
+                      this ledger anyway, name a new cursor";
 
 pub(super) struct FeedRunner<'a> {
     client: &'a Client,
@@ -105,6 +107,13 @@ impl<'a> FeedRunner<'a> {
         };
         let mut cursor = stored.unwrap_or_else(|| Cursor::at_genesis(client.origin()));
 
+        if let Some(size) = client
+            .recovered_from(cursor.tree.size(), cursor.time)
+            .await?
+        {
+            cursor = self.after_recovery(cursor, size).await?;
+        }
+
         let passed = cursor.tree.size();
         let checkpoint = self.latest_checkpoint(passed).await?;
         ensure!(
@@ -116,6 +125,28 @@ impl<'a> FeedRunner<'a> {
             position::skip_to(client, &checkpoint, &mut cursor, start).await?;
         }
         Ok(cursor)
+    }
+
+    /// Moves the cursor back to `size` entries, unless the ledger has all that it has passed.
+    async fn after_recovery(&self, cursor: Cursor, size: TreeSize) -> anyhow::Result<Cursor> {
+        let checkpoint = self.latest_checkpoint(size).await?;
+        let passed = cursor.tree.size();
+        if passed <= checkpoint.size() && self.ledger.is_prefix(&cursor.tree, &checkpoint).await? {
+            return Ok(cursor);
+        }
+
+        (self.report)(Event::Warning(format!(
+            "the trust policy accepts a recovery that lost the entries from {size} on, of which {} \
+             were delivered: their sequence numbers are used again",
+            passed.0 - size.0
+        )));
+        let options = self.options;
+        let out = if options.otlp.is_none() {
+            options.out.as_deref()
+        } else {
+            None
+        };
+        rewind(self.client, &checkpoint, size, out).await
     }
 
     /// Fetches the latest checkpoint, which must cover the entries that the cursor has `passed`.

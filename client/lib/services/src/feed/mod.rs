@@ -21,6 +21,7 @@ mod otlp;
 mod outcome;
 mod position;
 mod retry;
+mod rewind;
 mod sink;
 
 use cursor::CursorFile;

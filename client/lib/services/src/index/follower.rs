@@ -165,10 +165,11 @@ impl Indexer {
             .await?
         {
             Ok(checkpoint) => Ok(checkpoint),
-            Err(Diverged { sealed, .. }) if sealed < indexed => bail!(
-                "the ledger has {sealed} sealed entries, but the index has {indexed}; if the \
-                 ledger was restored from a backup, delete the index's directory"
-            ),
+            // Once the ledger has grown as far, the builder would notice the same.
+            Err(Diverged { sealed, .. }) if sealed < indexed => {
+                let reason = format!("it has {indexed} entries, but the ledger only {sealed}");
+                Err(IndexError::Corrupt(reason).into())
+            }
             Err(_) => bail!("the nodes have not reached the checkpoint that the caller has seen"),
         }
     }

@@ -1,0 +1,47 @@
+//! The watcher's store, for other audits whose memory must not grow with the ledger.
+
+use std::path::Path;
+
+use candor_ledger::entry::Entry;
+use candor_ledger::rules::{EvolveError, ViewError};
+
+use super::rules;
+use super::store::Store;
+
+/// The first byte of the caller's keys. Those of the rules start with smaller ones.
+const MARK: u8 = 0xe8;
+
+/// The state of the rules in a directory, with a byte for each key that the caller marks.
+pub struct DiskRules(Store);
+
+impl DiskRules {
+    /// Starts before the first entry, in a new directory.
+    pub fn open(path: &Path) -> Result<Self, ViewError> {
+        Store::open(path).map(Self)
+    }
+
+    /// Checks the next entry against the rules and applies it.
+    pub fn apply(&mut self, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
+        rules::apply(&mut self.0, entry, line)?;
+        Ok(self.commit_if_full()?)
+    }
+
+    /// Returns the byte of a key.
+    pub fn mark(&self, key: &[u8]) -> Result<Option<u8>, ViewError> {
+        let value = self.0.get(&[&[MARK], key].concat())?;
+        Ok(value.and_then(|value| value.first().copied()))
+    }
+
+    /// Sets the byte of a key.
+    pub fn set_mark(&mut self, key: &[u8], mark: u8) -> Result<(), ViewError> {
+        self.0.put(&[&[MARK], key].concat(), Some(vec![mark]));
+        self.commit_if_full()
+    }
+
+    fn commit_if_full(&mut self) -> Result<(), ViewError> {
+        if self.0.is_full() {
+            self.0.commit()?;
+        }
+        Ok(())
+    }
+}
