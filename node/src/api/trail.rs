@@ -30,7 +30,7 @@ pub(super) fn bulk_read(call: &str, principal: &Principal) -> Option<&'static st
         "list_range" if principal.may(Right::Anchor) => Some("ledger_read"),
         "list_range" => Some("export"),
         "list_checkpoints" | "get_values" => Some("backup"),
-        "list_entries" if principal.may(Right::Backup) => Some("backup"),
+        // A continuous backup reads each seal. Any other event would then always need a new head.
         "list_entries" => Some("ledger_read"),
         _ if call == ENTRY_TILES => Some("ledger_read"),
         _ => None,

@@ -18,6 +18,8 @@ pub const KIND: &str = "cluster_event";
 pub const SCHEMA: &str = "candor.cluster_event/1";
 /// The event that revokes a token on all nodes.
 pub const TOKEN_REVOKED: &str = "token_revoked";
+/// The event that a restored node records.
+pub(crate) const RESTORE: &str = "restore";
 
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +67,11 @@ pub fn revocation_of(token_id: &str) -> Subject {
 /// command.
 pub(crate) fn directory() -> Subject {
     Subject::Decision("access".to_owned())
+}
+
+/// Returns the subject whose lifecycle has the restores.
+pub(crate) fn restores() -> Subject {
+    Subject::Decision(RESTORE.to_owned())
 }
 
 /// Generates an ID for a request that the node itself makes.

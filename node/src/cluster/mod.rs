@@ -3,6 +3,8 @@
 pub(crate) mod archiver;
 mod bookmark;
 pub(crate) mod compactor;
+#[doc(hidden)]
+pub mod continuation;
 pub mod events;
 pub mod genesis;
 mod holds;

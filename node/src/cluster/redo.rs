@@ -8,14 +8,17 @@ use std::io;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
+use candor_ledger::recovery::ACTOR;
 use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::settings;
 use candor_ledger::rules::{
     AddRecord, Answer, EraseValue, HOLD_KIND, ModelSupersede, Operation, Outcome, RULES_V2,
-    RULES_V4, Request, Revoke, Supersede,
+    RULES_V4, Request, Revoke, StateView as _, Supersede,
 };
+use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
+use super::continuation::{Continuation, LostValue};
 use super::events::{self, Event};
 use super::members::Cluster;
 use crate::commit::outcome;
@@ -24,8 +27,8 @@ use crate::env::{Disk, Env, MODE_PUBLIC};
 use crate::error::{ApiError, ErrorCode};
 
 const PATH: &str = "redo.json";
-/// The actor of all entries that a recovery records.
-pub(super) const ACTOR: &str = "recovery";
+/// The number of erasures of lost values that wait together.
+const ERASURES_AT_ONCE: usize = 128;
 
 /// The work that a restore leaves for the node's first start.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -57,7 +60,11 @@ impl Redo {
     }
 
     pub(super) fn remove(disk: &impl Disk) -> io::Result<()> {
-        disk.remove_file(PATH).and_then(|()| disk.sync_dir(""))
+        if disk.stat(PATH)?.is_some() {
+            disk.remove_file(PATH)?;
+        }
+        Continuation::remove(disk)?;
+        disk.sync_dir("")
     }
 
     /// Repeats the entries and records the restore. It can be rerun after an error, because the
@@ -117,15 +124,53 @@ impl Redo {
             return Ok(());
         }
 
+        let continuation = Continuation::load(cluster.env.disk())
+            .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?
+            .unwrap_or_default();
+        let held = erase_lost(cluster, &continuation.lost).await?;
+
+        let size = continuation.size.max(self.backup_size);
+        let lost = u64::try_from(continuation.lost.len()).unwrap_or(u64::MAX);
         let total = u64::try_from(self.entries.len()).unwrap_or(u64::MAX);
-        let event = Event::new("restore", cluster.own.node)
+        let event = Event::new(events::RESTORE, cluster.own.node)
             .with("backup_size", Some(Value::number(self.backup_size)))
+            .with("size", Some(Value::number(size)))
+            .with("lost_values", Some(Value::number(lost)))
+            .with("lost_under_hold", Some(Value::number(held)))
             .with("later_size", self.later_size.map(Value::number))
             .with("repeated", Some(Value::number(total - refused)))
             .with("not_applicable", Some(Value::number(refused)));
         submit(cluster, events::TENANT, event.into_operation()).await?;
         Ok(())
     }
+}
+
+/// Erases the values that no copy had. Returns how many of them a legal hold keeps from that.
+async fn erase_lost<E: Env>(cluster: &Cluster<E>, lost: &[LostValue]) -> Result<u64, ApiError> {
+    let mut held = 0;
+    for values in lost.chunks(ERASURES_AT_ONCE) {
+        let mut erasures = Vec::new();
+        for value in values {
+            // An earlier attempt, or a repeated erasure, may have been first.
+            let is_erased = cluster
+                .ledger
+                .state
+                .read()
+                .is_erased(&value.tenant, &value.digest)?;
+            if !is_erased && let Some(erasure) = value.erasure() {
+                erasures.push(submit(cluster, &value.tenant, erasure));
+            }
+        }
+
+        for outcome in join_all(erasures).await {
+            match outcome {
+                Ok(_) => {}
+                Err(error) if error.code == ErrorCode::LegalHold => held += 1,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(held)
 }
 
 /// Like [`submit`], but never loses a legal hold to the tenant's register. The sources may lack the

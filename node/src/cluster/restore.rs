@@ -7,6 +7,7 @@ use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::Note;
 
+use crate::cluster::continuation::Continuation;
 use crate::cluster::genesis::{GenesisRefused, StoredGenesis, recorded};
 use crate::cluster::redo::Redo;
 use crate::data::position::LogPos;
@@ -41,7 +42,7 @@ pub enum RestoreError {
     /// The target directory is not empty.
     #[error("the data directory is not empty: it contains `{0}`")]
     NotEmpty(String),
-    /// The disk failed, another process has locked the directory, or it has an incomplete restore.
+    /// The disk failed, or another process has locked the directory.
     #[error("cannot use the data directory: {0}")]
     Folder(#[from] std::io::Error),
     /// The ledger's files cannot be written.
@@ -65,20 +66,26 @@ pub struct Restore<E: Env> {
 }
 
 impl<E: Env> Restore<E> {
-    /// Starts a restore in a directory that is empty apart from the log keys.
+    /// Starts a restore in a directory that is empty apart from the log keys, or that holds what
+    /// an unfinished restore wrote.
     ///
     /// # Errors
     /// [`RestoreError`], as for all methods of this type.
     pub fn begin(env: E) -> Result<Self, RestoreError> {
         let disk = env.disk();
         let lock = disk.lock("lock")?;
-        if disk.stat(IN_PROGRESS_FILE)?.is_some() {
-            return Err(std::io::Error::other(UnfinishedRestore::HalfMade).into());
-        }
-
+        let is_retry = disk.stat(IN_PROGRESS_FILE)?.is_some();
         for entry in disk.list("")? {
-            if !ALLOWED_NAMES.contains(&entry.name.as_str()) {
+            if ALLOWED_NAMES.contains(&entry.name.as_str()) || entry.name == IN_PROGRESS_FILE {
+                continue;
+            }
+
+            if !is_retry {
                 return Err(RestoreError::NotEmpty(entry.name));
+            } else if entry.is_dir {
+                disk.remove_dir_all(&entry.name)?;
+            } else {
+                disk.remove_file(&entry.name)?;
             }
         }
 
@@ -134,6 +141,12 @@ impl<E: Env> Restore<E> {
         Ok(redo.store(self.env.disk())?)
     }
 
+    /// Stores what the node must record about the entries that other copies added.
+    #[doc(hidden)]
+    pub fn continuation(&self, continuation: &Continuation) -> Result<(), RestoreError> {
+        Ok(continuation.store(self.env.disk())?)
+    }
+
     /// Marks the restore as complete.
     pub fn finish(mut self) -> Result<(), RestoreError> {
         self.save()?;
@@ -149,7 +162,7 @@ impl<E: Env> Restore<E> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnfinishedRestore {
     /// The restore did not finish.
-    #[error("the data directory holds an incomplete restore: delete it and restore again")]
+    #[error("the data directory holds an incomplete restore: restore again")]
     HalfMade,
     /// The restore finished, but single-node recovery has not run.
     #[error(

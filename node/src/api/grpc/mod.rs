@@ -24,6 +24,7 @@ mod freshness;
 mod health;
 mod keys;
 mod lag;
+mod lost;
 mod order;
 mod pages;
 mod period;

@@ -238,11 +238,7 @@ impl<E: Env> Api<E> {
             .ledger
             .reader
             .fetch_value(&call.principal.tenant, &digest);
-        let value = none_if_damaged(value.await)?.ok_or_else(|| {
-            self.cluster.metrics.withheld_damaged.inc();
-            let message = "the content is missing or damaged on this node";
-            ApiError::new(ErrorCode::StorageDamaged, message)
-        })?;
+        let value = none_if_damaged(value.await)?.ok_or_else(|| self.missing_content(seq))?;
         Ok(ReadContentResponse {
             recorded: Some(recorded),
             record: Some(self.proof(seq, Some(line), base.as_ref())?),

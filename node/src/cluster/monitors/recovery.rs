@@ -9,10 +9,11 @@ use candor_ledger::ids::NodeId;
 use tokio::sync::watch;
 
 use super::is_leader;
+use crate::cluster::continuation::Continuation;
 use crate::cluster::members::{Cluster, NewMember};
-use crate::cluster::redo::{ACTOR, Redo};
+use crate::cluster::redo::Redo;
 use crate::env::{Disk, Env, MODE_PUBLIC};
-use crate::error::ApiError;
+use crate::error::{ApiError, ErrorCode};
 
 // Old names, kept for compatibility.
 #[doc(hidden)]
@@ -121,8 +122,10 @@ async fn record_membership<E: Env>(
     cluster: &Cluster<E>,
     removed: &[NodeId],
 ) -> Result<(), ApiError> {
+    let actor = Continuation::members_actor(cluster.env.disk())
+        .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
     for node in removed.iter().take(removed.len().saturating_sub(1)) {
-        cluster.remove(ACTOR, node.0).await?;
+        cluster.remove(actor, node.0).await?;
     }
 
     let own = &cluster.own;
@@ -134,11 +137,11 @@ async fn record_membership<E: Env>(
             client_address,
             cosigner: key.public().key,
         };
-        cluster.join(ACTOR, &member).await?;
+        cluster.join(actor, &member).await?;
     }
 
     if let Some(node) = removed.last() {
-        cluster.remove(ACTOR, node.0).await?;
+        cluster.remove(actor, node.0).await?;
     }
     Ok(())
 }

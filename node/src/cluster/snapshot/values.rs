@@ -25,6 +25,9 @@ const ERASE_BATCH: usize = 4_096;
 const PACKS_AHEAD_MAX: usize = 2;
 /// Delay before retrying the values that no peer had.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// After so many rounds the values are probably lost, and each round reads the whole state.
+const QUICK_ROUNDS: u32 = 150;
+const SLOW_RETRY_DELAY: Duration = Duration::from_mins(10);
 
 /// The background task that fetches the values of ACTIVE results and of records.
 pub struct ValueFetcher<E: Env> {
@@ -45,6 +48,7 @@ impl<E: Env> ValueFetcher<E> {
         }
 
         let mut fetched = 0_u64;
+        let mut rounds = 0_u32;
         loop {
             self.repairer.set_catching_up(true);
             let round = self.round(&mut fetched).await;
@@ -67,7 +71,14 @@ impl<E: Env> ValueFetcher<E> {
                 }
                 Err(error) => tracing::error!(problem = %error, "cannot fetch values"),
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+
+            rounds = rounds.saturating_add(1);
+            let delay = if rounds < QUICK_ROUNDS {
+                RETRY_DELAY
+            } else {
+                SLOW_RETRY_DELAY
+            };
+            tokio::time::sleep(delay).await;
         }
     }
 
