@@ -18,7 +18,7 @@ use crate::common::session::{Connection, block_on};
 /// rules that out: witnesses cosign a head each minute, authorities time-stamp a checkpoint each
 /// hour, and one checkpoint a day goes to a directory or bucket of the auditor's. Cosignatures and
 /// time stamps are stored in the ledger, from where evidence and exports take them. It also builds
-/// the index behind proofs of completeness.
+/// the index behind proofs of completeness, and backs up continuously.
 #[derive(Args)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "\

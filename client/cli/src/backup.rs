@@ -8,6 +8,8 @@ use std::time::Duration;
 use candor_client::{Config, find_config};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+#[cfg(feature = "server")]
+use candor_node::process;
 use candor_runtime::duration;
 use candor_services::backup::{self, Created, Generation, Location, Options, Retention};
 use candor_storage::Storage;
@@ -25,7 +27,8 @@ pub(crate) enum Command {
     ///
     /// A run copies and audits what is new, while the cluster is serving. It checks that every
     /// earlier file exists, verifies a share of them, and repairs damage from the cluster. An
-    /// interrupted run is resumed by the next. Requires a token with the `backup` right.
+    /// interrupted run is resumed by the next. Requires a token with the `backup` right. To back up
+    /// continuously, add `[backup]` to the configuration of `candor anchor`.
     #[command(after_help = "\
 Examples:
   candor backup create /backups/candor --config backup.toml
@@ -33,14 +36,19 @@ Examples:
     Create(Box<CreateArgs>),
     /// List the generations of a backup, as its manifest states them.
     List(ListArgs),
+    /// Try what a backup needs of a location: write, read, list, lock, versions and delete.
+    Probe(ListArgs),
     /// Audit a backup and check each stored output against its entry.
     Verify(VerifyArgs),
     /// Restore a backup into a new data directory, auditing it on the way.
+    ///
+    /// The newest generation is continued with all that a continuous backup added since, and with
+    /// the verified entries of other copies.
     #[cfg(feature = "server")]
     #[command(after_help = "\
 Examples:
-  candor backup restore --from s3://backups/candor --folder node-4 --trust policy
-  candor node recover --config node-4.toml --force-new-cluster")]
+  candor backup restore --from s3://backups/candor --trust policy --node-config node-4.toml
+  candor backup restore --from backups --trust policy --node-config node-4.toml --reapply-from ledger.jsonl")]
     Restore(RestoreArgs),
 }
 
@@ -93,6 +101,9 @@ pub(crate) struct VerifyArgs {
     /// The nodes' archive, if the backup was created with `--archive`.
     #[arg(long, value_name = "LOCATION")]
     archive: Option<String>,
+    /// Keep the audit's state in this directory. Default: `$TMPDIR`, above 100,000 entries.
+    #[arg(long, value_name = "DIR")]
+    scratch: Option<PathBuf>,
     #[command(flatten)]
     trust: TrustArgs,
 }
@@ -103,17 +114,28 @@ pub(crate) struct RestoreArgs {
     /// Backup directory or bucket.
     #[arg(long, value_name = "LOCATION")]
     from: String,
-    /// The generation to restore, from `candor backup list`. Default: the newest.
+    /// The generation to restore, from `candor backup list`. Default: the newest, continued.
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
     /// The nodes' archive, if the backup was created with `--archive`.
     #[arg(long, value_name = "LOCATION")]
     archive: Option<String>,
-    /// New data directory for the node. It must be empty, except for the log keys.
+    /// Configuration of the new node. Restores into its data directory, and makes it the only member,
+    /// as `candor node recover --force-new-cluster` does.
+    #[arg(long, value_name = "FILE", conflicts_with = "folder")]
+    node_config: Option<PathBuf>,
+    /// Only write this data directory. It must be empty, except for the log keys.
+    #[arg(long, value_name = "DIR", required_unless_present = "node_config")]
+    folder: Option<PathBuf>,
+    /// Restore for practice. The ledger will say so, and cannot be backed up to the same location.
+    #[arg(long)]
+    drill: bool,
+    /// Keep the audit's state in this directory. Default: `$TMPDIR`, above 100,000 entries.
     #[arg(long, value_name = "DIR")]
-    folder: PathBuf,
-    /// Reapply the erasures and revocations made after the backup, before the node serves. SOURCE
-    /// is a surviving node's data directory, an export or a newer backup. Repeatable.
+    scratch: Option<PathBuf>,
+    /// Continue with the entries of a copy that survived: a feed's file, an export, a stopped node's
+    /// data directory or a newer backup; or prove more of them with a checkpoint file or a watcher's
+    /// directory. Erasures, revocations and holds that no checkpoint proves are repeated. Repeatable.
     #[arg(long, alias = "later", value_name = "SOURCE")]
     reapply_from: Vec<String>,
     #[command(flatten)]
@@ -145,6 +167,7 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
     match command {
         Command::Create(args) => block_on(Box::pin(create(args, output))),
         Command::List(args) => block_on(list(args, output)),
+        Command::Probe(args) => block_on(probe(args, output)),
         Command::Verify(args) => block_on(Box::pin(verify(args, output))),
         #[cfg(feature = "server")]
         Command::Restore(args) => block_on(Box::pin(restore(args, output))),
@@ -247,9 +270,17 @@ async fn list(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
     })
 }
 
+async fn probe(args: &ListArgs, output: Output) -> anyhow::Result<ExitCode> {
+    let probed = Storage::open(&args.location, true)?.probe().await?;
+    let lock_s = probed.lock.map(|lock| lock.as_secs());
+    let fields = json!({ "versions": probed.has_versions, "lock_s": lock_s });
+    output.print(fields, || probed.to_string())
+}
+
 async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     let policy = args.trust.policy()?;
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
+    let location = location.with_scratch(args.scratch.clone());
     let verified = backup::verify(&location, &policy, &progress_callback()).await?;
 
     let backup = verified.backup;
@@ -272,24 +303,44 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
 async fn restore(args: &RestoreArgs, output: Output) -> anyhow::Result<ExitCode> {
     let policy = args.trust.policy()?;
     let location = Location::open(&args.from, args.archive.as_deref(), false)?;
+    let location = location.with_scratch(args.scratch.clone());
+    let folder = match &args.node_config {
+        Some(config) => process::Settings::read(config)?.folder,
+        None => args.folder.clone().unwrap_or_default(),
+    };
     let request = backup::RestoreRequest {
-        folder: &args.folder,
+        folder: &folder,
         generation: args.generation,
         reapply_from: &args.reapply_from,
     };
 
-    let restored = backup::restore(&location, &policy, request, &progress_callback()).await?;
+    let restored = if args.drill {
+        backup::restore_as_drill(&location, &policy, request, &progress_callback()).await?
+    } else {
+        backup::restore(&location, &policy, request, &progress_callback()).await?
+    };
     for warning in &restored.warnings {
         eprintln!("warning: {warning}");
     }
 
+    if let Some(config) = &args.node_config {
+        let recover =
+            async { anyhow::Ok(process::open_survivor(config)?.force_new_cluster().await?) };
+        let advice = "the backup is restored, but its node cannot start: correct this, and run \
+                      `candor node recover --force-new-cluster`";
+        recover.await.map_err(|error| error.context(advice))?;
+    }
+
     let backup = restored.backup;
-    let folder = args.folder.display();
+    let folder = folder.display();
     let fields = json!({
         "generation": backup.generation,
         "entries": backup.entries,
         "outputs": restored.outputs,
         "missing_outputs": backup.missing_outputs,
+        "continued_entries": restored.continued_entries,
+        "lost_values": restored.lost_values,
+        "sealed": time_text(backup.sealed),
         "later_entries_to_repeat": restored.entries_to_reapply,
         "warnings": restored.warnings,
     });

@@ -40,7 +40,7 @@ pub(crate) struct Arguments {
     /// `DIR/gateway.toml`. Default: 127.0.0.1:7480.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<SocketAddr>,
-    /// Back up the records to this directory or bucket, at the start and every hour.
+    /// Back up the records continuously to this directory or bucket.
     #[arg(long, value_name = "LOCATION")]
     backup: Option<String>,
     /// Serve only the programs that have the directory open, and exit after the last. SDKs pass this.
@@ -135,7 +135,7 @@ fn describe(options: &Options, started: &Started) -> String {
         &format!("copy `{directory}` without `data` to a safe place, once: backups have no keys"),
     );
     match &options.backup {
-        Some(location) => row("backups", &format!("every hour, to {location}")),
+        Some(location) => row("backups", &format!("continuously, to {location}")),
         None => row("backups", "none: add `--backup LOCATION`"),
     }
 

@@ -35,11 +35,40 @@ fn may_promote_later(error: &Error) -> bool {
     }
 }
 
+/// A node that has become a voter.
+pub(super) struct Joined {
+    node_id: u64,
+    seq: u64,
+    pub(super) voters: Vec<u64>,
+}
+
 pub(super) async fn add(
     cluster: &Cluster,
     address: &str,
     output: Output,
 ) -> anyhow::Result<ExitCode> {
+    let Joined {
+        node_id,
+        seq,
+        voters,
+    } = join(cluster, address).await?;
+
+    // Clients follow changes only when their policy fails, and one for a single node never does.
+    if voters.len() <= USUAL_VOTERS {
+        eprintln!(
+            "note: a trust policy that was written for a single node still accepts its cosignature \
+             alone: once all nodes are added, distribute the output of `candor cluster policy \
+             --trust POLICY`"
+        );
+    }
+
+    let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
+    output.print(fields, || {
+        format!("node {node_id} is now a voter; voters {voters:?}")
+    })
+}
+
+pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joined> {
     let leader = cluster.leader().await?;
     let joining = cluster.operator(address)?;
     let identity = fetch_identity(&joining, address, start_deadline(cluster)).await?;
@@ -96,19 +125,10 @@ pub(super) async fn add(
             }
         }
     };
-
-    // Clients follow changes only when their policy fails, and one for a single node never does.
-    if voters.len() <= USUAL_VOTERS {
-        eprintln!(
-            "note: a trust policy that was written for a single node still accepts its cosignature \
-             alone: once all nodes are added, distribute the output of `candor cluster policy \
-             --trust POLICY`"
-        );
-    }
-
-    let fields = json!({ "node_id": node_id, "seq": seq, "voters": voters });
-    output.print(fields, || {
-        format!("node {node_id} is now a voter; voters {voters:?}")
+    Ok(Joined {
+        node_id,
+        seq,
+        voters,
     })
 }
 

@@ -21,6 +21,7 @@ mod add;
 mod clock;
 mod init;
 mod policy;
+mod recover;
 mod recovery;
 mod revoke_token;
 mod status;
@@ -122,6 +123,15 @@ Example:
         #[command(flatten)]
         outside: third_parties::OutsideArgs,
     },
+    /// Complete a restore or a recovery: add the other nodes, and update the trust policy.
+    ///
+    /// The recovered node and the new ones must be running. If the policy is that of a deployment,
+    /// `candor init` then hands it to every host.
+    Recover {
+        /// The policy from before the loss. It is replaced, and kept as `FILE.before-recovery`.
+        #[arg(long, value_name = "FILE")]
+        trust: PathBuf,
+    },
     /// Remove a node permanently. Its ID is never reused.
     Remove {
         /// ID of the node to remove.
@@ -182,6 +192,7 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
                     fetch_policy(&cluster, trust.as_deref(), current_only, &ids, &outside).await?;
                 write_policy(&policy, out.as_deref())
             }
+            Command::Recover { trust } => recover::recover(&cluster, &trust, output).await,
             Command::Remove { id } => remove_node(&cluster, id, output).await,
             Command::RevokeToken(args) => revoke_token::revoke(&cluster, args, output).await,
             Command::Settle => {
@@ -303,9 +314,12 @@ async fn fetch_policy(
     };
 
     let trusted = session::read_text(path)?;
-    let updated =
-        policy::update(cluster, path, &trusted, current_only, accepted_recoveries).await?;
-    Ok(policy::with_comments(&outside.apply(updated)?, &trusted))
+    let acceptance = policy::Acceptance::ById(accepted_recoveries);
+    let updated = policy::update(cluster, path, &trusted, current_only, acceptance).await?;
+    Ok(policy::with_comments(
+        &outside.apply(updated.text)?,
+        &trusted,
+    ))
 }
 
 fn parse_recovery_id(text: &str) -> Result<String, &'static str> {

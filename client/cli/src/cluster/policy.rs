@@ -10,14 +10,28 @@ use candor_ledger::signature::KeySet;
 
 use super::{Cluster, recovery};
 
+/// The recoveries that the policy's owner accepts.
+#[derive(Clone, Copy)]
+pub(super) enum Acceptance<'a> {
+    ById(&'a [String]),
+    /// The newest, which the owner has just carried out.
+    Own,
+}
+
+pub(super) struct Updated {
+    pub(super) text: String,
+    /// The ID of the newest recovery that was accepted.
+    pub(super) recovery: Option<String>,
+}
+
 /// Returns the policy that follows from `text`, which is the contents of the file `path`.
 pub(super) async fn update(
     cluster: &Cluster,
     path: &Path,
     text: &str,
     current_only: bool,
-    accepted_recoveries: &[String],
-) -> anyhow::Result<String> {
+    acceptance: Acceptance<'_>,
+) -> anyhow::Result<Updated> {
     let path = path.display();
     let trusted = Policy::parse(text).with_context(|| format!("cannot use `{path}`"))?;
     let refusal = || {
@@ -44,7 +58,12 @@ pub(super) async fn update(
         changes = client.membership_changes(&checkpoint).await?;
     }
 
-    let followed = recovery::follow(&trusted, &changes)?;
+    let followed = recovery::follow_cluster(&cluster.source()?, &trusted, &changes).await?;
+    let newest = followed.newest_id();
+    let accepted_recoveries = match acceptance {
+        Acceptance::ById(ids) => ids,
+        Acceptance::Own => newest.as_slice(),
+    };
     let is_recovered = !followed.recoveries.is_empty();
     if is_recovered {
         followed.require_accepted(&trusted, accepted_recoveries)?;
@@ -96,7 +115,10 @@ pub(super) async fn update(
     if is_recovered && let Some(name) = trusted.witnessed() {
         policy = policy.with_lines(&format!("witnessed {name}"))?;
     }
-    Ok(policy.to_text())
+    Ok(Updated {
+        text: policy.to_text(),
+        recovery: newest,
+    })
 }
 
 /// Returns the log of the reported policy, unless the trusted one is for other logs.

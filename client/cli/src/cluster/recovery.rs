@@ -3,12 +3,15 @@
 //! Only the log keys sign such a change, and every node has those. So no program follows it by
 //! itself: the policy's owner accepts it by an ID that the cluster's operator confirms.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context as _, anyhow, ensure};
+use candor_client::Source;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, MemberChange};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::note::VerifierKey;
+use candor_ledger::note::{Note, VerifierKey};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::succession::PolicyFollower;
@@ -52,7 +55,28 @@ impl std::fmt::Display for Recovery {
 }
 
 /// Follows the receipts of all changes, which need not be verified.
-pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<FollowedPolicy> {
+pub(super) async fn follow_cluster(
+    cluster: &Source,
+    trusted: &Policy,
+    changes: &[Receipt],
+) -> anyhow::Result<FollowedPolicy> {
+    let followed = follow(trusted, changes, &BTreeMap::new())?;
+    let mut ends = BTreeMap::new();
+    for recovery in &followed.recoveries {
+        if let Some(end) = recovery.restored_size(cluster, &followed.policy).await {
+            ends.insert(recovery.seq, end);
+        }
+    }
+    follow(trusted, changes, &ends)
+}
+
+/// `ends` has the sizes at which the earlier members' authority ends, by a recovery's first entry.
+/// The default is that entry.
+fn follow(
+    trusted: &Policy,
+    changes: &[Receipt],
+    ends: &BTreeMap<Seq, TreeSize>,
+) -> anyhow::Result<FollowedPolicy> {
     let mut follower = PolicyFollower::new(&trusted.without_witnessed());
     let mut recoveries = Vec::<Recovery>::new();
     // The changes since the policy last had the ledger's members. A recovery may span checkpoints.
@@ -71,7 +95,9 @@ pub(super) fn follow(trusted: &Policy, changes: &[Receipt]) -> anyhow::Result<Fo
             let Some(recovery) = Recovery::find(before.policy(), &pending, after) else {
                 continue;
             };
-            follower = PolicyFollower::new(&recovery.apply(&before.policy_with_former())?);
+            let end = ends.get(&recovery.seq).copied();
+            let end = end.unwrap_or(TreeSize(recovery.seq.0));
+            follower = PolicyFollower::new(&recovery.apply(&before.policy_with_former(), end)?);
             // A key rotation may share the checkpoint.
             follow_all(&mut follower, batch);
             recoveries.push(recovery);
@@ -165,19 +191,47 @@ impl Recovery {
         }
     }
 
-    /// Returns the policy with the new members as its quorum, and the earlier ones as former.
-    fn apply(&self, policy: &Policy) -> anyhow::Result<Policy> {
+    /// Returns the size of the last checkpoint that the earlier members signed, if this is a restore.
+    ///
+    /// The restored node may have sealed once before it changed the members. Those entries took the
+    /// places of lost ones, so whoever saw the lost ones must know where the histories part.
+    async fn restored_size(&self, cluster: &Source, policy: &Policy) -> Option<TreeSize> {
+        if self.before.iter().any(|member| self.after.contains(member)) {
+            return None;
+        }
+
+        let earlier = policy.with_members(&self.before)?;
+        let mut seq = self.seq;
+        for _ in 0..2 {
+            let page = cluster.entries(seq).await.ok()?;
+            seq = Entry::parse(page.first()?).ok()?.subject_prev?;
+            let size = seq.size_including()?;
+            if let Some(note) = cluster.stored_note(size).await.ok()?
+                && earlier
+                    .check(&Note::parse(&note).ok()?)
+                    .accepted()
+                    .is_some()
+            {
+                return Some(size);
+            }
+        }
+        None
+    }
+
+    /// Returns the policy with the new members as its quorum, and the earlier ones as former up to
+    /// the size `end`.
+    fn apply(&self, policy: &Policy, end: TreeSize) -> anyhow::Result<Policy> {
         let key = |member: &CosignerPublic| {
             Ok(VerifierKey::for_cosigner(&member.name, &member.key)?.to_string())
         };
         let keys: Vec<_> = self.before.iter().map(key).collect::<anyhow::Result<_>>()?;
-        let former = format!("former {} {}", self.seq, keys.join(" "));
+        let former = format!("former {end} {}", keys.join(" "));
         let policy = policy
             .with_members(&self.after)
             .with_context(|| format!("the policy has no room for {self}"))?;
 
         // A change just before the recovery has left a line that reaches as far.
-        if policy.former_at(TreeSize(self.seq.0)).is_some() {
+        if policy.former_at(end).is_some() {
             return Ok(policy);
         }
         policy
@@ -187,6 +241,10 @@ impl Recovery {
 }
 
 impl FollowedPolicy {
+    pub(super) fn newest_id(&self) -> Option<String> {
+        self.recoveries.last().map(|recovery| recovery.id.clone())
+    }
+
     /// Fails unless the owner of `trusted` named each recovery, and gives up no safety by it.
     pub(super) fn require_accepted(&self, trusted: &Policy, ids: &[String]) -> anyhow::Result<()> {
         ensure!(

@@ -220,20 +220,12 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     fs::write(&config, text.replace("id = 1", "id = 2")).unwrap();
     succeed(
         folder,
-        "backup restore --from backup --trust ledger/policy --folder ledger/data/node",
+        "backup restore --from backup --trust ledger/policy --node-config ledger/node.toml",
     );
     succeed(
         folder,
-        "node recover --config ledger/node.toml --force-new-cluster",
+        "cluster recover --config ledger --trust ledger/policy",
     );
-
-    let update = "cluster policy --config ledger --trust ledger/policy --out ledger/policy";
-    let refusal = fail(folder, update);
-    let flag = refusal
-        .split('`')
-        .find(|part| part.starts_with("--accept"))
-        .expect(&refusal);
-    succeed(folder, &format!("{update} {flag}"));
 
     let (ledger, client) = open(&directory).await;
     assert_stored(&client, seq, "loan-17").await;

@@ -2,15 +2,18 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use crate::common::{auditor, candor, output_text};
+use crate::common::{KillOnDrop, auditor, candor, log, output_text};
 use candor_client::{Client, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use candor_local::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_node::principal::Right;
 
+#[cfg(feature = "server")]
+mod continuous;
 mod damage;
 mod erased;
 mod fatal_bucket;
@@ -53,7 +56,7 @@ async fn cluster() -> Cluster {
 }
 
 /// Runs a command that must succeed, and returns its output.
-fn run(folder: &Path, arguments: &str) -> String {
+pub(crate) fn run(folder: &Path, arguments: &str) -> String {
     let output = candor(folder).args(arguments.split(' ')).output().unwrap();
     assert!(
         output.status.success(),
@@ -64,7 +67,7 @@ fn run(folder: &Path, arguments: &str) -> String {
 }
 
 /// Runs a command that must fail, and returns its output.
-fn refused(folder: &Path, arguments: &str) -> String {
+pub(crate) fn refused(folder: &Path, arguments: &str) -> String {
     let output = candor(folder).args(arguments.split(' ')).output().unwrap();
     assert!(
         !output.status.success(),
@@ -72,6 +75,30 @@ fn refused(folder: &Path, arguments: &str) -> String {
         output_text(&output)
     );
     output_text(&output)
+}
+
+/// Starts a service, whose log is named after its command.
+pub(crate) fn spawn(mut command: Command, arguments: &str) -> KillOnDrop {
+    let name = format!("{}.log", arguments.split(' ').next().unwrap());
+    let log = log(command.get_current_dir().unwrap(), &name);
+    command.args(arguments.split(' ')).stdout(Stdio::null());
+    KillOnDrop(command.stderr(log).spawn().unwrap())
+}
+
+pub(crate) fn wait_for(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + 2 * WAIT_TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(300));
+    }
+}
+
+/// Repeats a command until it prints `wanted`.
+pub(crate) fn until(folder: &Path, arguments: &str, wanted: &str) {
+    wait_for(wanted, || {
+        let output = candor(folder).args(arguments.split(' ')).output();
+        output_text(&output.unwrap()).contains(wanted)
+    });
 }
 
 fn files(folder: &Path) -> Vec<PathBuf> {
@@ -220,9 +247,9 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     // Only the marker's name tells an interrupted restore from this one.
     let marker = |name: &str| root.join(format!("node-{node}/{name}"));
     fs::rename(marker("restored"), marker("restoring")).unwrap();
-    let again = refused(&root, &restore);
-    assert!(again.contains("delete it and restore again"), "{again}");
-    fs::rename(marker("restoring"), marker("restored")).unwrap();
+    let half_made = refused(&root, &format!("node --config node-{node}.toml"));
+    assert!(half_made.contains("restore again"), "{half_made}");
+    run(&root, &restore);
     let recover = format!("node recover --config node-{node}.toml");
     let text = run(&root, &recover);
     assert!(

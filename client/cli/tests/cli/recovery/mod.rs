@@ -1,269 +1,315 @@
-//! Follows `docs/operate/recovery.md` as written, with one network namespace for each host.
-#![cfg(feature = "network-namespaces")]
+//! The lost site: all nodes and their disks vanish under load, and `docs/operate/recovery.md` brings
+//! the ledger back. It needs `candor-console` beside `candor`.
+#![cfg(feature = "outside-programs")]
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use candor_node::data::store::ENTRIES_PER_FILE;
+use candor_ledger::time::Micros;
+use candor_local::{Cluster, Setup};
+use candor_node::principal::Right;
+use serde_json::{Value, json};
 
-use crate::common::output_text;
-use crate::hosts::network::{Network, host};
+use crate::backup::{refused, run, spawn, until, wait_for};
+use crate::common::{KillOnDrop, candor, free_ports, log, output_text};
 
-const DEPLOY: &str = include_str!("../../../../../docs/operate/deploy.md");
-const RECOVERY: &str = include_str!("../../../../../docs/operate/recovery.md");
-const TENANT: &str = "--config deployment/tenant/client.toml";
-/// The machine that the manual calls `ai.example.net`. It also has the watcher.
-const SERVICES: usize = 7;
-const WATCHER_PID: &str = "/var/lib/watcher.pid";
+const MANUAL: &str = include_str!("../../../../../docs/operate/recovery.md");
+const ERASE: &str = "--reason gdpr-17 --approver dpo --config client.toml";
 
-/// Returns the shell blocks of a section.
-fn blocks<const N: usize>(page: &str, heading: &str) -> [String; N] {
-    let (_, section) = page.split_once(&format!("\n## {heading}\n")).unwrap();
-    let fences = section.split("\n## ").next().unwrap().split("```sh\n");
-    let blocks = fences
-        .skip(1)
-        .map(|fence| fence.split("```").next().unwrap());
-    let blocks = blocks.map(|block| block.replace("ai.example.net", &host(SERVICES)));
-    blocks.collect::<Vec<_>>().try_into().unwrap()
+/// The machine that survives: anchor, watcher, feed, console and two gateways.
+struct Services {
+    root: PathBuf,
+    /// The watcher's port. Those of the gateways follow it.
+    port: u16,
 }
 
-/// Three nodes with a shared archive, an anchor, a backup and a watcher.
-struct Site {
-    network: Network,
-    /// The manual's `deploy`, and `services`, which runs a script among the operator's files there.
-    functions: String,
-    archive: tempfile::TempDir,
-}
-
-impl Site {
-    fn deploy() -> Self {
-        let [init, deploy, start, _] = blocks(DEPLOY, "Three machines");
-        let services = host(SERVICES);
-        let site = Self {
-            network: Network::new(SERVICES, &[]),
-            functions: format!("{deploy}services() {{ ssh {services} \"cd $PWD && $1\"; }}\n"),
-            archive: tempfile::tempdir().unwrap(),
-        };
-        fs::set_permissions(site.archive.path(), Permissions::from_mode(0o777)).unwrap();
-
-        let init = init.replace("--services", &format!("--anchor {services} --backup"));
-        site.run(&format!("echo invented > openai.key\n{init}"));
-        site.configure_archive();
-        site.run(
-            "candor keys token --file deployment/operator/tokens --tenant outside --actor watcher \
-             --rights audit-all --out watcher.token && candor init",
+impl Services {
+    fn configure(cluster: &Cluster) -> Self {
+        let root = cluster.root();
+        let port = free_ports(3) + 1;
+        run(root, "anchor keygen --out head.key --config client.toml");
+        let keys = run(root, "audit watch --state watcher --init auditor.example/w");
+        let key = keys.lines().find_map(|line| line.strip_prefix("checker "));
+        let anchor = format!(
+            "client = \"anchor-client.toml\"\nstate = \"anchor\"\n[index]\n\
+             [backup]\nto = \"backup\"\nclient = \"backup.toml\"\n\
+             [heads]\nkey = \"head.key\"\ninterval = \"1s\"\n[[heads.witness]]\nname = \"watcher\"\n\
+             url = \"http://127.0.0.1:{port}\"\nkey = \"{}\"\nchecker = true\n",
+            key.unwrap()
         );
-        site.run(&start);
-        site.run(&format!(
-            r#"anchor=deployment/hosts/{services}/anchor
-            candor anchor keygen --out $anchor/head.key
-            key=$(candor audit watch --state watcher --init auditor.example/w | sed -n 's/^checker //p')
-            printf '%s\n' '[heads]' 'key = "head.key"' 'interval = "1s"' '[[heads.witness]]' \
-                'name = "watcher"' 'url = "http://127.0.0.1:7391"' "key = \"$key\"" \
-                'checker = true' >> $anchor/anchor.toml
-            candor anchor policy --config $anchor/anchor.toml --trust deployment/operator/policy \
-                > auditor.policy
-            deploy {services}"#
-        ));
-        site.start_watcher([1, 2, 3]);
-        site.record("kept");
-        site.record("erased");
-        site
+        fs::write(root.join("anchor.toml"), anchor).unwrap();
+        let policy = run(root, "anchor policy --config anchor.toml --trust policy");
+        fs::write(root.join("auditor.policy"), policy).unwrap();
+
+        let root = root.to_owned();
+        Self { root, port }
     }
 
-    fn configure_archive(&self) {
-        let location = self.archive.path().display();
-        self.run(&format!(
-            r#"for file in deployment/hosts/*/node/node.toml; do
-                printf '%s\n' '[archive]' 'location = "{location}"' 'after_s = 0' \
-                    'values_after_s = 1' >> $file
-            done"#
-        ));
-    }
+    /// Gives every client these nodes, and starts the processes. The anchor is the last.
+    fn start(&self, cluster: &Cluster, nodes: [u64; 3]) -> Vec<KillOnDrop> {
+        let root = &self.root;
+        let endpoints = nodes.map(|node| format!("http://{}", cluster.client_address(node)));
+        for (name, tenant, actor) in [
+            ("client", "acme", "service-a"),
+            ("gateway-1", "acme", "service-b"),
+            ("gateway-2", "acme", "service-b"),
+            ("console", "acme", "auditor"),
+            ("feed", "ops", "operator"),
+            ("backup", "ops", "backup"),
+            ("anchor-client", "_anchor", "anchor"),
+        ] {
+            let config = format!(
+                "endpoints = {endpoints:?}\ntenant = \"{tenant}\"\ntoken_file = \"{actor}.token\"\n\
+                 policy_file = \"policy\"\ncheckpoint_file = \"{name}.note\"\n"
+            );
+            fs::write(root.join(format!("{name}.toml")), config).unwrap();
+        }
 
-    fn start_watcher(&self, nodes: [usize; 3]) {
-        let nodes = nodes.map(|node| format!("grpcs://{}:7401", host(node)));
-        self.run(&format!(
-            "services '{{ flock {WATCHER_PID} sh -c \"echo \\$\\$ > {WATCHER_PID} && exec candor \
-             audit watch {} --state watcher --trust auditor.policy --token-file watcher.token \
-             --ca deployment/operator/ca.crt --listen 127.0.0.1:7391\" \
-             < /dev/null >> /var/lib/watcher.log 2>&1 & }}'",
-            nodes.join(" ")
-        ));
-        self.until(
-            "services 'candor health --url http://127.0.0.1:7391/livez' && echo up",
-            "up\n",
+        let watch = format!(
+            "audit watch {} --state watcher --trust auditor.policy --token-file operator.token \
+             --listen 127.0.0.1:{} --interval 1s",
+            endpoints.join(" ").replace("http:", "grpc:"),
+            self.port
         );
+        let feed = "feed --cursor cursor --out ledger.jsonl --config feed.toml";
+        let mut console = self.console("serve --listen 127.0.0.1:0");
+        console
+            .stdout(Stdio::null())
+            .stderr(log(root, "console.log"));
+        vec![
+            spawn(candor(root), &watch),
+            spawn(candor(root), feed),
+            KillOnDrop(console.spawn().unwrap()),
+            self.gateway(1),
+            self.gateway(2),
+            spawn(candor(root), "anchor --config anchor.toml"),
+        ]
     }
 
-    fn stop_watcher(&self) {
-        self.run(&format!(
-            "services 'kill $(cat {WATCHER_PID}) && flock {WATCHER_PID} true'"
-        ));
-    }
-
-    fn run(&self, script: &str) -> String {
-        self.network.run(&format!("{}{script}", self.functions))
-    }
-
-    fn until(&self, script: &str, wanted: &str) -> String {
-        let script = format!("{}{script}", self.functions);
-        self.network.until(&script, wanted)
-    }
-
-    /// Runs a script that must fail, and returns its exit status and output.
-    fn refused(&self, script: &str) -> (i32, String) {
-        let output = self.network.command(script).output().unwrap();
-        assert!(
-            !output.status.success(),
-            "{script}: {}",
-            output_text(&output)
+    /// Nothing listens at its upstream. A call that fails is recorded too.
+    fn gateway(&self, number: u16) -> KillOnDrop {
+        let mut command = candor(&self.root);
+        command.env("CANDOR_CONFIG", format!("gateway-{number}.toml"));
+        let arguments = format!(
+            "gateway --upstream http://127.0.0.1:1/v1 --keep-contents --folder journal-{number} \
+             --listen 127.0.0.1:{}",
+            self.port + number
         );
-        (output.status.code().unwrap(), output_text(&output))
+        spawn(command, &arguments)
     }
 
-    /// Records a decision whose content is `secret of ID`, and saves witnessed evidence of it.
-    fn record(&self, id: &str) {
-        self.run(&format!(
-            "echo secret of {id} > content
-            candor record add {id} {TENANT} --field model=m --field prediction=p --content note=content
-            candor evidence decision:{id} {TENANT} --wait-for-witness=10m --out {id}.json"
-        ));
+    fn console(&self, arguments: &str) -> Command {
+        let program = Path::new(env!("CARGO_BIN_EXE_candor")).with_file_name("candor-console");
+        let mut command = Command::new(program);
+        command.current_dir(&self.root);
+        command.args(["--config", "console.toml", "--entries", "64"]);
+        command.args(arguments.split(' '));
+        command
     }
 
-    fn wait_for_archive(&self, name: &str) {
-        self.until(&format!("ls {}", self.archive.path().display()), name);
+    fn ask_console(&self, arguments: &str) -> String {
+        let output = self.console(arguments).output().unwrap();
+        assert!(output.status.success(), "{}", output_text(&output));
+        output_text(&output)
     }
 
-    /// Waits for the backup that is running, if any.
-    fn wait_for_backup(&self) {
-        self.run("services 'flock /var/lib/candor-backup.service.lock true'");
+    /// Calls both gateways until the result is set.
+    fn load(&self) -> Arc<AtomicBool> {
+        let stop = Arc::new(AtomicBool::new(false));
+        for port in [self.port + 1, self.port + 2] {
+            let stop = Arc::clone(&stop);
+            tokio::spawn(async move {
+                let http = candor_runtime::client::builder().build().unwrap();
+                let url = format!("http://127.0.0.1:{port}/v1/chat/completions");
+                let call = json!({"model": "m", "messages": [{"role": "user", "content": "hi"}]});
+                while !stop.load(Ordering::Relaxed) {
+                    drop(http.post(&url).body(call.to_string()).send().await);
+                    tokio::time::sleep(Duration::from_millis(500)).await;
+                }
+            });
+        }
+        stop
+    }
+
+    /// Records a decision whose content is `secret of ID`, and saves evidence of it.
+    fn record(&self, id: &str, flags: &str) {
+        fs::write(self.root.join("note"), format!("secret of {id}")).unwrap();
+        let fields = "--field model=m --field prediction=p --content note=note";
+        run(
+            &self.root,
+            &format!("record add {id} {fields} --config client.toml"),
+        );
+        self.save_evidence(id, &format!("{id}.json"), flags);
+    }
+
+    fn save_evidence(&self, id: &str, file: &str, flags: &str) {
+        let command = format!("evidence decision:{id} --out {file} --config client.toml{flags}");
+        run(&self.root, &command);
+    }
+
+    fn json(&self, arguments: &str) -> Value {
+        let mut command = candor(&self.root);
+        let output = command
+            .args(arguments.split(' '))
+            .args(["--output", "json"]);
+        let output = output.output().unwrap();
+        assert!(output.status.success(), "{}", output_text(&output));
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn fed(&self) -> usize {
+        let feed = fs::read_to_string(self.root.join("ledger.jsonl"));
+        feed.unwrap_or_default().lines().count()
     }
 }
 
-/// Rotates the keys, erases, takes a last backup, and loses all nodes.
-fn change_and_lose(site: &mut Site) {
-    site.wait_for_backup();
-    site.run("services 'systemctl start candor-backup.service'");
-    site.run(&format!(
-        "candor keys rotate --current deployment/offline/log.key --next next.key
-        mv next.key deployment/offline/log.key && candor init
-        candor erase erased {TENANT} --reason gdpr-17 --approver dpo"
-    ));
-    site.record("rotated");
-
-    // Nobody outside may see more than the last backup has.
-    site.run("services 'systemctl stop candor-anchor.service'");
-    site.stop_watcher();
-    site.wait_for_backup();
-    site.run("services 'systemctl start candor-backup.service'");
-    site.wait_for_backup();
-    site.run("cp auditor.policy first.policy");
-    for machine in 1..=3 {
-        site.network.lose(machine);
+/// Erases, revokes and holds, and loses the site. Returns the time at which the backup ended.
+fn work_and_lose(cluster: &mut Cluster, services: &Services) -> Micros {
+    let root = &services.root;
+    let mut processes = services.start(cluster, [1, 2, 3]);
+    let stop = services.load();
+    for id in ["erased", "held"] {
+        services.record(id, "");
     }
+    run(root, &format!("erase erased {ERASE}"));
+    run(
+        root,
+        "cluster --config client.toml revoke-token --actor service-g",
+    );
+    let hold = "--kind hold --field action=set --field approver=legal";
+    run(
+        root,
+        &format!("record add held {hold} --config client.toml"),
+    );
+
+    // A witness gets only what the backup holds.
+    services.record("witnessed", " --wait-for-witness=10m");
+    drop(processes.pop());
+    let lost_at = candor_runtime::now();
+
+    // Everybody else sees more than the backup has, as in the seconds before a real loss.
+    let fed = services.fed();
+    let import = (0..64).map(|row| format!("{{\"id\": \"lost-{row}\", \"model\": \"m\"}}\n"));
+    fs::write(root.join("lost.jsonl"), import.collect::<String>()).unwrap();
+    run(root, "record import lost.jsonl --config client.toml");
+    services.save_evidence("witnessed", "late.json", "");
+    services.ask_console("follow --once");
+    let watched = || fs::read(root.join("watcher/checkpoint")).unwrap();
+    let before = watched();
+    wait_for("the followers", || {
+        services.fed() > fed + 64 && watched() != before
+    });
+
+    cluster.kill_all().unwrap();
+    for node in 1..=3 {
+        cluster.wipe(node).unwrap();
+    }
+    stop.store(true, Ordering::Relaxed);
+    lost_at
 }
 
-/// Follows the manual up to the new policy, and returns the recovery's ID.
-fn restore(site: &Site) -> String {
-    let [replace, copy, restore] = blocks(RECOVERY, "Restore a cluster");
-    let [add] = blocks(RECOVERY, "Add the other nodes");
-    let [ask, accept, _] = blocks(RECOVERY, "Write the trust policy");
-    site.run(&replace);
-    site.configure_archive();
-    site.run(&format!("{copy}{restore}"));
-    site.until(&format!("{ask} 2>&1"), "the recovered cluster has one node");
-    site.run(&add);
+/// Follows the manual. Returns the time up to which the ledger is back.
+async fn recover(cluster: &mut Cluster, services: &Services) -> Micros {
+    let root = &services.root;
+    let [first, ..] = [4, 5, 6].map(|_| cluster.create_node().unwrap());
+    for words in [
+        "backup restore --from",
+        "--node-config",
+        "cluster recover --trust",
+    ] {
+        assert!(MANUAL.contains(words), "{words}");
+    }
 
-    let (_, refusal) = site.refused(&ask);
-    let (_, rest) = refusal.split_once("--accept-recovery ").expect(&refusal);
-    let id = rest.split('`').next().unwrap().to_owned();
-    let (_, other) = site.refused(&format!("id={}\n{accept}", "0".repeat(32)));
+    let restore = "backup restore --from backup --trust policy --node-config";
+    let restored = services.json(&format!("{restore} node-{first}.toml"));
+    assert_eq!(restored["lost_values"], 0);
+    let mut nodes = String::new();
+    for node in 4..=6 {
+        cluster.start(node).await.unwrap();
+        nodes = format!("{nodes} --node {}", cluster.client_address(node));
+    }
+
+    let operator = format!("cluster --token-file operator.token --timeout 3m{nodes}");
+    let recovered = services.json(&format!("{operator} recover --trust policy"));
+    assert_eq!(recovered["voters"], json!([4, 5, 6]));
+
+    // The auditor does this.
+    let update = format!("{operator} policy --trust auditor.policy --out auditor.policy");
+    let id = recovered["recovery"].as_str().unwrap();
+    assert!(refused(root, &update).contains(id));
+    let other = refused(
+        root,
+        &format!("{update} --accept-recovery {}", "0".repeat(32)),
+    );
     assert!(other.contains("has no recovery"), "{other}");
-    site.run(&format!("id={id}\n{accept}"));
-    id
+    run(root, &format!("{update} --accept-recovery {id}"));
+
+    Micros::parse(restored["sealed"].as_str().unwrap()).unwrap()
 }
 
-fn assert_contents(site: &Site) {
-    let show = |id| format!("candor record show {id} {TENANT} --contents");
-    site.until(&show("kept"), "secret of kept");
-    let erased = site.run(&show("erased"));
-    assert!(
-        !erased.contains("secret of") && erased.contains("gdpr-17"),
-        "{erased}"
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_site_keeps_its_erasures_revocations_holds_witness_and_evidence() {
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .principal("ops", "backup", &[Right::Backup])
+        .principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll])
+        // The restored node then seals before it changes the members, as after a long outage.
+        .sections("[sealing]\nmax_silence_ms = 2000\n");
+    let mut cluster = setup.bootstrap().await.unwrap();
+    let services = Services::configure(&cluster);
+    let root = &services.root;
+
+    let lost_at = work_and_lose(&mut cluster, &services);
+    let restored_until = recover(&mut cluster, &services).await;
+    let lost_ms = lost_at
+        .as_millis()
+        .saturating_sub(restored_until.as_millis());
+    eprintln!("lost the last {lost_ms} ms of records");
+
+    // Every process starts with the files that it had.
+    let _processes = services.start(&cluster, [4, 5, 6]);
+    let show = |id| {
+        run(
+            root,
+            &format!("record show {id} --contents --config client.toml"),
+        )
+    };
+    assert!(show("witnessed").contains("secret of witnessed"));
+    assert!(!show("erased").contains("secret of"));
+    assert!(refused(root, &format!("erase held {ERASE}")).contains("hold"));
+    let whoami = "token whoami --config client.toml --token-file";
+    run(root, &format!("{whoami} service-b.token"));
+    refused(root, &format!("{whoami} service-g.token"));
+
+    services.record("new", " --wait-for-witness=10m");
+    run(
+        root,
+        "evidence renew late.json --out renewed.json --config client.toml",
     );
-}
-
-fn recover_and_check(mut site: Site) {
-    change_and_lose(&mut site);
-    let id = restore(&site);
-
-    // The watcher follows only with its owner's consent, and the anchor says so.
-    site.start_watcher([4, 5, 6]);
-    site.until(
-        "services 'cat /var/lib/candor-anchor.service.log'",
-        "must accept the new members",
-    );
-    site.stop_watcher();
-    site.run(&format!(
-        "candor cluster policy --trust first.policy --accept-recovery {id} --out auditor.policy"
-    ));
-    site.start_watcher([4, 5, 6]);
-
-    site.record("new");
-    for file in ["kept", "erased", "rotated", "new"] {
-        let verdict = site.run(&format!("candor verify {file}.json --trust auditor.policy"));
-        assert!(
-            verdict.contains("replayed by the checker watcher"),
-            "{verdict}"
-        );
+    for file in ["witnessed", "renewed", "new"] {
+        let verdict = run(root, &format!("verify {file}.json --trust auditor.policy"));
+        assert!(verdict.contains("checker watcher"), "{file}: {verdict}");
     }
 
-    assert_eq!(
-        site.refused("candor verify new.json --trust first.policy")
-            .0,
-        4
-    );
+    let stop = services.load();
+    let calls = "record find --kind inference --config client.toml --output json";
+    let before = run(root, calls);
+    wait_for("a recorded call", || run(root, calls) != before);
+    stop.store(true, Ordering::Relaxed);
 
-    let policy = site.run("cat auditor.policy");
-    assert!(
-        policy.contains("\ngroup nodes 2 node-4 node-5 node-6\n"),
-        "{policy}"
-    );
-    assert_contents(&site);
-
-    let [_, _, finish] = blocks(RECOVERY, "Write the trust policy");
-    site.wait_for_backup();
-    site.until(&finish, "Healthy: ");
-    site.wait_for_backup();
-    site.run(
-        "services 'candor backup verify /var/lib/candor-backup/backup --trust deployment/operator/policy'",
-    );
-
-    // It is a cluster of three: it serves without the node that was restored.
-    site.network.lose(4);
-    site.until("candor cluster status", "unreachable");
-    site.record("without-the-first");
-    assert_contents(&site);
-}
-
-#[test]
-fn the_manual_leads_from_no_node_to_three_witnessed_ones_and_one_policy() {
-    recover_and_check(Site::deploy());
-}
-
-#[test]
-#[cfg_attr(
-    not(feature = "slow-tests"),
-    ignore = "slow: enable the feature slow-tests"
-)]
-fn the_manual_also_restores_entries_and_contents_that_were_archived() {
-    let site = Site::deploy();
-    site.run(&format!(
-        r#"seq {ENTRIES_PER_FILE} | sed 's/.*/{{"request": {{"model": "m", "prompt": "&"}}, "model_version": "1"}}/' |
-            candor batch - {TENANT} > /dev/null || [ $? = 3 ]"#
-    ));
-    site.wait_for_archive(".jsonl.gz");
-    site.wait_for_archive("values-");
-    recover_and_check(site);
+    // The feed has gone back, and starts a new file.
+    wait_for("the feed", || {
+        let feed = fs::read_to_string(root.join("ledger.jsonl")).unwrap_or_default();
+        feed.contains("decision:new")
+    });
+    run(root, "backup verify backup --trust policy");
+    services.ask_console("report --case new --out report.html");
+    let report = fs::read_to_string(root.join("report.html")).unwrap();
+    assert!(report.contains("restored from a backup"));
+    let node = cluster.client_address(5);
+    let audit = format!("audit ledger grpc://{node} --trust policy --token-file operator.token");
+    until(root, &audit, "restored from a backup");
 }

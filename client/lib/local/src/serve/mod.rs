@@ -16,6 +16,7 @@ use anyhow::Context as _;
 use candor_client::{DirectoryLock, LedgerDirectory};
 use candor_gateway::Settings;
 use candor_runtime::stop_signal;
+use candor_services::anchor;
 use candor_services::backup::Location;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -23,7 +24,6 @@ use tokio::task::JoinSet;
 pub use self::handover::Handover;
 use crate::dev::programs;
 
-mod backups;
 mod configs;
 mod console;
 mod credentials;
@@ -74,9 +74,6 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
 
     let services = async {
         let _ready = locks::announce_ready(&directory).await?;
-        if let Some(location) = backup {
-            backups::start(location)?;
-        }
 
         // Dropping the set ends the console.
         let mut background = JoinSet::new();
@@ -95,7 +92,7 @@ pub async fn run(options: &Options, on_start: impl FnOnce(Started)) -> anyhow::R
             });
         tokio::select! {
             biased;
-            failed = run_anchor() => failed,
+            failed = run_anchor(backup) => failed,
             stopped = serving => Ok(stopped?),
         }
     };
@@ -125,7 +122,7 @@ pub async fn run_on_demand(directory: &Path, log_to: impl FnOnce(File)) -> anyho
         tokio::select! {
             biased;
             // The anchor reads its configuration first, so that the client sees an error in it.
-            failed = run_anchor() => failed,
+            failed = run_anchor(None) => failed,
             unneeded = serving => unneeded,
             () = stop_signal()? => Ok(()),
         }
@@ -171,23 +168,28 @@ fn stop_request() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-fn open_backup(location: &str) -> anyhow::Result<Location> {
-    let create_if_missing = true;
+/// Checks a backup's location, and returns it in a form that needs no working directory.
+fn open_backup(location: &str) -> anyhow::Result<String> {
     if location.contains("://") {
-        return Location::open(location, None, create_if_missing);
+        Location::open(location, None, false)?;
+        return Ok(location.to_owned());
     }
 
     let path = std::path::absolute(location)?;
     candor_storage::file::create_private_directory(&path)
         .with_context(|| format!("cannot create `{location}`"))?;
     let path = path.to_str().context("the backup's path is not UTF-8")?;
-    Location::open(path, None, create_if_missing)
+    Ok(path.to_owned())
 }
 
-/// Ends only with an error.
-async fn run_anchor() -> anyhow::Result<()> {
-    let run_once = false;
-    candor_services::anchor::run_file(Path::new(layout::ANCHOR_CONFIG), run_once, pending()).await
+/// Runs the anchor, which also backs up. Ends only with an error.
+async fn run_anchor(backup: Option<String>) -> anyhow::Result<()> {
+    let config = Path::new(layout::ANCHOR_CONFIG);
+    let Some(to) = backup else {
+        let run_once = false;
+        return anchor::run_file(config, run_once, pending()).await;
+    };
+    anchor::run_file_with_backup(config, to, layout::OPERATOR_CLIENT.into(), pending()).await
 }
 
 fn open_log() -> anyhow::Result<File> {

@@ -13,6 +13,7 @@ use reqwest::Url;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use crate::backup::Retention;
 use crate::files::read_text;
 
 /// A configuration that documents every key.
@@ -36,6 +37,7 @@ pub(super) struct Config {
     pub(super) timestamps: Option<Timestamps>,
     pub(super) daily: Option<Daily>,
     pub(super) index: Option<Index>,
+    pub(super) backup: Option<Backup>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -107,6 +109,49 @@ pub(super) struct Index {
     pub(super) settings: crate::index::Settings,
 }
 
+#[derive(Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Backup {
+    pub(super) to: String,
+    pub(super) client: Option<PathBuf>,
+    pub(super) archive: Option<String>,
+    pub(super) scratch: Option<PathBuf>,
+    #[serde(deserialize_with = "interval")]
+    pub(super) interval: Duration,
+    #[serde(deserialize_with = "interval")]
+    pub(super) generation_interval: Duration,
+    #[serde(deserialize_with = "interval")]
+    pub(super) verify_every: Duration,
+    #[serde(deserialize_with = "interval")]
+    pub(super) rehearse_every: Duration,
+    #[serde(deserialize_with = "interval")]
+    pub(super) wait_max: Duration,
+    pub(super) keep_last: usize,
+    pub(super) keep_daily: usize,
+    pub(super) keep_monthly: usize,
+    pub(super) accept_retained: bool,
+}
+
+impl Default for Backup {
+    fn default() -> Self {
+        Self {
+            to: String::new(),
+            client: None,
+            archive: None,
+            scratch: None,
+            interval: Duration::from_secs(2),
+            generation_interval: Duration::from_hours(1),
+            verify_every: Duration::from_hours(7 * 24),
+            rehearse_every: Duration::from_hours(30 * 24),
+            wait_max: Duration::from_mins(10),
+            keep_last: Retention::DEFAULT.last,
+            keep_daily: Retention::DEFAULT.daily,
+            keep_monthly: Retention::DEFAULT.monthly,
+            accept_retained: false,
+        }
+    }
+}
+
 impl Config {
     /// Reads and validates the file, and resolves its paths.
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
@@ -127,12 +172,23 @@ impl Config {
         Ok(config)
     }
 
-    fn validate(&self) -> anyhow::Result<()> {
+    /// Returns whether there is a task that records in the ledger, or hands it to the outside.
+    pub(super) fn anchors(&self) -> bool {
         let has_index = self.index.as_ref().is_some_and(|index| index.enabled);
+        self.heads.is_some() || self.timestamps.is_some() || self.daily.is_some() || has_index
+    }
+
+    fn validate(&self) -> anyhow::Result<()> {
         ensure!(
-            self.heads.is_some() || self.timestamps.is_some() || self.daily.is_some() || has_index,
-            "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]` or `[index]`, as in \
-             `candor anchor example`"
+            self.anchors() || self.backup.is_some(),
+            "there is nothing to do: add `[heads]`, `[timestamps]`, `[daily]`, `[index]` or \
+             `[backup]`, as in `candor anchor example`"
+        );
+        ensure!(
+            self.backup
+                .as_ref()
+                .is_none_or(|backup| !backup.to.is_empty()),
+            "`[backup]` needs `to`, a directory or a bucket"
         );
 
         if let Some(listen) = self.listen {
@@ -197,10 +253,20 @@ impl Config {
         if let Some(index) = &mut self.index {
             index.settings.resolve_paths(base);
         }
-        if let Some(daily) = &mut self.daily
-            && !daily.to.contains("://")
-        {
-            daily.to = base.join(&daily.to).to_string_lossy().into_owned();
+
+        let resolve_location = |location: &mut String| {
+            if !location.contains("://") {
+                *location = base.join(&*location).to_string_lossy().into_owned();
+            }
+        };
+        if let Some(daily) = &mut self.daily {
+            resolve_location(&mut daily.to);
+        }
+        if let Some(backup) = &mut self.backup {
+            resolve_location(&mut backup.to);
+            backup.archive.iter_mut().for_each(resolve_location);
+            backup.client.iter_mut().for_each(resolve);
+            backup.scratch.iter_mut().for_each(resolve);
         }
     }
 }

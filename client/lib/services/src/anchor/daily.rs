@@ -15,6 +15,7 @@ use candor_ledger::time::Micros;
 use candor_storage::Storage;
 
 use super::authority::AuthorityClient;
+use super::backup::Backup;
 use super::metrics::Metrics;
 use super::task::{Task, join_problems};
 use crate::clock::{TimeAhead, now, require_past};
@@ -26,6 +27,7 @@ pub(super) struct DailyTask {
     client: Client,
     storage: Storage,
     authorities: Vec<AuthorityClient>,
+    backup: Option<Backup>,
     metrics: Metrics,
     /// The last day whose files are all written.
     finished: Option<Day>,
@@ -36,6 +38,7 @@ impl DailyTask {
         client: Client,
         location: &str,
         authorities: Vec<AuthorityClient>,
+        backup: Option<Backup>,
         metrics: Metrics,
     ) -> anyhow::Result<Self> {
         Ok(Self {
@@ -43,6 +46,7 @@ impl DailyTask {
             finished: None,
             client,
             authorities,
+            backup,
             metrics,
         })
     }
@@ -152,6 +156,9 @@ impl Task for DailyTask {
 
         let day = Day::of(sealed);
         if self.finished != Some(day) {
+            if let Some(backup) = &self.backup {
+                backup.wait_for(checkpoint.size()).await?;
+            }
             self.write_missing_files(day, &checkpoint).await?;
         }
 

@@ -15,6 +15,7 @@ use candor_ledger::signing::HeadKey;
 use futures::future::join_all;
 use tokio::time::Instant;
 
+use super::backup::Backup;
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
@@ -30,6 +31,7 @@ pub(super) struct HeadsTask {
     client: Client,
     key: HeadKey,
     idle_interval: Duration,
+    backup: Option<Backup>,
     metrics: Metrics,
     /// Each witness, with the size of its newest cosignature in the ledger.
     witnesses: Vec<(WitnessClient, TreeSize)>,
@@ -59,6 +61,7 @@ impl HeadsTask {
         client: Client,
         config: &config::Heads,
         http: &Http,
+        backup: Option<Backup>,
         metrics: Metrics,
     ) -> anyhow::Result<Self> {
         let key = read_key(&config.key)?;
@@ -86,6 +89,7 @@ impl HeadsTask {
             progress: None,
             client,
             key,
+            backup,
             metrics,
         })
     }
@@ -145,6 +149,11 @@ impl Task for HeadsTask {
         let target = self.update_target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
         self.metrics.set_sealed(size);
+        if let Some(backup) = &self.backup
+            && self.witnesses.iter().any(|(_, stored)| *stored < target)
+        {
+            backup.wait_for(size).await?;
+        }
 
         let client = &self.client;
         let metrics = &self.metrics;

@@ -1,4 +1,4 @@
-//! Serves the anchor's `/metrics` and `/livez`.
+//! Serves the anchor's `/metrics`, `/livez` and `/health/backup`.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -17,6 +17,7 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 
+use super::backup::Backup;
 use super::config::Config;
 use crate::files::read_text;
 
@@ -26,6 +27,7 @@ struct MetricsEndpoint {
     registry: Registry,
     /// Read for each request, so that a new token needs no restart.
     token_file: Option<PathBuf>,
+    backup: Option<Backup>,
 }
 
 /// Opens the port, and returns a future that serves it for ever.
@@ -33,6 +35,7 @@ pub(super) async fn bind(
     address: SocketAddr,
     config: &Config,
     registry: Registry,
+    backup: Option<Backup>,
 ) -> anyhow::Result<impl Future<Output = ()> + Send + use<>> {
     let tls = config
         .tls
@@ -53,9 +56,11 @@ pub(super) async fn bind(
     let app = Router::new()
         .route("/metrics", get(metrics))
         .route("/livez", get(async || "ok\n"))
+        .route("/health/backup", get(backup_health))
         .with_state(Arc::new(MetricsEndpoint {
             registry,
             token_file,
+            backup,
         }));
     Ok(candor_runtime::server::serve(listener, tls, app, pending()))
 }
@@ -72,6 +77,22 @@ async fn metrics(State(metrics): State<Arc<MetricsEndpoint>>, headers: HeaderMap
     let mut text = String::new();
     encode(&mut text, &metrics.registry).expect("invariant: writing to a string cannot fail");
     ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
+}
+
+async fn backup_health(
+    State(endpoint): State<Arc<MetricsEndpoint>>,
+    headers: HeaderMap,
+) -> Response {
+    let Some(backup) = &endpoint.backup else {
+        return (StatusCode::NOT_FOUND, "this anchor has no `[backup]`\n").into_response();
+    };
+
+    let token_file = endpoint.token_file.as_ref();
+    let with_causes = token_file.is_none_or(|file| has_token(&headers, file));
+    match backup.problem(with_causes) {
+        Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n").into_response(),
+        None => "ok\n".into_response(),
+    }
 }
 
 fn has_token(headers: &HeaderMap, file: &Path) -> bool {

@@ -1,4 +1,5 @@
-//! The anchor: gives the ledger's state to parties outside the operator, and builds the index.
+//! The anchor: gives the ledger's state to parties outside the operator, builds the index, and backs
+//! up continuously.
 //!
 //! It is configured by a file, whose keys [`EXAMPLE`] describes.
 
@@ -14,6 +15,7 @@ use crate::files::read_text;
 use crate::secrets::{fill_random, write_secret};
 
 mod authority;
+mod backup;
 mod config;
 mod daily;
 mod heads;
@@ -27,7 +29,7 @@ mod timestamps;
 mod witness;
 
 pub use config::EXAMPLE;
-pub use service::run_file;
+pub use service::{run_file, run_file_with_backup};
 
 /// Checks the text of a configuration, without opening the files that it names.
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Starts the configured tasks and the metrics listener.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
@@ -12,6 +12,7 @@ use prometheus_client::registry::Registry;
 use tokio::task::JoinSet;
 
 use super::authority::AuthorityClient;
+use super::backup::Backup;
 use super::config::Config;
 use super::daily::DailyTask;
 use super::heads::HeadsTask;
@@ -28,10 +29,28 @@ pub async fn run_file(
     once: bool,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    let config = Config::read(path)?;
+    run(Config::read(path)?, once, stop).await
+}
+
+/// Like [`run_file`], and backs up to the location `to` with the client configuration `client`.
+#[doc(hidden)]
+pub async fn run_file_with_backup(
+    path: &Path,
+    to: String,
+    client: PathBuf,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let mut config = Config::read(path)?;
+    let backup = config.backup.get_or_insert_default();
+    backup.to = to;
+    backup.client = Some(client);
+    run(config, false, stop).await
+}
+
+async fn run(config: Config, once: bool, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
     let client = Client::from_config(&config.client)?;
     ensure!(
-        client.tenant() == reserved::TENANT,
+        client.tenant() == reserved::TENANT || !config.anchors(),
         "`{}` has the tenant `{}`: `candor anchor` needs the tenant `{}`, and a token of it with \
          the rights `anchor,audit-all`",
         config.client.display(),
@@ -40,14 +59,19 @@ pub async fn run_file(
     );
 
     let _lock = lock(&config.state)?;
+    let start_backup = |backup| Backup::start(&config, backup);
+    let backup = config.backup.as_ref().map(start_backup).transpose()?;
     let mut registry = Registry::default();
-    let tasks = build_tasks(&config, &client, once, &mut registry)?;
+    let tasks = build_tasks(&config, &client, backup.as_ref(), once, &mut registry)?;
 
     let work = async {
-        if once {
-            return run_once(tasks).await;
+        if !once {
+            return run_forever(tasks, &config, backup, registry).await;
         }
-        run_forever(tasks, &config, registry).await
+        if let Some(backup) = &backup {
+            backup.first_generation().await?;
+        }
+        run_once(tasks).await
     };
     let outcome = tokio::select! {
         outcome = work => outcome,
@@ -63,6 +87,7 @@ pub async fn run_file(
 fn build_tasks(
     config: &Config,
     client: &Client,
+    backup: Option<&Backup>,
     once: bool,
     registry: &mut Registry,
 ) -> anyhow::Result<Vec<BoxFuture<'static, bool>>> {
@@ -86,11 +111,23 @@ fn build_tasks(
         tasks.push(task::run(task, interval, once, metrics.clone()));
     }
     if let Some(heads) = &config.heads {
-        let task = HeadsTask::new(client.clone(), heads, &http, metrics.clone())?;
+        let task = HeadsTask::new(
+            client.clone(),
+            heads,
+            &http,
+            backup.cloned(),
+            metrics.clone(),
+        )?;
         tasks.push(task::run(task, heads.interval, once, metrics.clone()));
     }
     if let Some(daily) = &config.daily {
-        let task = DailyTask::new(client.clone(), &daily.to, authorities, metrics.clone())?;
+        let task = DailyTask::new(
+            client.clone(),
+            &daily.to,
+            authorities,
+            backup.cloned(),
+            metrics.clone(),
+        )?;
         tasks.push(task::run(task, RETRY_INTERVAL, once, metrics));
     }
     Ok(tasks)
@@ -116,11 +153,15 @@ async fn run_once(tasks: Vec<BoxFuture<'static, bool>>) -> anyhow::Result<()> {
 async fn run_forever(
     tasks: Vec<BoxFuture<'static, bool>>,
     config: &Config,
-    registry: Registry,
+    backup: Option<Backup>,
+    mut registry: Registry,
 ) -> anyhow::Result<()> {
     let mut running = JoinSet::new();
+    if let Some(backup) = backup.clone() {
+        running.spawn(backup.monitor(&mut registry).map(|()| false));
+    }
     if let Some(address) = config.listen {
-        let served = listener::bind(address, config, registry).await?;
+        let served = listener::bind(address, config, registry, backup).await?;
         running.spawn(served.map(|()| false));
     }
 

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::{Body, Entry, Params};
+use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Replay};
+use candor_ledger::rules::EvolveError;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;
 
@@ -16,6 +18,7 @@ use super::damage::Contradiction;
 use super::encoding::{Reference, ValueName};
 use super::location::Location;
 use super::manifest::Manifest;
+use super::state::AuditState;
 
 /// Allowance for clock skew and for the time it takes to seal a checkpoint.
 const GRACE_MS: u64 = 60_000;
@@ -38,7 +41,12 @@ pub(super) struct Audit<'a> {
     has_changed: bool,
     /// The first checkpoint after each such change.
     changes: Vec<ParsedCheckpoint>,
+    state: AuditState,
+    /// The entries whose values are expected. Without any, erasures are not noted there either.
+    expected_until: u64,
+    /// The erasures from the entry `erased_from` on.
     erased: BTreeSet<ValueName>,
+    erased_from: u64,
     progress: Progress<'a>,
     total: u64,
 }
@@ -50,10 +58,12 @@ pub(super) struct AuditSummary {
     pub(super) params: Params,
     /// The first checkpoint after each change of keys or members.
     pub(super) changes: Vec<ParsedCheckpoint>,
-    /// The values that the audited entries erased.
+    /// See [`Audit::expect_values`].
+    pub(super) values: AuditState,
+    /// See [`Audit::list_erasures`].
     pub(super) erased: BTreeSet<ValueName>,
     /// The state from which the next audit can resume.
-    pub(super) saved: Option<String>,
+    pub(super) saved: Option<Vec<u8>>,
 }
 
 impl<'a> Audit<'a> {
@@ -63,17 +73,18 @@ impl<'a> Audit<'a> {
         location: &'a Location,
         manifest: &Manifest,
         progress: Progress<'a>,
-    ) -> Self {
-        Self {
-            policy,
-            replay: Replay::new(policy),
-            checkpoints: CheckpointReader::after(location, manifest, 0),
-            has_changed: false,
-            changes: Vec::new(),
-            erased: BTreeSet::new(),
+    ) -> anyhow::Result<Self> {
+        let state = AuditState::new(manifest.sealed, location.scratch.as_deref())?;
+        let replay = if state.checks_rules() {
+            Replay::without_tenant_rules(policy)
+        } else {
+            Replay::new(policy)
+        };
+        Ok(Self {
+            state,
             progress,
-            total: manifest.sealed,
-        }
+            ..Self::with_replay(policy, replay, location, manifest)
+        })
     }
 
     /// Continues the audit of the newest generation, or starts a full one if its state was not saved
@@ -84,7 +95,6 @@ impl<'a> Audit<'a> {
         manifest: &Manifest,
         progress: Progress<'a>,
     ) -> anyhow::Result<Self> {
-        let mut audit = Self::new(policy, location, manifest, progress);
         let saved = manifest
             .audit
             .as_ref()
@@ -93,15 +103,63 @@ impl<'a> Audit<'a> {
             && let Some(end) = ParsedCheckpoint::end_at(location, manifest, newest.entries).await?
             && let Some(replay) = Replay::resume(policy, &saved, &end.note)
         {
-            audit.checkpoints = CheckpointReader::after(location, manifest, end.size);
-            audit.replay = replay;
+            return Ok(Self {
+                progress,
+                ..Self::with_replay(policy, replay, location, manifest)
+            });
         }
-        Ok(audit)
+        Self::new(policy, location, manifest, progress)
     }
 
-    /// Ends the audit at an older generation, whose last checkpoints may have been thinned since.
+    /// Continues an audit that was saved at the checkpoint `end`. The caller supplies the later
+    /// checkpoints, which need not be all.
     #[cfg(feature = "server")]
-    pub(super) fn end_early(&mut self, size: u64) {
+    pub(super) fn resume_at(
+        policy: &'a Policy,
+        location: &'a Location,
+        saved: &[u8],
+        end: &ParsedCheckpoint,
+    ) -> Option<Self> {
+        let mut replay = Replay::resume(policy, saved, &end.note)?;
+        replay.excuse_unkept();
+        let no_files = Manifest::default();
+        Some(Self::with_replay(policy, replay, location, &no_files))
+    }
+
+    fn with_replay(
+        policy: &'a Policy,
+        replay: Replay<'a>,
+        location: &'a Location,
+        manifest: &Manifest,
+    ) -> Self {
+        Self {
+            policy,
+            checkpoints: CheckpointReader::after(location, manifest, replay.size().0),
+            replay,
+            has_changed: false,
+            changes: Vec::new(),
+            state: AuditState::in_memory(),
+            expected_until: 0,
+            erased: BTreeSet::new(),
+            erased_from: u64::MAX,
+            progress: &|_, _| {},
+            total: manifest.sealed,
+        }
+    }
+
+    /// Notes the values that the first `size` entries refer to, and that no entry erases.
+    pub(super) fn expect_values(&mut self, size: u64) {
+        self.expected_until = size;
+    }
+
+    /// Lists the values that the entries from `first` on erase.
+    pub(super) fn list_erasures(&mut self, first: u64) {
+        self.erased_from = first;
+    }
+
+    /// Ends the audit at another size than the newest generation's. Not every recent checkpoint is
+    /// then at hand.
+    pub(super) fn end_at(&mut self, size: u64) {
         self.replay.excuse_unkept();
         self.total = size;
     }
@@ -114,6 +172,21 @@ impl<'a> Audit<'a> {
             let since = time.0.saturating_sub(silence_ms.saturating_mul(1_000));
             self.replay.require_sealed_since(Micros(since));
         }
+    }
+
+    /// Returns the time by which a live log has gone on from the last entry.
+    #[cfg(feature = "server")]
+    pub(super) fn stale_at(&self) -> Micros {
+        self.replay.log().map_or(Micros(0), |log| {
+            let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
+            log.time.plus_millis(silence_ms)
+        })
+    }
+
+    /// Returns whether the last entry is the first seal after a change of keys or members.
+    #[cfg(feature = "server")]
+    pub(super) fn needs_checkpoint(&self) -> bool {
+        self.has_changed && self.replay.is_sealed_here()
     }
 
     /// Returns the number of entries audited so far.
@@ -132,22 +205,43 @@ impl<'a> Audit<'a> {
 
         (self.progress)(self.size(), self.total);
         while let Some(checkpoint) = self.checkpoints.next_upto(self.size()).await? {
-            self.replay
-                .push_checkpoint(&label(&checkpoint), &checkpoint.note);
-            if std::mem::take(&mut self.has_changed) {
-                self.changes.push(checkpoint);
-            }
+            self.push_checkpoint(&checkpoint);
         }
 
         let entry = Entry::parse(line)?;
+        self.state
+            .check_rules(&entry, line)
+            .map_err(|error| rule_error(&entry, &error))?;
         match &entry.body {
             Body::Member(_) | Body::Keys(_) => self.has_changed = true,
             Body::Erase(erase) => {
-                self.erased.insert((entry.tenant.clone(), erase.digest));
+                let name = (entry.tenant.clone(), erase.digest);
+                if self.expected_until > 0 {
+                    self.state.erase(&name)?;
+                }
+                if entry.seq.0 >= self.erased_from {
+                    self.erased.insert(name);
+                }
             }
             _ => (),
         }
-        Ok(references(&entry))
+
+        let references = references(&entry);
+        if entry.seq.0 < self.expected_until {
+            for reference in &references {
+                self.state.require(&reference.name)?;
+            }
+        }
+        Ok(references)
+    }
+
+    /// Audits a checkpoint that ends with the last entry.
+    pub(super) fn push_checkpoint(&mut self, checkpoint: &ParsedCheckpoint) {
+        self.replay
+            .push_checkpoint(&label(checkpoint), &checkpoint.note);
+        if std::mem::take(&mut self.has_changed) {
+            self.changes.push(checkpoint.clone());
+        }
     }
 
     /// Completes the audit. Fails with the findings if the ledger is not proved to its end.
@@ -157,7 +251,7 @@ impl<'a> Audit<'a> {
                 .push_beyond(&label(&checkpoint), &checkpoint.note);
         }
 
-        let saved = self.replay.save().map(hex::encode);
+        let saved = self.replay.save();
         let log = self.replay.log();
         self.replay.ignore_clock();
         let report = require_proved(self.replay.finish())?;
@@ -176,6 +270,7 @@ impl<'a> Audit<'a> {
             sealed: log.time,
             params: log.params,
             changes: self.changes,
+            values: self.state,
             erased: self.erased,
             saved,
         })
@@ -197,6 +292,15 @@ pub(super) fn references(entry: &Entry) -> Vec<Reference> {
             .collect(),
         _ => Vec::new(),
     }
+}
+
+fn rule_error(entry: &Entry, error: &EvolveError) -> NotProved {
+    let outcome = match error {
+        EvolveError::Broken { .. } => Outcome::Tampered,
+        EvolveError::NotUnderstood { .. } | EvolveError::View(_) => Outcome::CouldNotCheck,
+    };
+    let findings = format!("entry {}: {}", entry.seq, escaped(&error.to_string()));
+    NotProved { outcome, findings }
 }
 
 fn label(checkpoint: &ParsedCheckpoint) -> String {

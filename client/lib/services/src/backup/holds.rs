@@ -9,11 +9,13 @@ use candor_node::cluster::redo::Redo;
 
 use super::encoding::ValueName;
 use super::location::EntryReader;
+use super::surviving::Surviving;
 
 /// Returns those of the `erased` values that stay, because a hold protects them at each of their
 /// erasures in `redo` and at its end.
 pub(super) async fn held_values(
     mut restored: EntryReader<'_>,
+    surviving: &Surviving,
     redo: &Redo,
     erased: &BTreeSet<ValueName>,
 ) -> anyhow::Result<BTreeSet<ValueName>> {
@@ -24,22 +26,25 @@ pub(super) async fn held_values(
 
     let mut holds = Holds::default();
     let mut rules = 0;
-    while let Some(lines) = restored.next().await? {
-        for line in lines {
-            let entry = Entry::parse(&line)?;
-            match &entry.body {
-                Body::Genesis(genesis) => rules = genesis.rules,
-                Body::Rules(change) => rules = change.rules,
-                _ => {}
-            }
-
-            if let Some(mut fact) = HoldFact::of(&entry, rules) {
-                let is_erased = |digest: &_| erased.contains(&(entry.tenant.clone(), *digest));
-                fact.digests.retain(is_erased);
-                holds.add(&fact);
-            }
+    let mut add = |line: &[u8]| {
+        let entry = Entry::parse(line)?;
+        match &entry.body {
+            Body::Genesis(genesis) => rules = genesis.rules,
+            Body::Rules(change) => rules = change.rules,
+            _ => {}
         }
+
+        if let Some(mut fact) = HoldFact::of(&entry, rules) {
+            let is_erased = |digest: &_| erased.contains(&(entry.tenant.clone(), *digest));
+            fact.digests.retain(is_erased);
+            holds.add(&fact);
+        }
+        anyhow::Ok(())
+    };
+    while let Some(lines) = restored.next().await? {
+        lines.iter().try_for_each(|line| add(line))?;
     }
+    surviving.lines()?.try_for_each(|line| add(&line?))?;
 
     for line in &redo.entries {
         let entry = Entry::parse(line.as_bytes())?;

@@ -1,26 +1,34 @@
-//! Reads the entries written after a backup, from a node's data directory, an export or a newer
-//! backup.
+//! Reads what was written after a backup: from its own tail, a node's data directory, an export, a
+//! feed's file or a newer backup.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io::BufRead as _;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
-use candor_ledger::entry::{Body, Entry};
-use candor_ledger::export::{ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden};
+use candor_ledger::entry::Entry;
+use candor_ledger::export::{
+    CHECKPOINT_FILE, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden,
+};
+use candor_ledger::note::NOTE_LEN_MAX;
 use candor_ledger::text;
 use candor_node::cluster::redo::Redo;
 use candor_node::data::store::ENTRIES_PER_FILE;
 use candor_node::env::offline::{entry_files, open_entry_file};
 use candor_storage::Storage;
+use serde::Deserialize;
 
-use super::encoding::ValueName;
+use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
+use super::damage::catch_damage;
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
+use super::node_copy::NodeCopy;
 use super::published::ManifestState;
+use super::surviving::Surviving;
+use super::tail;
 
 const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
 
@@ -40,6 +48,16 @@ enum SourceKind {
         is_archived: bool,
     },
     Backup(Box<(Location, Manifest)>),
+    Feed(PathBuf),
+    /// A saved checkpoint, which can prove the last entries of another source.
+    Checkpoint(ParsedCheckpoint),
+}
+
+/// The keys that tell the lines of a feed apart.
+#[derive(Deserialize)]
+struct FeedLine {
+    seq: Option<u64>,
+    checkpoint: Option<String>,
 }
 
 impl EntrySource {
@@ -47,7 +65,14 @@ impl EntrySource {
     /// to the same archive as the one that is `restored`.
     pub(super) async fn open(name: &str, restored: &Location) -> anyhow::Result<Self> {
         let folder = Path::new(name);
-        let kind = if folder.join(EXPORT_FILE).exists() {
+        let kind = if folder.is_file() {
+            let feed = || SourceKind::Feed(folder.to_owned());
+            read_checkpoint(folder).map_or_else(feed, SourceKind::Checkpoint)
+        } else if folder.join("cosigned").is_dir() {
+            let checkpoint = read_checkpoint(&folder.join("checkpoint"));
+            let no_checkpoint = || format!("the watcher's directory `{name}` has no checkpoint");
+            SourceKind::Checkpoint(checkpoint.with_context(no_checkpoint)?)
+        } else if folder.join(EXPORT_FILE).exists() {
             let description = text::read(&fs::read(folder.join(EXPORT_FILE))?)?;
             SourceKind::Files {
                 paths: vec![folder.join(ENTRIES_FILE)],
@@ -70,7 +95,7 @@ impl EntrySource {
             let location = Location::open(name, archive, false)?;
             let published = ManifestState::find(&location.storage).await?;
             if published.manifest.is_none() && published.damaged.is_empty() {
-                bail!("`{name}` is not a node's data directory, an export or a backup");
+                bail!("`{name}` is not a node's data directory, an export, a feed or a backup");
             }
             let manifest = published.require(&location.storage)?;
             SourceKind::Backup(Box::new((location, manifest)))
@@ -79,6 +104,35 @@ impl EntrySource {
         let name = name.to_owned();
         Ok(Self { name, kind })
     }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the source as a backup, if it is one.
+    pub(super) fn backup(&self) -> Option<&(Location, Manifest)> {
+        match &self.kind {
+            SourceKind::Backup(backup) => Some(backup),
+            _ => None,
+        }
+    }
+
+    /// Opens the source as a node's store, if it is one. That drops what the node had not synced, so
+    /// the entries must have been read before.
+    pub(super) fn node(&self) -> anyhow::Result<Option<NodeCopy>> {
+        let folder = Path::new(&self.name);
+        if !folder.join("ledger/entries").is_dir() {
+            return Ok(None);
+        }
+        NodeCopy::open(folder).map(Some)
+    }
+}
+
+fn read_checkpoint(path: &Path) -> Option<ParsedCheckpoint> {
+    let mut bytes = Vec::new();
+    let mut start = File::open(path).ok()?.take(NOTE_LEN_MAX.try_into().ok()?);
+    start.read_to_end(&mut bytes).ok()?;
+    ParsedCheckpoint::parse(text::read(&bytes).ok()?.into()).ok()
 }
 
 /// Counts the entries that a node has archived.
@@ -110,7 +164,7 @@ pub(super) struct LaterEntries {
     /// The ranges of later sequence numbers whose entries were read.
     seen: Vec<(u64, u64)>,
     to_reapply: BTreeMap<u64, String>,
-    pub(super) erased: BTreeSet<ValueName>,
+    pub(super) surviving: Surviving,
 }
 
 /// The read position in one source.
@@ -121,16 +175,21 @@ struct ReadPosition {
 }
 
 impl LaterEntries {
-    pub(super) fn after(genesis: Vec<u8>, head: ChainHash, backup_size: u64) -> Self {
-        Self {
+    pub(super) fn after(
+        genesis: Vec<u8>,
+        head: ChainHash,
+        backup_size: u64,
+        scratch: &Path,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
             genesis,
             head,
             backup_size,
             size: None,
             seen: Vec::new(),
             to_reapply: BTreeMap::new(),
-            erased: BTreeSet::new(),
-        }
+            surviving: Surviving::after(backup_size, head, scratch)?,
+        })
     }
 
     /// Reads a source, which must belong to the same ledger and continue the backup's hash chain.
@@ -160,13 +219,19 @@ impl LaterEntries {
                         )?;
                     }
 
+                    let export = Path::new(&source.name).join(CHECKPOINT_FILE);
+                    if let Some(checkpoint) = read_checkpoint(&export) {
+                        self.surviving.offer_checkpoint(&checkpoint)?;
+                    }
+
                     cursor.seq = *from;
                     paths
                         .iter()
                         .try_for_each(|path| self.read_file(path, &mut cursor))
                 }
                 SourceKind::Backup(backup) => {
-                    let (location, Manifest { entries, size, .. }) = &**backup;
+                    let (location, manifest) = &**backup;
+                    let Manifest { entries, size, .. } = manifest;
                     // The genesis entry identifies the ledger. Other entries of the restored backup
                     // need no reading.
                     for range in [0..1, self.backup_size.min(*size)..*size] {
@@ -178,7 +243,17 @@ impl LaterEntries {
                             }
                         }
                     }
-                    Ok(())
+
+                    let mut reader = CheckpointReader::after(location, manifest, self.backup_size);
+                    while let Some(checkpoint) = reader.next_upto(*size).await? {
+                        self.surviving.offer_checkpoint(&checkpoint)?;
+                    }
+                    self.read_tail(location, *size).await.map(drop)
+                }
+                SourceKind::Feed(path) => self.read_feed(path, &mut cursor),
+                SourceKind::Checkpoint(checkpoint) => {
+                    cursor.seq = checkpoint.size;
+                    self.surviving.offer_checkpoint(checkpoint)
                 }
             }
         };
@@ -189,7 +264,69 @@ impl LaterEntries {
         Ok(())
     }
 
-    /// Adds entries of a later generation, from the sequence number `seq` on.
+    /// Reads the tail of a backup whose newest generation has `size` entries. Returns a warning for
+    /// each segment that cannot be used.
+    pub(super) async fn read_tail(
+        &mut self,
+        location: &Location,
+        size: u64,
+    ) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        for first in tail::after(&location.storage, size).await? {
+            let segment = match catch_damage(tail::load_after(location, first, size).await)? {
+                Ok(Some(segment)) => segment,
+                Ok(None) => continue,
+                Err(damage) => {
+                    warnings.push(format!("{damage}, and is not used"));
+                    continue;
+                }
+            };
+
+            if let Err(error) = self.push_audited(first, &segment.lines().collect::<Vec<_>>()) {
+                let name = location.storage.describe(&tail::name(first));
+                warnings.push(format!("{name} is not used: {error:#}"));
+                continue;
+            }
+            for checkpoint in &segment.checkpoints {
+                self.surviving.offer_checkpoint(checkpoint)?;
+            }
+        }
+        Ok(warnings)
+    }
+
+    /// A feed may repeat or skip entries, and a crash may have torn a line.
+    fn read_feed(&mut self, path: &Path, cursor: &mut ReadPosition) -> anyhow::Result<()> {
+        let mut is_feed = false;
+        for line in BufReader::new(File::open(path)?).split(b'\n') {
+            let line = line?;
+            let line = line
+                .strip_prefix(UTF8_BOM)
+                .unwrap_or(&line)
+                .trim_ascii_end();
+            let Ok(FeedLine { seq, checkpoint }) = serde_json::from_slice(line) else {
+                continue;
+            };
+
+            if let Some(note) = checkpoint {
+                let checkpoint = ParsedCheckpoint::parse(note.into())?;
+                self.surviving.offer_checkpoint(&checkpoint)?;
+            } else if let Some(seq) = seq {
+                is_feed = true;
+                self.size = self.size.max(seq.checked_add(1));
+                if seq != cursor.seq {
+                    *cursor = ReadPosition { seq, prev: None };
+                }
+                if !line.starts_with(b"{\"leaf\"") {
+                    self.push_entry(line, cursor)?;
+                }
+            }
+        }
+
+        ensure!(is_feed, "it is neither a feed's file nor a checkpoint");
+        Ok(())
+    }
+
+    /// Adds entries of a later generation or of a tail, from the sequence number `seq` on.
     pub(super) fn push_audited(&mut self, seq: u64, lines: &[Bytes]) -> anyhow::Result<()> {
         let mut cursor = ReadPosition { seq, prev: None };
         for line in lines {
@@ -250,10 +387,7 @@ impl LaterEntries {
             self.to_reapply
                 .insert(seq, String::from_utf8(line.to_vec())?);
         }
-        if let Body::Erase(erase) = entry.body {
-            self.erased.insert((entry.tenant, erase.digest));
-        }
-        Ok(())
+        self.surviving.offer_entry(&entry, line)
     }
 
     fn require_genesis(&self, line: &[u8]) -> anyhow::Result<()> {
@@ -279,11 +413,18 @@ impl LaterEntries {
         unseen + self.size.unwrap_or(0).saturating_sub(next)
     }
 
+    /// Returns whether a source has entries after those that follow the backup without a gap.
+    pub(super) fn has_gap(&self) -> bool {
+        self.size > Some(self.surviving.size())
+    }
+
+    /// Returns the operations to repeat from the entries that are not restored themselves.
     pub(super) fn redo(&self) -> Redo {
+        let lost = self.to_reapply.range(self.surviving.size()..);
         Redo {
             backup_size: self.backup_size,
             later_size: self.size,
-            entries: self.to_reapply.values().cloned().collect(),
+            entries: lost.map(|(_, line)| line.clone()).collect(),
         }
     }
 }

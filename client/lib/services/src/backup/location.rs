@@ -1,15 +1,19 @@
 //! Reads and writes the files of a backup, each checked against its digest.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Mutex;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
+use candor_runtime::locked;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
-use super::damage::{Contradiction, DamagedFile};
+use super::damage::{Contradiction, DamagedFile, catch_damage};
 use super::encoding::lines;
 use super::manifest::{EntryFile, File};
 
@@ -22,6 +26,9 @@ pub struct Location {
     pub(super) storage: Storage,
     /// The nodes' archive, if the backup refers to its objects in place of copies.
     pub(super) archive: Option<Storage>,
+    /// The directory for the state of a full audit, if one was chosen.
+    pub(super) scratch: Option<PathBuf>,
+    from_versions: Mutex<BTreeMap<String, DamagedFile>>,
 }
 
 impl Location {
@@ -31,7 +38,17 @@ impl Location {
         Ok(Self {
             archive: archive.transpose()?,
             storage: Storage::open(name, create)?,
+            scratch: None,
+            from_versions: Mutex::default(),
         })
+    }
+
+    /// Keeps the state of full audits in this directory. By default only that of a large ledger is
+    /// on disk, in the system's directory for temporary files.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_scratch(self, scratch: Option<PathBuf>) -> Self {
+        Self { scratch, ..self }
     }
 
     /// Returns the number of bytes that were read so far, and the number written.
@@ -51,23 +68,43 @@ impl Location {
         )
     }
 
-    /// Reads a file and verifies its digest.
+    /// Reads a file and verifies its digest. An old version stands in for a damaged file.
     pub(super) async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
-        let storage = self.storage_for(file)?;
-        let stored = storage
-            .read(&file.name)
-            .await?
-            .ok_or_else(|| DamagedFile::missing(storage, &file.name))?;
-
-        let contents = if file.archived {
-            unpack(&stored)
-        } else {
-            Some(stored)
-        };
-        match contents {
-            Some(contents) if digest(&contents) == file.sha3_256 => Ok(contents),
-            _ => Err(DamagedFile::corrupt(storage, &file.name).into()),
+        if file.archived {
+            return self.load_current(file).await;
         }
+        self.read(&file.name, |stored| verified(file, stored)).await
+    }
+
+    /// Like [`Location::load`], without old versions.
+    pub(super) async fn load_current(&self, file: &File) -> anyhow::Result<Bytes> {
+        let storage = self.storage_for(file)?;
+        read_current(storage, &file.name, |stored| verified(file, stored)).await
+    }
+
+    /// Reads one of the backup's own files, or else its newest version that `decode` accepts.
+    pub(super) async fn read<T>(
+        &self,
+        name: &str,
+        decode: impl Fn(Bytes) -> Option<T>,
+    ) -> anyhow::Result<T> {
+        let damage = match catch_damage(read_current(&self.storage, name, &decode).await)? {
+            Ok(contents) => return Ok(contents),
+            Err(damage) => damage,
+        };
+
+        // A bucket without versioning need not permit this.
+        let Ok(Some(contents)) = self.storage.find_version(name, decode).await else {
+            return Err(damage.into());
+        };
+        locked(&self.from_versions).insert(name.to_owned(), damage);
+        Ok(contents)
+    }
+
+    /// Returns the damaged files that were read from old versions since the last call.
+    pub(super) fn take_read_from_versions(&self) -> Vec<DamagedFile> {
+        let read = std::mem::take(&mut *locked(&self.from_versions));
+        read.into_values().collect()
     }
 
     /// Writes a file durably, for the run with this number.
@@ -88,6 +125,26 @@ impl Location {
         self.storage.write(&file.name, contents.into()).await?;
         Ok(file)
     }
+}
+
+async fn read_current<T>(
+    storage: &Storage,
+    name: &str,
+    decode: impl Fn(Bytes) -> Option<T>,
+) -> anyhow::Result<T> {
+    let stored = storage.read(name).await?;
+    let stored = stored.ok_or_else(|| DamagedFile::missing(storage, name))?;
+    Ok(decode(stored).ok_or_else(|| DamagedFile::corrupt(storage, name))?)
+}
+
+/// Returns the contents of a stored file, if they have its digest.
+fn verified(file: &File, stored: Bytes) -> Option<Bytes> {
+    let contents = if file.archived {
+        unpack(&stored)?
+    } else {
+        stored
+    };
+    (digest(&contents) == file.sha3_256).then_some(contents)
 }
 
 pub(super) fn digest(contents: &[u8]) -> String {

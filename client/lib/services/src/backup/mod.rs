@@ -10,6 +10,8 @@ use self::published::ManifestState;
 mod audit;
 mod checkpoints;
 mod continuity;
+#[cfg(feature = "server")]
+pub(crate) mod continuous;
 mod create;
 mod damage;
 mod encoding;
@@ -20,9 +22,17 @@ mod holds;
 mod later_entries;
 mod location;
 mod manifest;
+#[cfg(feature = "server")]
+mod node_copy;
 mod published;
 #[cfg(feature = "server")]
 mod restore;
+#[cfg(feature = "server")]
+mod scratch;
+mod state;
+#[cfg(feature = "server")]
+mod surviving;
+mod tail;
 mod verify;
 
 pub use continuity::is_continued;
@@ -30,7 +40,7 @@ pub use create::{Created, Options, create};
 pub use generations::{Generation, Retention};
 pub use location::Location;
 #[cfg(feature = "server")]
-pub use restore::{RestoreRequest, Restored, restore};
+pub use restore::{RestoreRequest, Restored, restore, restore_as_drill};
 pub use verify::{Verified, classify_failure, verify};
 
 /// A callback for the number of entries audited so far, and their total.

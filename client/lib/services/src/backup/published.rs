@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
 use candor_storage::Storage;
 
 use super::damage::{DamagedFile, DamagedManifests, catch_damage};
@@ -20,6 +21,7 @@ pub(super) const ENTRIES: &str = "entries";
 pub(super) const CHECKPOINTS: &str = "checkpoints";
 pub(super) const VALUES: &str = "values";
 pub(super) const DIGESTS: &str = "digests";
+pub(super) const TAIL: &str = "tail";
 pub(super) const FOLDERS: [&str; 4] = [ENTRIES, CHECKPOINTS, VALUES, DIGESTS];
 
 pub(super) const OVERTAKEN: &str =
@@ -58,11 +60,41 @@ impl ManifestState {
             }
         }
 
-        Ok(Self {
+        let mut state = Self {
             manifest,
             number,
             damaged,
-        })
+        };
+        if state.manifest.is_none() {
+            // A bucket without versioning need not permit this.
+            drop(state.find_in_versions(storage).await);
+        }
+        Ok(state)
+    }
+
+    /// Looks behind delete markers, and below what overwrote the manifest.
+    async fn find_in_versions(&mut self, storage: &Storage) -> anyhow::Result<()> {
+        let mut numbers = BTreeSet::new();
+        let add = |name: String| {
+            numbers.extend(run_number(&name));
+            true
+        };
+        storage.visit_versioned(MANIFESTS, add).await?;
+
+        // An older manifest lists files that have been removed for good.
+        let Some(&number) = numbers.last() else {
+            return Ok(());
+        };
+        let name = manifest_name(number);
+        let decode = |bytes: Bytes| Manifest::decode(storage, &name, &bytes).ok();
+        if let Some(manifest) = storage.find_version(&name, decode).await? {
+            self.manifest = Some(manifest);
+            self.number = self.number.max(number);
+            if self.damaged.is_empty() {
+                self.damaged.push(DamagedFile::missing(storage, COPY));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if either copy is damaged.
@@ -85,7 +117,8 @@ impl ManifestState {
             let unfinished = storage.describe(UNFINISHED);
             format!(
                 "{done} does not exist; if {unfinished} exists, no backup run has completed yet: \
-                 run `candor backup create` again"
+                 run `candor backup create` again. If it was deleted from a bucket with versioning, \
+                 permit listing and reading versions"
             )
         })
     }
@@ -139,7 +172,7 @@ pub(super) async fn publish(
 }
 
 /// Removes the files of this run and earlier ones that a published manifest does not list. Returns
-/// the value files that the bucket keeps, each with the reason.
+/// the files with erased values that the bucket keeps, each with the reason.
 pub(super) async fn remove_unlisted(
     storage: &Storage,
     manifest: &mut Manifest,
@@ -152,18 +185,41 @@ pub(super) async fn remove_unlisted(
         unlisted.extend(names);
     }
 
-    let is_ours = |name: &&String| run_number(name).is_some_and(|run| run <= manifest.number);
+    // A file that a lock has kept is no longer among the current ones.
+    let add = |name| {
+        unlisted.insert(name);
+        true
+    };
+    let lists_versions = storage.visit_versioned(VALUES, add).await.unwrap_or(false);
+
     let mut retained = Vec::new();
-    for name in unlisted.difference(&listed).filter(is_ours) {
-        if !name.starts_with(VALUES) {
+    for name in unlisted.difference(&listed) {
+        let is_segment = tail_first(name).is_some();
+        if !is_segment && run_number(name).is_none_or(|run| run > manifest.number) {
+            continue;
+        }
+        if !is_segment && !name.starts_with(VALUES) {
             storage.remove(name).await?;
-        } else if let Some(reason) = storage.purge(name).await? {
+            continue;
+        }
+
+        // A file that was only merged has a successor, whose lock ends later. An erasure reports that.
+        if let Some(reason) = storage.purge(name).await?
+            && (!lists_versions || manifest.obsolete.contains(name))
+        {
             retained.push((storage.describe(name), reason));
         }
     }
 
     storage.remove(UNFINISHED).await?;
     Ok(retained)
+}
+
+/// Returns the first entry of a segment of the tail, or `None` for any other name.
+pub(super) fn tail_first(name: &str) -> Option<u64> {
+    let digits = name.strip_prefix(TAIL)?.strip_prefix('/')?;
+    let is_number = digits.len() == 12 && digits.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number { digits.parse().ok() } else { None }
 }
 
 /// Returns the number of the run that wrote a file, or `None` if it is not a backup's. A suffix
@@ -184,7 +240,7 @@ pub(super) fn run_number(name: &str) -> Option<u64> {
     }
 }
 
-fn manifest_name(number: u64) -> String {
+pub(super) fn manifest_name(number: u64) -> String {
     format!("{MANIFESTS}/{number:012}")
 }
 

@@ -1,40 +1,51 @@
-//! Restores a generation of a backup into a node's data directory.
+//! Restores a backup into a node's data directory.
+//!
+//! The newest generation is continued with the backup's tail and with other copies, as far as a
+//! checkpoint proves them. Of the entries after that, only those that protect data are repeated.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::digest::ChainHash;
+use candor_ledger::entry::{Body, Entry};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
+use candor_node::cluster::continuation::{Continuation, LostValue};
 use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
 
-use super::audit::Audit;
-use super::checkpoints::CheckpointReader;
+use super::audit::{Audit, references};
+use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::{DamagedFile, catch_damage};
-use super::encoding::Value;
+use super::encoding::{Value, ValueName, decode_values};
 use super::holds::held_values;
 use super::later_entries::{EntrySource, LaterEntries};
 use super::location::{EntryReader, Location};
 use super::manifest::{Manifest, Tier};
+use super::node_copy::NodeCopy;
 use super::published::ManifestState;
-use super::verify::ExpectedValues;
-use super::{Generation, Progress, Summary};
+use super::state::AuditState;
+use super::surviving::Surviving;
+use super::verify::{read_values, require_absent};
+use super::{Generation, Progress, Summary, tail};
 use crate::human::Count;
 
 /// The number of checkpoints that are made durable at once.
 const CHECKPOINT_BATCH: usize = 1_024;
+/// The same for the entries and values of other copies.
+const ENTRY_BATCH: usize = 4_096;
 
 /// What [`restore`] restores, and where.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreRequest<'a> {
     /// The node's new data directory.
     pub folder: &'a Path,
-    /// The generation's number; by default, the newest.
+    /// The generation's number. By default the newest, with all that continues it.
     pub generation: Option<u64>,
-    /// The data directories, exports or newer backups with the erasures and revocations that were
-    /// made after the backup.
+    /// The copies that may have later entries: data directories, exports, files of a feed, newer
+    /// backups and saved checkpoints.
     pub reapply_from: &'a [String],
 }
 
@@ -42,12 +53,18 @@ pub struct RestoreRequest<'a> {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Restored {
-    /// The generation.
+    /// The generation. Its entries count those that continue it.
     pub backup: Summary,
     /// The number of outputs that were restored.
     pub outputs: u64,
     /// The number of later erasures and revocations that the node reapplies when it starts.
     pub entries_to_reapply: usize,
+    /// The number of entries that the tail and other copies added to the generation.
+    #[doc(hidden)]
+    pub continued_entries: u64,
+    /// The number of their outputs and contents that no copy had.
+    #[doc(hidden)]
+    pub lost_values: usize,
     /// The losses that the operator must know of before starting the node.
     pub warnings: Vec<String>,
 }
@@ -62,7 +79,30 @@ pub async fn restore(
     request: RestoreRequest<'_>,
     progress: Progress<'_>,
 ) -> anyhow::Result<Restored> {
-    let plan = Plan::new(location, request.generation).await?;
+    let plan = Plan::new(location, request, false).await?;
+    Box::pin(run(plan, policy, progress)).await
+}
+
+/// Like [`restore`], for practice. The ledger will say so, and cannot be backed up to `location`.
+#[doc(hidden)]
+pub async fn restore_as_drill(
+    location: &Location,
+    policy: &Policy,
+    request: RestoreRequest<'_>,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let plan = Plan::new(location, request, true).await?;
+    Box::pin(run(plan, policy, progress)).await
+}
+
+async fn run(
+    mut plan: Plan<'_>,
+    policy: &Policy,
+    progress: Progress<'_>,
+) -> anyhow::Result<Restored> {
+    let Plan {
+        location, request, ..
+    } = plan;
     let mut sources = Vec::new();
     for name in request.reapply_from {
         sources.push(EntrySource::open(name, location).await?);
@@ -73,15 +113,17 @@ pub async fn restore(
     let env = RealEnv::open(request.folder).with_context(context)?;
     let node = Restore::begin(env).with_context(context)?;
 
-    let audit = Audit::new(policy, location, &plan.manifest, progress);
+    let audit = Audit::new(policy, location, &plan.manifest, progress)?;
     let written = Box::pin(plan.write(node, audit, &sources)).await;
     written.with_context(|| {
-        format!("the restore into `{name}` is incomplete and unusable: delete the directory")
+        format!("the restore into `{name}` is incomplete; the next attempt starts over")
     })
 }
 
 struct Plan<'a> {
     location: &'a Location,
+    request: RestoreRequest<'a>,
+    is_drill: bool,
     manifest: Manifest,
     generation: Generation,
     /// The end of the newest generation whose entries can be read. The audit goes on to there,
@@ -92,9 +134,15 @@ struct Plan<'a> {
 }
 
 impl<'a> Plan<'a> {
-    async fn new(location: &'a Location, number: Option<u64>) -> anyhow::Result<Self> {
+    async fn new(
+        location: &'a Location,
+        request: RestoreRequest<'a>,
+        is_drill: bool,
+    ) -> anyhow::Result<Self> {
+        let number = request.generation;
         let published = ManifestState::find(&location.storage).await?;
-        let warning = |damage: &DamagedFile| format!("{damage}, so the other manifest is used");
+        let warning =
+            |damage: &DamagedFile| format!("{damage}, so another copy or version of it is used");
         let warnings = published.damaged.iter().map(warning).collect();
         let manifest = published.require(&location.storage)?;
 
@@ -112,6 +160,8 @@ impl<'a> Plan<'a> {
             audited_size: manifest.size,
             lacks_checkpoints: false,
             location,
+            request,
+            is_drill,
             manifest,
             warnings,
         };
@@ -166,78 +216,101 @@ impl<'a> Plan<'a> {
     }
 
     async fn write(
-        &self,
+        &mut self,
         mut node: Restore<RealEnv>,
         mut audit: Audit<'_>,
         sources: &[EntrySource],
     ) -> anyhow::Result<Restored> {
         let location = self.location;
-        let manifest = &self.manifest;
         let size = self.generation.entries;
         if self.lacks_checkpoints {
-            audit.end_early(self.audited_size);
+            audit.end_at(self.audited_size);
         }
 
-        let (mut expected, mut later) = self.write_entries(&mut node, &mut audit).await?;
-        let audited = audit.finish().await?;
-        for source in sources {
-            later.read(source).await?;
-        }
-
+        audit.expect_values(size);
+        audit.list_erasures(size);
+        let mut later = self.write_entries(&mut node, &mut audit).await?;
+        let nodes = self.read_sources(&mut later, sources).await?;
         let redo = later.redo();
+        let surviving = &later.surviving;
+        if surviving.size() > size {
+            audit.list_erasures(u64::MAX);
+            continue_ledger(&mut node, &mut audit, surviving).await?;
+        }
+
         // What a later generation erased is gone from the files, whatever a hold says.
-        later.erased.retain(|name| !audited.erased.contains(name));
+        let audited = audit.finish().await?;
+        let mut expected = audited.values;
+        let mut erased = erased_by(&redo)?;
+        erased.retain(|name| !audited.erased.contains(name));
+        let manifest = &self.manifest;
         let entries = EntryReader::new(location, &manifest.entries, 0..size);
-        let on_hold = held_values(entries, &redo, &later.erased).await?;
-        expected.erase(later.erased.difference(&on_hold).chain(&audited.erased));
+        let on_hold = held_values(entries, surviving, &redo, &erased).await?;
+        for name in erased.difference(&on_hold) {
+            expected.erase(name)?;
+        }
 
-        let write = |values: &[Value]| {
-            for value in values {
-                node.value(&value.name.0, &value.bytes)?;
-            }
-            Ok(node.save()?)
-        };
-        let outputs = expected.read(location, manifest, size, write).await?;
+        let write = |values: &[Value]| write_values(&mut node, values);
+        let mut outputs = read_values(&mut expected, location, manifest, size, write).await?;
+        let awaited = expected.awaited();
+        let mut lost = Vec::new();
+        if surviving.size() > size {
+            self.write_later_values(&mut node, &mut expected, sources)
+                .await?;
+            lost = write_node_values(&mut node, &mut expected, surviving, &nodes)?;
+            outputs += awaited - expected.awaited() - u64::try_from(lost.len())?;
+        }
 
-        let missing_outputs = match expected.awaited().count() {
+        let missing_outputs = match expected.awaited() {
             // The entries that cannot be read may have erased them.
-            count if count == 0 || self.audited_size < manifest.size => count.try_into()?,
-            _ => expected.require_absent(location, manifest).await?,
+            count if count == 0 || self.audited_size < manifest.size => count,
+            _ => require_absent(&mut expected, location, manifest).await?,
         };
 
-        let sealed = self.write_checkpoints(&mut node).await?;
+        let sealed = self.write_checkpoints(&mut node, surviving).await?;
+        let continuation = Continuation {
+            size: surviving.size(),
+            lost,
+            is_drill: self.is_drill,
+        };
+        let unseen = later.unseen();
+        self.warn_of_losses(&redo, &continuation, sealed, unseen, on_hold.len());
+
+        // Its files are in the node's directory.
+        drop(later);
         node.redo(&redo)?;
+        node.continuation(&continuation)?;
         node.finish()?;
 
-        let losses = loss_warnings(&redo, later.unseen(), on_hold.len());
         Ok(Restored {
             backup: Summary {
                 generation: self.generation.number,
-                entries: size,
+                entries: continuation.size,
                 missing_outputs,
                 sealed: Some(sealed),
             },
             outputs,
             entries_to_reapply: redo.entries.len(),
-            warnings: [self.warnings.clone(), losses].concat(),
+            continued_entries: continuation.size - size,
+            lost_values: continuation.lost.len(),
+            warnings: std::mem::take(&mut self.warnings),
         })
     }
 
-    /// Audits and writes the generation's entries, and then audits the later ones.
+    /// Audits and writes the generation's entries, and then audits those of later generations.
     async fn write_entries(
         &self,
         node: &mut Restore<RealEnv>,
         audit: &mut Audit<'_>,
-    ) -> anyhow::Result<(ExpectedValues, LaterEntries)> {
+    ) -> anyhow::Result<LaterEntries> {
         let files = &self.manifest.entries;
         let size = self.generation.entries;
-        let mut expected = ExpectedValues::default();
         let mut genesis = None;
         let mut head = ChainHash::EMPTY;
         let mut reader = EntryReader::new(self.location, files, 0..size);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
-                expected.add(audit.push_entry(line).await?);
+                audit.push_entry(line).await?;
             }
             if genesis.is_none() {
                 genesis = lines.first().map(|line| line.to_vec());
@@ -248,7 +321,8 @@ impl<'a> Plan<'a> {
             node.entries(&lines.iter().map(|line| &**line).collect::<Vec<_>>())?;
         }
 
-        let mut later = LaterEntries::after(genesis.unwrap_or_default(), head, size);
+        let genesis = genesis.unwrap_or_default();
+        let mut later = LaterEntries::after(genesis, head, size, self.request.folder)?;
         let mut reader = EntryReader::new(self.location, files, size..self.audited_size);
         while let Some(lines) = reader.next().await? {
             let first = audit.size();
@@ -257,64 +331,250 @@ impl<'a> Plan<'a> {
             }
             later.push_audited(first, &lines)?;
         }
-        Ok((expected, later))
+        Ok(later)
     }
 
-    /// Writes the generation's checkpoints, and returns the time of the last.
-    async fn write_checkpoints(&self, node: &mut Restore<RealEnv>) -> anyhow::Result<Micros> {
-        let mut reader = CheckpointReader::after(self.location, &self.manifest, 0);
+    /// Reads the tail and the sources, and settles how far they continue the generation. Returns the
+    /// stores of those that are nodes.
+    async fn read_sources(
+        &mut self,
+        later: &mut LaterEntries,
+        sources: &[EntrySource],
+    ) -> anyhow::Result<Vec<NodeCopy>> {
+        let warnings = loop {
+            let before = later.surviving.size();
+            let warnings = later.read_tail(self.location, self.manifest.size).await?;
+            for source in sources {
+                later.read(source).await?;
+            }
+
+            // One source may have filled the gap before another.
+            if sources.is_empty() || later.surviving.size() == before || !later.has_gap() {
+                break warnings;
+            }
+        };
+        self.warnings.extend(warnings);
+
+        let mut nodes = Vec::new();
+        if self.request.generation.is_some() {
+            later.surviving.discard();
+            return Ok(nodes);
+        }
+
+        for source in sources {
+            match source.node() {
+                Ok(node) => nodes.extend(node),
+                Err(error) => self.warnings.push(format!(
+                    "the checkpoints and contents in `{}` are not used: {error:#}",
+                    source.name()
+                )),
+            }
+        }
+        for node in &nodes {
+            for checkpoint in node.checkpoints(self.generation.entries) {
+                later.surviving.offer_checkpoint(&checkpoint)?;
+            }
+        }
+        later.surviving.end_at_checkpoint()?;
+        Ok(nodes)
+    }
+
+    /// Writes the awaited values that the tail or a newer backup has.
+    async fn write_later_values(
+        &self,
+        node: &mut Restore<RealEnv>,
+        expected: &mut AuditState,
+        sources: &[EntrySource],
+    ) -> anyhow::Result<()> {
+        let mut write_awaited = |values: Vec<Value>| {
+            let mut awaited = Vec::new();
+            for value in values {
+                if expected.settle(&value.name)? == Some(true) {
+                    awaited.push(value);
+                }
+            }
+            write_values(node, &awaited)
+        };
+
         let size = self.generation.entries;
+        let newer = sources.iter().filter_map(EntrySource::backup);
+        let newer = newer.map(|(location, manifest)| (location, manifest));
+        for (location, manifest) in [(self.location, &self.manifest)].into_iter().chain(newer) {
+            for stored in manifest
+                .values
+                .iter()
+                .filter(|stored| stored.entries.end > size)
+            {
+                write_awaited(decode_values(&location.load(&stored.file).await?)?)?;
+            }
+            for first in tail::after(&location.storage, manifest.size).await? {
+                let segment = tail::load_after(location, first, manifest.size).await;
+                if let Ok(Some(segment)) = catch_damage(segment)? {
+                    write_awaited(segment.values)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the checkpoints, and returns the time of the last.
+    async fn write_checkpoints(
+        &self,
+        node: &mut Restore<RealEnv>,
+        surviving: &Surviving,
+    ) -> anyhow::Result<Micros> {
         let mut batch = Vec::new();
         let mut last_size = 0;
         let mut last_sealed = Micros(0);
-        while let Some(checkpoint) = reader.next_upto(size).await? {
+        let mut write = |checkpoint: ParsedCheckpoint| {
             last_size = checkpoint.size;
             last_sealed = checkpoint.sealed;
             batch.push(checkpoint.note.to_vec());
             if batch.len() == CHECKPOINT_BATCH {
                 node.checkpoints(&std::mem::take(&mut batch))?;
             }
+            anyhow::Ok(())
+        };
+
+        let mut reader = CheckpointReader::after(self.location, &self.manifest, 0);
+        while let Some(checkpoint) = reader.next_upto(self.generation.entries).await? {
+            write(checkpoint)?;
+        }
+        for size in surviving.checkpoint_sizes() {
+            surviving.checkpoint(size)?.map(&mut write).transpose()?;
         }
 
         node.checkpoints(&batch)?;
-        ensure!(last_size == size, "the generation's checkpoint is missing");
+        ensure!(
+            last_size == surviving.size(),
+            "the generation's checkpoint is missing"
+        );
         Ok(last_sealed)
+    }
+
+    /// Adds the warnings that the operator must see before starting the node.
+    fn warn_of_losses(
+        &mut self,
+        redo: &Redo,
+        continuation: &Continuation,
+        sealed: Micros,
+        unseen: u64,
+        held: usize,
+    ) {
+        const ROLLBACK: &str = "auditors that hold a later checkpoint will see a rollback";
+        const UNDONE: &str = "erased contents, revoked results and revoked tokens can come back";
+
+        let from_versions = self.location.take_read_from_versions();
+        if let Some(damage) = from_versions.first() {
+            self.warnings.push(format!(
+                "{} files were read from their old versions, because for example {damage}",
+                from_versions.len()
+            ));
+        }
+
+        let later_size = redo.later_size.unwrap_or(0);
+        self.warnings
+            .push(match later_size.saturating_sub(continuation.size) {
+                0 => format!(
+                    "the ledger is restored as of {sealed}; if it had later entries, {UNDONE}, and \
+                 {ROLLBACK}: pass every copy that survived to `--reapply-from`"
+                ),
+                lost => format!(
+                    "at least {} entries after {sealed} are lost: {ROLLBACK}",
+                    Count(lost)
+                ),
+            });
+        if unseen > 0 {
+            self.warnings.push(format!(
+                "no source contains {} of the later entries: {UNDONE}",
+                Count(unseen)
+            ));
+        }
+
+        if let count @ 1.. = continuation.lost.len() {
+            self.warnings.push(format!(
+                "contents and outputs that no copy has, and that the node will record as lost: {count}"
+            ));
+        }
+        if held > 0 {
+            self.warnings.push(format!(
+                "values that were erased later, but are restored because of a legal hold: {held}"
+            ));
+        }
     }
 }
 
-/// Returns the warnings that the operator must see before starting the node.
-fn loss_warnings(redo: &Redo, unseen: u64, held: usize) -> Vec<String> {
-    const ROLLBACK: &str = "auditors and clients that hold a later checkpoint will see a rollback";
-    const UNDONE: &str = "erased contents, revoked results and revoked tokens can come back";
-    let size = Count(redo.backup_size);
-    let Some(later_size) = redo.later_size else {
-        return vec![
-            format!(
-                "no `--reapply-from` source was given, so the entries after the first {size} are unknown: \
-                 {UNDONE}"
-            ),
-            format!("if the ledger had more than {size} entries, {ROLLBACK}"),
-        ];
-    };
+/// Audits and writes the entries that follow the generation.
+async fn continue_ledger(
+    node: &mut Restore<RealEnv>,
+    audit: &mut Audit<'_>,
+    surviving: &Surviving,
+) -> anyhow::Result<()> {
+    audit.end_at(surviving.size());
+    audit.expect_values(surviving.size());
 
-    let mut warnings = vec![match later_size.saturating_sub(redo.backup_size) {
-        0 => format!(
-            "no source is newer than the backup; if the ledger had more entries, {UNDONE}, and \
-             {ROLLBACK}"
-        ),
-        lost => format!("at least {} entries are lost: {ROLLBACK}", Count(lost)),
-    }];
-    if unseen > 0 {
-        let unseen = Count(unseen);
-        warnings.push(format!(
-            "no source contains {unseen} of the later entries: {UNDONE}"
-        ));
-    }
+    let mut batch = Vec::new();
+    for line in surviving.lines()? {
+        let line = line?;
+        audit.push_entry(&line).await?;
+        if let Some(checkpoint) = surviving.checkpoint(audit.size())? {
+            audit.push_checkpoint(&checkpoint);
+        }
 
-    if held > 0 {
-        warnings.push(format!(
-            "values that were erased later, but are restored because of a legal hold: {held}"
-        ));
+        batch.push(line);
+        if batch.len() == ENTRY_BATCH || audit.size() == surviving.size() {
+            node.entries(&batch.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+            batch.clear();
+        }
     }
-    warnings
+    Ok(())
+}
+
+fn write_values(node: &mut Restore<RealEnv>, values: &[Value]) -> anyhow::Result<()> {
+    for value in values {
+        node.value(&value.name.0, &value.bytes)?;
+    }
+    Ok(node.save()?)
+}
+
+/// Takes the values that the surviving entries still await from other nodes. Returns the rest.
+fn write_node_values(
+    node: &mut Restore<RealEnv>,
+    expected: &mut AuditState,
+    surviving: &Surviving,
+    nodes: &[NodeCopy],
+) -> anyhow::Result<Vec<LostValue>> {
+    let mut lost = Vec::new();
+    for (count, line) in (1..).zip(surviving.lines()?) {
+        let entry = Entry::parse(&line?)?;
+        for reference in references(&entry) {
+            if expected.settle(&reference.name)? != Some(true) {
+                continue;
+            }
+
+            match nodes.iter().find_map(|other| other.value(&reference.name)) {
+                Some(value) => node.value(&entry.tenant, &value)?,
+                None => lost.push(LostValue {
+                    tenant: entry.tenant.clone(),
+                    subject: entry.subject.to_string(),
+                    digest: reference.name.1,
+                }),
+            }
+        }
+        if count % ENTRY_BATCH == 0 {
+            node.save()?;
+        }
+    }
+    Ok(lost)
+}
+
+fn erased_by(redo: &Redo) -> anyhow::Result<BTreeSet<ValueName>> {
+    let mut erased = BTreeSet::new();
+    for line in &redo.entries {
+        let entry = Entry::parse(line.as_bytes())?;
+        if let Body::Erase(erase) = entry.body {
+            erased.insert((entry.tenant, erase.digest));
+        }
+    }
+    Ok(erased)
 }

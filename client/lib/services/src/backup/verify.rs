@@ -1,24 +1,23 @@
 //! Verifies all of a backup: its files, its ledger, and each stored value against its entry.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context as _, bail};
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
 
 use super::audit::{Audit, NotProved};
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
-use super::encoding::{Reference, Value, ValueName, decode_references, decode_values};
+use super::encoding::{Value, decode_references, decode_values};
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::published::ManifestState;
-use super::{Progress, Summary};
+use super::state::AuditState;
+use super::{Progress, Summary, tail};
 
 /// The result of [`verify`].
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Verified {
-    /// The newest generation, which includes the others.
+    /// The newest generation, which includes the others. Its entries count those of the tail.
     pub backup: Summary,
     /// The number of outputs that match their entries.
     pub outputs: u64,
@@ -34,7 +33,12 @@ pub async fn verify(
     published.require_intact()?;
     let manifest = published.require(&location.storage)?;
 
-    let verified = verify_files(location, &manifest, policy, progress).await;
+    let verify = async {
+        let mut verified = verify_files(location, &manifest, policy, progress).await?;
+        verified.backup.entries = verify_tail(location, &manifest, policy).await?;
+        anyhow::Ok(verified)
+    };
+    let verified = Box::pin(verify).await;
     if verified
         .as_ref()
         .is_err_and(anyhow::Error::is::<DamagedFile>)
@@ -76,21 +80,20 @@ pub(super) async fn verify_files(
     policy: &Policy,
     progress: Progress<'_>,
 ) -> anyhow::Result<Verified> {
-    let mut audit = Audit::new(policy, location, manifest, progress);
-    let mut expected = ExpectedValues::default();
+    drop(location.take_read_from_versions());
+    let mut audit = Audit::new(policy, location, manifest, progress)?;
+    audit.expect_values(u64::MAX);
     let mut entries = EntryReader::new(location, &manifest.entries, 0..manifest.size);
     while let Some(lines) = entries.next().await? {
         for line in lines {
-            expected.add(audit.push_entry(&line).await?);
+            audit.push_entry(&line).await?;
         }
     }
 
     let audited = audit.finish().await?;
-    expected.erase(&audited.erased);
-    let outputs = expected
-        .read(location, manifest, manifest.size, |_| Ok(()))
-        .await?;
-    let missing_outputs = expected.require_absent(location, manifest).await?;
+    let mut expected = audited.values;
+    let outputs = read_values(&mut expected, location, manifest, manifest.size, |_| Ok(())).await?;
+    let missing_outputs = require_absent(&mut expected, location, manifest).await?;
 
     // Loading a file verifies its digest.
     for digests in manifest
@@ -99,6 +102,11 @@ pub(super) async fn verify_files(
         .filter_map(|stored| stored.digests.as_ref())
     {
         location.load(digests).await?;
+    }
+
+    if let Some(damage) = location.take_read_from_versions().pop() {
+        let advice = "a restore would use an old version, and the next run puts that back";
+        return Err(anyhow::Error::new(damage).context(advice));
     }
 
     let newest = manifest.generations.last();
@@ -111,101 +119,104 @@ pub(super) async fn verify_files(
     Ok(Verified { backup, outputs })
 }
 
-/// The values that a ledger's entries refer to.
-#[derive(Default)]
-pub(super) struct ExpectedValues(BTreeMap<ValueName, State>);
+/// Audits the tail as a continuation of the newest generation. Returns where it ends.
+async fn verify_tail(
+    location: &Location,
+    manifest: &Manifest,
+    policy: &Policy,
+) -> anyhow::Result<u64> {
+    let size = manifest.size;
+    let firsts = tail::after(&location.storage, size).await?;
+    if firsts.is_empty() {
+        return Ok(size);
+    }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Awaited,
-    /// Found, erased or known to be absent.
-    Settled,
+    let mut audit = Audit::resume(policy, location, manifest, &|_, _| {}).await?;
+    let mut entries = EntryReader::new(location, &manifest.entries, audit.size()..size);
+    while let Some(lines) = entries.next().await? {
+        for line in lines {
+            audit.push_entry(&line).await?;
+        }
+    }
+
+    for first in firsts {
+        let Some(segment) = tail::load_after(location, first, audit.size()).await? else {
+            continue;
+        };
+        let Some(known) = audit.size().checked_sub(first) else {
+            let name = tail::name(audit.size());
+            return Err(DamagedFile::missing(&location.storage, &name).into());
+        };
+
+        audit.end_at(segment.end().size);
+        for line in segment.lines().skip(known.try_into()?) {
+            audit.push_entry(&line).await?;
+            let size = audit.size();
+            let mut checkpoints = segment.checkpoints.iter();
+            if let Some(checkpoint) = checkpoints.find(|checkpoint| checkpoint.size == size) {
+                audit.push_checkpoint(checkpoint);
+            }
+        }
+    }
+
+    let end = audit.size();
+    audit.finish().await?;
+    Ok(end)
 }
 
-impl ExpectedValues {
-    pub(super) fn add(&mut self, references: Vec<Reference>) {
-        let awaited = |reference: Reference| (reference.name, State::Awaited);
-        self.0.extend(references.into_iter().map(awaited));
-    }
-
-    /// Neither requires these values, nor passes them on.
-    pub(super) fn erase<'a>(&mut self, erased: impl IntoIterator<Item = &'a ValueName>) {
-        let settled = |name: &ValueName| (name.clone(), State::Settled);
-        self.0.extend(erased.into_iter().map(settled));
-    }
-
-    /// Reads the values of the first `size` entries, and passes each to `each` once. Returns their
-    /// number.
-    pub(super) async fn read(
-        &mut self,
-        location: &Location,
-        manifest: &Manifest,
-        size: u64,
-        mut each: impl FnMut(&[Value]) -> anyhow::Result<()>,
-    ) -> anyhow::Result<u64> {
-        let mut count = 0;
-        for stored in manifest
-            .values
-            .iter()
-            .filter(|stored| stored.entries.start < size)
-        {
-            let mut awaited = Vec::new();
-            for value in decode_values(&location.load(&stored.file).await?)? {
-                match self.settle(&value.name) {
-                    Some(State::Awaited) => awaited.push(value),
-                    Some(State::Settled) => (),
-                    // A repaired file may span several generations.
-                    None if stored.entries.end > size => (),
-                    None => bail!(Contradiction(format!(
-                        "{} contains an output that no entry refers to",
-                        location.storage.describe(&stored.file.name)
-                    ))),
-                }
-            }
-            each(&awaited)?;
-            count += u64::try_from(awaited.len())?;
-        }
-        Ok(count)
-    }
-
-    /// Returns the values that were not found.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = &ValueName> {
-        self.0
-            .iter()
-            .filter(|(_, state)| **state == State::Awaited)
-            .map(|(name, _)| name)
-    }
-
-    /// Requires that the backup lists each value that was not found as absent. Returns their number.
-    pub(super) async fn require_absent(
-        &mut self,
-        location: &Location,
-        manifest: &Manifest,
-    ) -> anyhow::Result<u64> {
-        let count = self.awaited().count();
-        for name in &manifest.format1_absent {
-            self.settle(name);
-        }
-
-        for list in &manifest.absent {
-            for reference in decode_references(&location.load(&list.file).await?)? {
-                self.settle(&reference.name);
+/// Reads the values of the first `size` entries, and passes each awaited one to `each`. Returns their
+/// number.
+pub(super) async fn read_values(
+    expected: &mut AuditState,
+    location: &Location,
+    manifest: &Manifest,
+    size: u64,
+    mut each: impl FnMut(&[Value]) -> anyhow::Result<()>,
+) -> anyhow::Result<u64> {
+    let mut count = 0;
+    for stored in manifest
+        .values
+        .iter()
+        .filter(|stored| stored.entries.start < size)
+    {
+        let mut awaited = Vec::new();
+        for value in decode_values(&location.load(&stored.file).await?)? {
+            match expected.settle(&value.name)? {
+                Some(true) => awaited.push(value),
+                Some(false) => (),
+                // A repaired file may span several generations.
+                None if stored.entries.end > size => (),
+                None => bail!(Contradiction(format!(
+                    "{} contains an output that no entry refers to",
+                    location.storage.describe(&stored.file.name)
+                ))),
             }
         }
+        each(&awaited)?;
+        count += u64::try_from(awaited.len())?;
+    }
+    Ok(count)
+}
 
-        match self.awaited().next() {
-            None => Ok(count.try_into()?),
-            Some((tenant, digest)) => bail!(Contradiction(format!(
-                "{} outputs are missing, such as {} of tenant `{tenant}`",
-                self.awaited().count(),
-                hex::encode(digest)
-            ))),
+/// Requires that the backup lists each value that was not found as absent. Returns their number.
+pub(super) async fn require_absent(
+    expected: &mut AuditState,
+    location: &Location,
+    manifest: &Manifest,
+) -> anyhow::Result<u64> {
+    let count = expected.awaited();
+    for name in &manifest.format1_absent {
+        expected.settle(name)?;
+    }
+
+    for list in &manifest.absent {
+        for reference in decode_references(&location.load(&list.file).await?)? {
+            expected.settle(&reference.name)?;
         }
     }
 
-    /// Marks a value as settled. Returns its former state, or `None` if no entry refers to it.
-    fn settle(&mut self, name: &ValueName) -> Option<State> {
-        let state = self.0.get_mut(name)?;
-        Some(std::mem::replace(state, State::Settled))
+    match expected.awaited() {
+        0 => Ok(count),
+        missing => bail!(Contradiction(format!("{missing} outputs are missing"))),
     }
 }

@@ -3,6 +3,7 @@
 use candor_node::principal::Right;
 
 use super::*;
+use crate::backup::{spawn, wait_for};
 
 const SECRET: &str = "an output that must be erased";
 
@@ -108,4 +109,75 @@ async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_a
 
     assert!(create("late", "") >= whole);
     s3.expect(root, 0, "backup verify late");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_locked_backup_keeps_its_locks_and_is_restored_after_all_its_objects_were_deleted() {
+    if is_waived("minio") {
+        return;
+    }
+
+    let folder = tempfile::tempdir().unwrap();
+    let minio = Minio::start(folder.path(), free_ports(1) + 1);
+    minio.python(CREATE_BUCKET);
+    let s3 = WithBucket::of(&minio);
+    let cluster = cluster_with(&s3, "").await;
+    let root = cluster.root();
+    let probed = s3.expect(root, 0, "backup probe s3://archive/backup");
+    assert!(probed.contains("locked for 24 hours"), "{probed}");
+
+    // To a lock of one day, a longer default looks as if most of its time had passed.
+    let create = "backup create s3://archive/backup --config backup.toml";
+    s3.expect(root, 0, create);
+    let longer = CREATE_BUCKET.replace("'Days': 1", "'Days': 3");
+    minio.python(&longer.replace("s3.create_bucket", "dict"));
+    s3.expect(root, 0, create);
+    minio.python(
+        "import time\n\
+         keys = [it['Key'] for it in s3.list_objects_v2(Bucket='archive')['Contents']]\n\
+         ends = [s3.head_object(Bucket='archive', Key=key)['ObjectLockRetainUntilDate'] for key in keys]\n\
+         assert len(keys) > 3 and min(ends).timestamp() > time.time() + 2 * 86400, (keys, ends)",
+    );
+
+    // The last output is only in the tail.
+    let config = "client = \"backup.toml\"\nstate = \"anchor\"\n\
+                  [backup]\nto = \"s3://archive/backup\"\ninterval = \"200ms\"\n";
+    fs::write(root.join("anchor.toml"), config).unwrap();
+    let anchor = spawn(s3.configure(candor(root)), "anchor --config anchor.toml");
+    let list = "backup list s3://archive/backup";
+    wait_for("a generation", || {
+        !s3.expect(root, 0, list).contains("never")
+    });
+    let client = cluster.client("service-a").unwrap();
+    let cached = fields(1);
+    let set = client.set_attested(&cached, SECRET, Duration::from_hours(1));
+    set.await.unwrap();
+    let restore = |folder: &str| {
+        fs::remove_dir_all(root.join(folder)).ok();
+        let restore = format!("backup restore --from s3://archive/backup --folder {folder}");
+        s3.expect(root, 0, &restore)
+    };
+    wait_for("the tail", || restore("before").contains("outputs: 1"));
+    drop(anchor);
+
+    minio.python(
+        "for it in s3.list_objects_v2(Bucket='archive')['Contents']:\n    \
+             s3.delete_object(Bucket='archive', Key=it['Key'])\n\
+         assert s3.list_objects_v2(Bucket='archive')['KeyCount'] == 0",
+    );
+    let restored = restore("after");
+    assert!(
+        restored.contains("outputs: 1") && restored.contains("old versions"),
+        "{restored}"
+    );
+    s3.expect(root, 0, "audit ledger after --trust policy");
+
+    let verify = "backup verify s3://archive/backup";
+    s3.expect(root, 1, verify);
+    let repaired = s3.expect(root, 0, create);
+    assert!(
+        repaired.contains("generation: 4") && repaired.contains("repaired"),
+        "{repaired}"
+    );
+    s3.expect(root, 0, verify);
 }

@@ -15,7 +15,7 @@ use crate::backup::location::{EntryReader, Location, digest, unpack};
 use crate::backup::manifest::{EntryFile, File};
 
 /// The number of entries in an archived object.
-const OBJECT_ENTRIES: u64 = 65_536;
+pub(super) const OBJECT_ENTRIES: u64 = 65_536;
 
 /// The entry files in an archive.
 pub(super) struct ArchivedObjects<'a> {

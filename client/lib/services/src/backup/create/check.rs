@@ -8,9 +8,8 @@ use crate::backup::location::Location;
 use crate::backup::manifest::File;
 use crate::backup::published::FOLDERS;
 
-/// Each run reads this fraction of the backup, so that as many runs read all of it.
-const SHARE: u64 = 20;
-const SHARE_BYTES_MIN: u64 = 64 << 20;
+/// Each run reads this much, however large the backup is.
+const SHARE_BYTES: u64 = 64 << 20;
 
 impl Run<'_> {
     /// Adds the damaged files to `self.damaged`. The least recently verified are read first.
@@ -28,30 +27,43 @@ impl Run<'_> {
         let mut files: Vec<_> = self.manifest.files().filter(is_reachable).collect();
         files.sort_by_key(|file| file.checked);
 
-        let total: u64 = files.iter().filter_map(|file| file.len).sum();
         let budget_bytes = match self.due {
-            DueCheck::Nothing => SHARE_BYTES_MIN.max(total / SHARE),
+            DueCheck::Nothing => SHARE_BYTES,
             // The verification that follows can only find damage, not repair it.
             DueCheck::Verification | DueCheck::Rehearsal => u64::MAX,
         };
 
         for file in files {
             let storage = location.storage_for(file)?;
-            let Some(len) = listing.len(location, file).await? else {
-                self.damaged.push(DamagedFile::missing(storage, &file.name));
-                continue;
-            };
+            let damage = match listing.len(location, file).await? {
+                None => DamagedFile::missing(storage, &file.name),
+                Some(len) => {
+                    let is_suspect = file.len != Some(len) || suspects.contains(&file.name);
+                    if !is_suspect && self.bytes_verified >= budget_bytes {
+                        continue;
+                    }
 
-            let is_suspect = file.len != Some(len) || suspects.contains(&file.name);
-            if is_suspect || self.bytes_verified < budget_bytes {
-                self.bytes_verified += len;
-                match catch_damage(location.load(file).await)? {
-                    Ok(_) => {
+                    self.bytes_verified += len;
+                    let Err(damage) = catch_damage(location.load_current(file).await)? else {
                         file.len = Some(len);
                         file.checked = run;
-                    }
-                    Err(damaged) => self.damaged.push(damaged),
+                        continue;
+                    };
+                    damage
                 }
+            };
+
+            // An old version has everything, also the values that the nodes have dropped since.
+            let folder = file
+                .name
+                .split_once('/')
+                .map(|(folder, _)| folder.to_owned());
+            match (catch_damage(location.load(file).await)?, folder) {
+                (Ok(contents), Some(folder)) if !file.archived => {
+                    *file = location.store(&folder, run, contents.into()).await?;
+                    self.put_back.push(damage);
+                }
+                _ => self.damaged.push(damage),
             }
         }
         Ok(())

@@ -122,7 +122,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn store_checkpoints(
+    pub(super) async fn store_checkpoints(
         &mut self,
         tier: Tier,
         checkpoints: &[ParsedCheckpoint],

@@ -14,7 +14,7 @@ use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::encoding::{Reference, Value};
 
 /// Timeout of one request, for which a node reads 8 MiB from disk.
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to fetch entries from a node that may lag behind the checkpoint.
 const FETCH_ATTEMPTS: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -22,14 +22,18 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 pub(super) struct Cluster(pub(super) Source);
 
 impl Cluster {
-    pub(super) fn connect(settings: &Config, tls: Option<TlsFiles>) -> anyhow::Result<Self> {
+    pub(super) fn connect(
+        settings: &Config,
+        tls: Option<TlsFiles>,
+        timeout: Duration,
+    ) -> anyhow::Result<Self> {
         let environment = match tls {
             Some(files) => Environment::real().with_tls(files)?,
             None => Environment::real(),
         };
         let uris = &settings.endpoints;
         let token = settings.token.as_deref();
-        let source = Source::with_endpoints(environment, uris, token, CALL_TIMEOUT)?;
+        let source = Source::with_endpoints(environment, uris, token, timeout)?;
         Ok(Self(source))
     }
 

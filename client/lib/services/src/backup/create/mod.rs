@@ -9,21 +9,21 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use candor_client::{Config, TlsFiles};
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
-use self::cluster::Cluster;
+use self::cluster::{CALL_TIMEOUT, Cluster};
 use self::schedule::DueCheck;
 use super::audit::{Audit, AuditSummary, NotProved};
 use super::checkpoints::thin;
-use super::continuity::continues;
+use super::continuity::require_continued;
 use super::damage::{DamagedFile, catch_damage};
 use super::location::Location;
 use super::manifest::{File, Manifest};
 use super::published::{
-    ManifestState, OVERTAKEN, UNFINISHED, publish, remove_unlisted, run_number,
+    ManifestState, OVERTAKEN, UNFINISHED, publish, remove_unlisted, run_number, tail_first,
 };
 use super::{Generation, Progress, Retention, Summary};
 use crate::clock::{now, require_past};
@@ -33,8 +33,15 @@ mod check;
 mod checkpoints;
 mod cluster;
 mod entries;
+mod locks;
+mod merge;
 mod schedule;
+#[cfg(feature = "server")]
+mod tail;
 mod values;
+
+#[cfg(feature = "server")]
+pub(super) use self::tail::{NeedsGeneration, TailWriter};
 
 /// The size at which a file is written out.
 const FILE_BYTES: usize = 32 << 20;
@@ -84,6 +91,14 @@ pub struct Created {
     pub warnings: Vec<String>,
 }
 
+/// A run failed after it had published this generation.
+#[derive(Debug, thiserror::Error)]
+#[error("generation {number} is published, but {problem}")]
+pub(super) struct PublishedBut {
+    number: u64,
+    problem: String,
+}
+
 /// Adds a generation for the cluster's latest checkpoint to the backup.
 pub async fn create(
     settings: &Config,
@@ -92,7 +107,7 @@ pub async fn create(
     options: &Options,
     progress: Progress<'_>,
 ) -> anyhow::Result<Created> {
-    let cluster = Cluster::connect(settings, tls)?;
+    let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
     // Nodes store checkpoints without the cosignatures of witnesses.
     let policy = Policy::parse(&settings.policy)?.without_witnessed();
     let context = Context {
@@ -149,7 +164,9 @@ struct Run<'a> {
     last_save: Instant,
     /// The files that need repair.
     damaged: Vec<DamagedFile>,
-    /// The value files that this run replaced, and that the published manifest may still list.
+    /// The damaged files that were written again from their old versions.
+    put_back: Vec<DamagedFile>,
+    /// The files with values that this run replaced, and that the published manifest may still list.
     replaced: Vec<String>,
     new_values: u64,
     bytes_verified: u64,
@@ -183,6 +200,7 @@ impl<'a> Run<'a> {
                 .unwrap_or(base),
             last_save: Instant::now(),
             damaged: published.damaged,
+            put_back: Vec::new(),
             replaced: Vec::new(),
             new_values: 0,
             bytes_verified: 0,
@@ -210,18 +228,21 @@ impl<'a> Run<'a> {
             ..
         } = self.context;
 
-        self.require_same_ledger().await?;
+        require_continued(&self.context.cluster.0, location, &self.manifest).await?;
         self.check_files(suspects).await?;
         self.convert_format1_absent().await?;
         self.repair_entries().await?;
         self.repair_checkpoints().await?;
         self.copy_checkpoints().await?;
+        let mut erased_from = self.size_before;
         if self.has_damaged_values() {
             // Only a full audit tells a lost value from an erased one.
             self.manifest.audit = None;
+            erased_from = 0;
         }
 
         let mut audit = Audit::resume(policy, location, &self.manifest, progress).await?;
+        audit.list_erasures(erased_from);
         self.copy_entries(&mut audit).await?;
         audit.require_fresh_checkpoint(started);
         let audited = audit.finish().await?;
@@ -230,20 +251,6 @@ impl<'a> Run<'a> {
         self.update_values(&audited.erased).await?;
         self.refer_to_archive().await?;
         Ok(audited)
-    }
-
-    async fn require_same_ledger(&self) -> anyhow::Result<()> {
-        let cluster = &self.context.cluster.0;
-        let location = self.context.location;
-        if continues(cluster, location, &self.manifest).await? == Some(false) {
-            bail!(
-                "the cluster's ledger does not continue the backup in `{}`: it is another ledger, was \
-                 restored to an earlier state, or was rewritten. Keep that backup, and use a new \
-                 location",
-                location.storage.location()
-            );
-        }
-        Ok(())
     }
 
     /// Publishes the generation, and does what is due afterwards.
@@ -255,26 +262,45 @@ impl<'a> Run<'a> {
 
         context.options.retention.apply(&mut manifest.generations);
         thin(manifest, &audited.params, audited.sealed);
-        manifest.audit.clone_from(&audited.saved);
+        manifest.audit = audited.saved.as_ref().map(hex::encode);
+        self.merge_files().await?;
+
+        // The last segment stands for all, because its lock ends last.
+        let superseded = super::tail::superseded(context.location, generation.entries).await?;
+        if !audited.erased.is_empty() {
+            let last = superseded.last().copied();
+            self.replaced.extend(last.map(super::tail::name));
+        }
         self.forget_removed_values().await?;
-        self.publish().await?;
+        self.publish(&superseded).await?;
+        if let Err(error) = self.extend_locks().await {
+            self.warnings.push(format!(
+                "the locks of old files are not extended: {error:#}"
+            ));
+        }
 
         let (bytes_read, bytes_written) = context.location.traffic();
         let new_entries = generation.entries.saturating_sub(self.size_before);
         self.check_time_ahead(audited.sealed, new_entries)?;
-        let published = || format!("generation {} is published, but", generation.number);
-        if !self.failures.is_empty() {
-            bail!("{} {}", published(), self.failures.join("; and "));
+        if let Err(error) = Box::pin(self.run_schedule()).await {
+            self.failures
+                .push(format!("{} failed: {error:#}", self.due));
         }
 
-        self.run_schedule()
-            .await
-            .with_context(|| format!("{} {} failed", published(), self.due))?;
+        // A schedule publishes again, and so meets the same problems.
+        self.failures.dedup();
+        if !self.failures.is_empty() {
+            bail!(PublishedBut {
+                number: generation.number,
+                problem: self.failures.join("; and "),
+            });
+        }
 
         let warning = context.cluster.report(self.manifest.status()).await;
         self.warnings.extend(warning);
         self.warnings.dedup();
 
+        let repaired = self.damaged.iter().chain(&self.put_back);
         Ok(Created {
             backup: Summary {
                 generation: generation.number,
@@ -284,7 +310,7 @@ impl<'a> Run<'a> {
             },
             new_entries,
             new_outputs: self.new_values,
-            repaired: self.damaged.iter().map(ToString::to_string).collect(),
+            repaired: repaired.map(ToString::to_string).collect(),
             bytes_verified: self.bytes_verified,
             bytes_read: bytes_read.saturating_sub(self.bytes_verified),
             bytes_written,
@@ -294,11 +320,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    async fn publish(&mut self) -> anyhow::Result<()> {
+    async fn publish(&mut self, superseded: &[u64]) -> anyhow::Result<()> {
         let storage = &self.context.location.storage;
         self.warnings
             .extend(publish(storage, &self.manifest).await?);
 
+        super::tail::remove(storage, superseded).await?;
         let retained = remove_unlisted(storage, &mut self.manifest).await?;
         let Some((file, reason)) = retained.first() else {
             return Ok(());
@@ -325,7 +352,7 @@ impl<'a> Run<'a> {
         let storage = &self.context.location.storage;
         let mut remaining = Vec::new();
         for name in std::mem::take(&mut self.manifest.obsolete) {
-            let is_ours = run_number(&name).is_some();
+            let is_ours = run_number(&name).or(tail_first(&name)).is_some();
             if is_ours && storage.purge(&name).await?.is_some() {
                 remaining.push(name);
             }

@@ -1,18 +1,13 @@
 //! The full verification and the trial restore, which a run does when they are due.
 
-use std::path::{Path, PathBuf};
+use std::fmt;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use candor_ledger::time::Micros;
 
 use super::{Context, Options, Run};
 use crate::backup::manifest::Manifest;
 use crate::backup::verify::verify_files;
-
-/// The start of the name of a trial's directory, and the file in it that is locked while it runs.
-const SCRATCH_PREFIX: &str = "candor-rehearsal-";
-const SCRATCH_LOCK: &str = "lock";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DueCheck {
@@ -57,9 +52,10 @@ impl Run<'_> {
     pub(super) async fn run_schedule(&mut self) -> anyhow::Result<()> {
         let context = self.context;
         let manifest = &mut self.manifest;
+        #[cfg(feature = "server")]
         if context.options.rehearse_every.is_some() {
             let parent = scratch_parent(context.options);
-            if let Err(error) = remove_abandoned(&parent) {
+            if let Err(error) = crate::backup::scratch::remove_abandoned(&parent) {
                 self.warnings.push(format!(
                     "cannot use `{}` for trial restores: {error}",
                     parent.display()
@@ -80,53 +76,28 @@ impl Run<'_> {
 
         manifest.verified = Some(context.started.0);
         manifest.number += 1;
-        self.publish().await
+        self.publish(&[]).await
     }
 }
 
-fn scratch_parent(options: &Options) -> PathBuf {
+#[cfg(feature = "server")]
+fn scratch_parent(options: &Options) -> std::path::PathBuf {
     options.scratch.clone().unwrap_or_else(std::env::temp_dir)
-}
-
-/// Removes what killed trials left, which may hold contents that were erased since.
-fn remove_abandoned(parent: &Path) -> std::io::Result<()> {
-    for entry in fs::read_dir(parent)? {
-        let entry = entry?;
-        let is_trial = entry
-            .file_name()
-            .to_string_lossy()
-            .starts_with(SCRATCH_PREFIX);
-        if is_trial
-            && let Ok(lock) = fs::File::open(entry.path().join(SCRATCH_LOCK))
-            && lock.try_lock().is_ok()
-        {
-            fs::remove_dir_all(entry.path())?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(feature = "server")]
 async fn rehearse(context: Context<'_>) -> anyhow::Result<()> {
-    use anyhow::Context as _;
+    use crate::backup::restore::{RestoreRequest, restore_as_drill};
+    use crate::backup::scratch::Scratch;
 
-    use crate::backup::{RestoreRequest, restore};
-
-    let parent = scratch_parent(context.options);
-    let scratch = tempfile::Builder::new()
-        .prefix(SCRATCH_PREFIX)
-        .tempdir_in(&parent)
-        .with_context(|| format!("cannot use `{}`", parent.display()))?;
-    let lock = fs::File::create(scratch.path().join(SCRATCH_LOCK))?;
-    lock.lock()?;
-
+    let scratch = Scratch::create(&scratch_parent(context.options))?;
     let request = RestoreRequest {
         folder: &scratch.path().join("data"),
         generation: None,
         reapply_from: &[],
     };
-    restore(context.location, context.policy, request, context.progress).await?;
-    Ok(scratch.close()?)
+    restore_as_drill(context.location, context.policy, request, context.progress).await?;
+    Ok(())
 }
 
 #[cfg(not(feature = "server"))]

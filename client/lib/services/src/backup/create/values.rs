@@ -21,13 +21,10 @@ impl Run<'_> {
     pub(super) async fn copy_values(
         &mut self,
         entries: &Range<u64>,
-        mut wanted: Vec<Reference>,
+        wanted: Vec<Reference>,
         checked: u64,
     ) -> anyhow::Result<()> {
-        let mut seen = BTreeSet::new();
-        wanted.retain(|reference| seen.insert(reference.name.clone()));
-
-        let mut wanted = wanted.into_iter().peekable();
+        let mut wanted = distinct(wanted).into_iter().peekable();
         let mut absent = Vec::new();
         while wanted.peek().is_some() {
             let mut part = Vec::new();
@@ -197,7 +194,11 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn store_values(&mut self, entries: &Range<u64>, values: &[Value]) -> anyhow::Result<()> {
+    pub(super) async fn store_values(
+        &mut self,
+        entries: &Range<u64>,
+        values: &[Value],
+    ) -> anyhow::Result<()> {
         if !values.is_empty() {
             let stored = ValueFile {
                 entries: entries.clone(),
@@ -242,4 +243,11 @@ impl Run<'_> {
         self.store_absent(&(0..self.manifest.size), &absent, NEVER_CHECKED)
             .await
     }
+}
+
+/// Keeps the first reference to each value.
+pub(super) fn distinct(mut references: Vec<Reference>) -> Vec<Reference> {
+    let mut seen = BTreeSet::new();
+    references.retain(|reference| seen.insert(reference.name.clone()));
+    references
 }

@@ -8,6 +8,7 @@
 //! checkpoints/N-DIGEST  signed checkpoints
 //! values/N-DIGEST       outputs and contents
 //! digests/N-DIGEST      which values one such file has, or which ones no node had
+//! tail/FIRST            what was sealed since the newest generation (`tail.rs`)
 //! ```
 //! N is the number of the run that wrote the file. A file is never changed. The ledger only grows,
 //! so all generations share the files, and each is a prefix of the newest. A manifest consists of
@@ -48,7 +49,7 @@ pub(super) struct Manifest {
     pub(super) checkpoints: Vec<CheckpointFile>,
     pub(super) values: Vec<ValueFile>,
     pub(super) absent: Vec<AbsentFile>,
-    /// Replaced value files, of which no version may remain.
+    /// Files with erased values, of which no version may remain.
     pub(super) obsolete: Vec<String>,
     /// The state of the audit at the newest generation, in hexadecimal.
     pub(super) audit: Option<String>,
@@ -134,10 +135,13 @@ pub(super) struct AbsentFile {
 impl Manifest {
     /// Loads a manifest, or returns `None` if it does not exist.
     pub(super) async fn load(storage: &Storage, name: &str) -> anyhow::Result<Option<Self>> {
-        let Some(bytes) = storage.read(name).await? else {
-            return Ok(None);
-        };
+        let bytes = storage.read(name).await?;
+        bytes
+            .map(|bytes| Self::decode(storage, name, &bytes))
+            .transpose()
+    }
 
+    pub(super) fn decode(storage: &Storage, name: &str, bytes: &[u8]) -> anyhow::Result<Self> {
         let corrupt = || DamagedFile::corrupt(storage, name);
         let end = bytes.iter().position(|byte| *byte == b'\n');
         let (head, body) = bytes.split_at(end.ok_or_else(corrupt)?);
@@ -155,7 +159,7 @@ impl Manifest {
             ),
             _ => None,
         };
-        Ok(Some(manifest.ok_or_else(corrupt)?))
+        Ok(manifest.ok_or_else(corrupt)?)
     }
 
     pub(super) fn encode(&self) -> anyhow::Result<Bytes> {

@@ -1,0 +1,278 @@
+//! Backs up continuously: a segment of the tail every few seconds, and a generation every hour.
+//!
+//! Each has a thread of its own, so that a long verification does not make the tail lag. Both read
+//! the client configuration again after a failure, so a new token or policy needs no restart.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use candor_client::{Config, Connection};
+use candor_ledger::escape::escaped;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use super::continuity::OtherHistory;
+use super::create::{NeedsGeneration, Options, PublishedBut, TailWriter, create};
+use super::location::Location;
+use super::{Status, status};
+
+/// A request to a bucket may hang for much longer than the tail can wait.
+const COPY_TIMEOUT: Duration = Duration::from_mins(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// The shortest time between two generations, and the pause after one that was not published.
+const GENERATION_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_mins(1);
+
+pub(crate) struct Settings {
+    pub(crate) to: String,
+    pub(crate) archive: Option<String>,
+    /// The client configuration.
+    pub(crate) client: PathBuf,
+    pub(crate) interval: Duration,
+    pub(crate) generation_interval: Duration,
+    pub(crate) options: Options,
+}
+
+/// A job whose last attempt may have failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Step {
+    Copy,
+    Generation,
+    Probe,
+}
+
+/// How far the backup is.
+#[derive(Clone, Debug)]
+pub(crate) struct State {
+    /// The number of entries that it holds.
+    pub(crate) entries: u64,
+    /// When it last held all that was sealed; before that, the start.
+    current_at: Instant,
+    /// The error of each step that failed last time.
+    pub(crate) failures: BTreeMap<Step, String>,
+    /// Whether the cluster is a drill, or has another history than the backup.
+    pub(crate) is_other_history: bool,
+    /// The number of generations that were attempted.
+    pub(crate) runs: u64,
+    status: Option<Status>,
+}
+
+struct Shared {
+    settings: Settings,
+    state: watch::Sender<State>,
+    /// The tail asks for a generation.
+    generation_wanted: Notify,
+}
+
+impl Step {
+    pub(crate) const ALL: [Self; 3] = [Self::Copy, Self::Generation, Self::Probe];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Copy => "copy",
+            Self::Generation => "generation",
+            Self::Probe => "probe",
+        }
+    }
+}
+
+impl State {
+    pub(crate) fn lag(&self) -> Duration {
+        self.current_at.elapsed()
+    }
+
+    fn advance(&mut self, entries: u64, current_at: Instant) {
+        self.entries = self.entries.max(entries);
+        self.current_at = self.current_at.max(current_at);
+        self.is_other_history = false;
+    }
+}
+
+/// Starts to back up, until the result and all its clones are dropped.
+pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>> {
+    // A mistake in these fails the start.
+    Config::read(&settings.client)?;
+    let open = || Location::open(&settings.to, settings.archive.as_deref(), true);
+    let for_tail = open()?;
+    let for_generations = open()?;
+
+    let (state, receiver) = watch::channel(State {
+        entries: 0,
+        current_at: Instant::now(),
+        failures: BTreeMap::new(),
+        is_other_history: false,
+        runs: 0,
+        status: None,
+    });
+    let shared = Arc::new(Shared {
+        settings,
+        state,
+        generation_wanted: Notify::new(),
+    });
+
+    spawn(&shared, async move |shared| shared.follow(&for_tail).await)?;
+    spawn(&shared, async move |shared| {
+        shared.make_generations(&for_generations).await;
+    })?;
+    Ok(receiver)
+}
+
+/// An audit computes for long, and cannot move between threads.
+fn spawn(
+    shared: &Arc<Shared>,
+    job: impl AsyncFnOnce(&Shared) + Send + 'static,
+) -> std::io::Result<()> {
+    let shared = Arc::clone(shared);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let work = move || {
+        runtime.block_on(async {
+            tokio::select! {
+                () = Box::pin(job(&shared)) => {}
+                () = shared.state.closed() => {}
+            }
+        });
+    };
+    let thread = std::thread::Builder::new().name("backup".to_owned());
+    thread.spawn(work).map(drop)
+}
+
+impl Shared {
+    async fn follow(&self, location: &Location) {
+        let mut writer = None;
+        let mut reported: Option<Instant> = None;
+        loop {
+            let started = Instant::now();
+            let copied = timeout(COPY_TIMEOUT, Box::pin(self.copy(location, &mut writer))).await;
+            let copied = copied.context("no response").flatten();
+
+            match &copied {
+                // That is the usual start, and no failure yet.
+                Err(error) if error.is::<NeedsGeneration>() && self.state.borrow().runs == 0 => {}
+                Err(error) if error.is::<NeedsGeneration>() => {
+                    self.generation_wanted.notify_one();
+                    self.record(Step::Copy, Some(error));
+                }
+                copied => self.record(Step::Copy, copied.as_ref().err()),
+            }
+            if copied.is_err() {
+                writer = None;
+            }
+
+            let status = self.state.borrow().status;
+            if let (Some(writer), Some(status)) = (&writer, status)
+                && reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL)
+            {
+                // The nodes' metrics are not worth any lag.
+                drop(timeout(self.settings.interval, writer.report(status)).await);
+                reported = Some(started);
+            }
+            sleep(self.settings.interval.saturating_sub(started.elapsed())).await;
+        }
+    }
+
+    async fn copy<'a>(
+        &self,
+        location: &'a Location,
+        slot: &mut Option<TailWriter<'a>>,
+    ) -> anyhow::Result<()> {
+        let writer = if let Some(writer) = slot {
+            writer
+        } else {
+            let client = &self.settings.client;
+            let tls = Connection::read(client)?.tls;
+            slot.insert(TailWriter::open(&Config::read(client)?, tls, location).await?)
+        };
+
+        let started = Instant::now();
+        if writer.advance().await? {
+            self.state
+                .send_modify(|state| state.advance(writer.size(), started));
+        }
+        Ok(())
+    }
+
+    async fn make_generations(&self, location: &Location) {
+        loop {
+            let made = Box::pin(self.make_generation(location)).await;
+            self.record(Step::Generation, made.as_ref().err());
+
+            // A drill must not even probe the real backup.
+            let is_ours = !made.as_ref().is_err_and(anyhow::Error::is::<OtherHistory>);
+            if is_ours {
+                let probed = location.storage.probe().await;
+                self.record(Step::Probe, probed.as_ref().err());
+            }
+            let status = status(&location.storage).await.ok().flatten();
+            self.state.send_modify(|state| {
+                state.runs += 1;
+                state.status = status.or(state.status);
+            });
+
+            let interval = self.settings.generation_interval;
+            match made {
+                Err(error) if !error.is::<PublishedBut>() => {
+                    sleep(RETRY_PAUSE.min(interval)).await;
+                }
+                _ => {
+                    sleep(GENERATION_PAUSE.min(interval)).await;
+                    let rest = interval.saturating_sub(GENERATION_PAUSE);
+                    drop(timeout(rest, self.generation_wanted.notified()).await);
+                }
+            }
+        }
+    }
+
+    async fn make_generation(&self, location: &Location) -> anyhow::Result<()> {
+        let Settings {
+            client, options, ..
+        } = &self.settings;
+        let config = Config::read(client)?;
+        let tls = Connection::read(client)?.tls;
+
+        let started = Instant::now();
+        let created = create(&config, tls, location, options, &|_, _| {}).await?;
+        self.state
+            .send_modify(|state| state.advance(created.backup.entries, started));
+
+        let generation = created.backup.generation;
+        tracing::info!("backup: published generation {generation}");
+        for damage in created.repaired {
+            tracing::warn!("backup: repaired: {}", escaped(&damage));
+        }
+        for warning in created.warnings {
+            tracing::warn!("backup: {}", escaped(&warning));
+        }
+        Ok(())
+    }
+
+    /// Stores the outcome of a step, and logs when it changes.
+    fn record(&self, step: Step, error: Option<&anyhow::Error>) {
+        let name = step.name();
+        let had_failed = self.has_failed(step);
+        let problem = error.map(|error| escaped(&format!("{error:#}")).to_string());
+        match &problem {
+            Some(problem) if !had_failed || step != Step::Copy => {
+                tracing::error!("backup: {name} failed: {problem}");
+            }
+            None if had_failed => tracing::warn!("backup: {name} works again"),
+            _ => {}
+        }
+
+        self.state.send_modify(|state| {
+            state.is_other_history |= error.is_some_and(anyhow::Error::is::<OtherHistory>);
+            match problem {
+                Some(problem) => state.failures.insert(step, problem),
+                None => state.failures.remove(&step),
+            };
+        });
+    }
+
+    fn has_failed(&self, step: Step) -> bool {
+        self.state.borrow().failures.contains_key(&step)
+    }
+}

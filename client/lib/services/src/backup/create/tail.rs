@@ -1,0 +1,174 @@
+//! Adds what was sealed since the last segment to the backup's tail.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use candor_client::{Config, TlsFiles};
+use candor_ledger::policy::Policy;
+use candor_ledger::time::Micros;
+
+use super::cluster::Cluster;
+use super::values::distinct;
+use crate::backup::Status;
+use crate::backup::audit::Audit;
+use crate::backup::checkpoints::ParsedCheckpoint;
+use crate::backup::continuity::{OtherHistory, require_continued};
+use crate::backup::encoding::push_line;
+use crate::backup::location::Location;
+use crate::backup::published::ManifestState;
+use crate::backup::tail::{self, Segment};
+use crate::clock::now;
+
+/// A segment is built in memory. A generation copies more than this, file by file.
+const SEGMENT_BYTES_MAX: u64 = 64 << 20;
+/// Short, so that a node which has gone silent costs little of the lag.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// A node that has had nothing new for this long may be cut off from the others.
+const SWITCH_AFTER: Duration = Duration::from_secs(6);
+
+/// The tail cannot go on from where the backup ends.
+#[derive(Debug, thiserror::Error)]
+#[error("waiting for a generation, because {0}")]
+pub(in crate::backup) struct NeedsGeneration(&'static str);
+
+/// The end of a backup, and the cluster that continues it.
+pub(in crate::backup) struct TailWriter<'a> {
+    location: &'a Location,
+    cluster: Cluster,
+    policy: Policy,
+    end: ParsedCheckpoint,
+    /// The state of the audit at `end`.
+    audit: Vec<u8>,
+    /// The ledger time by which a live cluster has sealed again.
+    stale_at: Micros,
+    /// When the current node was chosen, or last had something new.
+    progressed: Instant,
+}
+
+impl<'a> TailWriter<'a> {
+    pub(in crate::backup) async fn open(
+        settings: &Config,
+        tls: Option<TlsFiles>,
+        location: &'a Location,
+    ) -> anyhow::Result<Self> {
+        let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
+        let policy = Policy::parse(&settings.policy)?.without_witnessed();
+        let manifest = ManifestState::find(&location.storage).await?.manifest;
+        let manifest = manifest.ok_or(NeedsGeneration("the backup is empty"))?;
+        require_continued(&cluster.0, location, &manifest).await?;
+
+        let (end, audit) = if let Some(segment) = tail::newest(location, manifest.size).await? {
+            (Some(segment.end().clone()), Some(segment.audit))
+        } else {
+            let end = ParsedCheckpoint::end_at(location, &manifest, manifest.size).await;
+            let audit = manifest.audit.and_then(|state| hex::decode(state).ok());
+            (end.ok().flatten(), audit)
+        };
+
+        let unusable = || NeedsGeneration("the backup was not audited under this trust policy");
+        let (end, audit) = end.zip(audit).ok_or_else(unusable)?;
+        let resumed = Audit::resume_at(&policy, location, &audit, &end).ok_or_else(unusable)?;
+        let stale_at = resumed.stale_at();
+        drop(resumed);
+
+        Ok(Self {
+            location,
+            cluster,
+            policy,
+            end,
+            audit,
+            stale_at,
+            progressed: Instant::now(),
+        })
+    }
+
+    /// Returns the number of entries in the backup.
+    pub(in crate::backup) fn size(&self) -> u64 {
+        self.end.size
+    }
+
+    /// Copies what is new. Returns whether the backup now has all that the cluster had sealed.
+    pub(in crate::backup) async fn advance(&mut self) -> anyhow::Result<bool> {
+        let newest = ParsedCheckpoint::parse(self.cluster.0.newest_note().await?)?;
+        let is_behind = newest.size < self.end.size;
+        if newest.size > self.end.size {
+            self.copy(newest).await?;
+            self.progressed = Instant::now();
+        } else if !is_behind && newest.chain != self.end.chain {
+            let name = self.location.storage.location().to_owned();
+            return Err(OtherHistory::Diverged(name).into());
+        } else if is_behind || self.progressed.elapsed() >= SWITCH_AFTER {
+            self.cluster.0.switch_node();
+            self.progressed = Instant::now();
+        }
+
+        ensure!(
+            now() <= self.stale_at,
+            "the cluster has sealed nothing since {}",
+            self.end.sealed
+        );
+        Ok(!is_behind)
+    }
+
+    /// Tells the nodes that the backup is current, for their metrics.
+    pub(in crate::backup) async fn report(&self, mut status: Status) -> Option<String> {
+        status.created = Some(now());
+        self.cluster.report(status).await
+    }
+
+    /// Audits the entries up to a checkpoint, and stores them with their values as one segment.
+    async fn copy(&mut self, newest: ParsedCheckpoint) -> anyhow::Result<()> {
+        let audit = Audit::resume_at(&self.policy, self.location, &self.audit, &self.end);
+        let mut audit = audit.context("cannot resume the audit")?;
+        let mut entries = Vec::new();
+        let mut checkpoints = Vec::new();
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
+
+        while audit.size() < newest.size {
+            for line in self.cluster.entries(audit.size()..newest.size).await? {
+                let references = audit.push_entry(&line).await?;
+                bytes += references.iter().map(|value| value.len).sum::<u64>();
+                bytes += u64::try_from(line.len())?;
+                ensure!(
+                    bytes <= SEGMENT_BYTES_MAX,
+                    NeedsGeneration("too much is new for one segment")
+                );
+                wanted.extend(references);
+                push_line(&mut entries, &line);
+
+                let size = audit.size();
+                if audit.needs_checkpoint() && size < newest.size {
+                    let change = self.cluster.checkpoint(size).await?;
+                    let change = change.with_context(|| format!("no checkpoint of size {size}"))?;
+                    audit.push_checkpoint(&change);
+                    checkpoints.push(change);
+                }
+            }
+        }
+
+        audit.push_checkpoint(&newest);
+        let stale_at = audit.stale_at();
+        let saved = audit.finish().await?.saved;
+        checkpoints.push(newest.clone());
+
+        // A value that no node has was erased or has expired.
+        let (values, _) = self.cluster.values(distinct(wanted)).await?;
+        let segment = Segment {
+            first: self.end.size,
+            entries: entries.into(),
+            checkpoints,
+            values,
+            audit: saved.context("the checkpoint does not settle the audit")?,
+        };
+        ensure!(
+            segment.store(&self.location.storage).await?,
+            NeedsGeneration("another process wrote the next segment, or it is damaged")
+        );
+
+        self.end = newest;
+        self.audit = segment.audit;
+        self.stale_at = stale_at;
+        Ok(())
+    }
+}

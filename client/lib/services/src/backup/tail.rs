@@ -1,0 +1,212 @@
+//! The tail: what was sealed since the newest generation, in one segment every few seconds.
+//!
+//! ```text
+//! tail/FIRST   "candor-tail-1\n" | SHA3-256 of the rest | varint first | entries | checkpoints
+//!              | values | state of the audit
+//! ```
+//!
+//! A segment is complete in itself, and no manifest lists it, so adding one costs the same however
+//! large the backup is. Its name is taken with a conditional write, which keeps two writers apart.
+//! A generation supersedes the segments below its end.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use candor_ledger::codec::{Reader, Writer};
+use candor_ledger::digest::sha3_256;
+use candor_storage::Storage;
+
+use super::checkpoints::ParsedCheckpoint;
+use super::damage::{DamagedFile, catch_damage};
+use super::encoding::{Value, decode_notes, decode_values, encode_notes, encode_values, lines};
+use super::location::Location;
+use super::published::{TAIL, tail_first};
+
+const MAGIC: &[u8] = b"candor-tail-1\n";
+
+/// The deleted segments that one run looks at: more than an hour adds.
+const SWEPT_MAX: usize = 10_000;
+
+/// Entries up to a checkpoint, with their values.
+pub(super) struct Segment {
+    pub(super) first: u64,
+    /// One entry a line.
+    pub(super) entries: Bytes,
+    /// The first after each change of keys or members, and last the one that ends the segment.
+    pub(super) checkpoints: Vec<ParsedCheckpoint>,
+    pub(super) values: Vec<Value>,
+    /// The state from which the audit of the next segment resumes.
+    pub(super) audit: Vec<u8>,
+}
+
+impl Segment {
+    pub(super) async fn load(location: &Location, first: u64) -> anyhow::Result<Self> {
+        let decode = |bytes| Self::decode(&bytes).filter(|segment| segment.first == first);
+        location.read(&name(first), decode).await
+    }
+
+    /// Writes the segment. Returns `false` if another one starts at the same entry.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "for the anchor"))]
+    pub(super) async fn store(&self, storage: &Storage) -> anyhow::Result<bool> {
+        storage.create(&name(self.first), self.encode()).await
+    }
+
+    pub(super) fn end(&self) -> &ParsedCheckpoint {
+        let last = self.checkpoints.last();
+        last.expect("invariant: a segment ends with a checkpoint")
+    }
+
+    pub(super) fn lines(&self) -> impl Iterator<Item = Bytes> {
+        lines(&self.entries)
+    }
+
+    fn encode(&self) -> Bytes {
+        let notes = self.checkpoints.iter().map(|checkpoint| &checkpoint.note);
+        let mut body = Writer::default();
+        body.varint(self.first)
+            .varint_bytes(&self.entries)
+            .varint_bytes(&encode_notes(notes))
+            .varint_bytes(&encode_values(&self.values))
+            .varint_bytes(&self.audit);
+
+        let body = body.finish();
+        [MAGIC, &sha3_256(&body), &body].concat().into()
+    }
+
+    fn decode(bytes: &Bytes) -> Option<Self> {
+        let (digest, body) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<32>()?;
+        if *digest != sha3_256(body) {
+            return None;
+        }
+
+        let mut body = Reader::new("segment", body);
+        let first = body.varint().ok()?;
+        let mut part = || Some(bytes.slice_ref(body.varint_bytes().ok()?));
+        let entries = part()?;
+        let notes = decode_notes(&part()?).ok()?.into_iter();
+        let checkpoints = notes.map(ParsedCheckpoint::parse);
+        let segment = Self {
+            first,
+            entries,
+            checkpoints: checkpoints.collect::<Result<_, _>>().ok()?,
+            values: decode_values(&part()?).ok()?,
+            audit: part()?.to_vec(),
+        };
+        (!segment.checkpoints.is_empty()).then_some(segment)
+    }
+}
+
+pub(super) fn name(first: u64) -> String {
+    format!("{TAIL}/{first:012}")
+}
+
+async fn list(storage: &Storage) -> anyhow::Result<BTreeSet<u64>> {
+    let names = storage.list(TAIL).await?.unwrap_or_default();
+    Ok(names.keys().filter_map(|name| tail_first(name)).collect())
+}
+
+/// Returns the newest segment that is intact, if it goes beyond the first `size` entries.
+pub(super) async fn newest(location: &Location, size: u64) -> anyhow::Result<Option<Segment>> {
+    for first in list(&location.storage).await?.into_iter().rev() {
+        if let Ok(segment) = catch_damage(Segment::load(location, first).await)? {
+            return Ok((segment.end().size > size).then_some(segment));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns where the segments start that may have entries after the first `size`, deleted ones too.
+pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<BTreeSet<u64>> {
+    let mut firsts = BTreeSet::new();
+    let mut last_below = None;
+    let mut add = |first: u64| {
+        if first < size {
+            last_below = last_below.max(Some(first));
+        } else {
+            firsts.insert(first);
+        }
+    };
+
+    list(storage).await?.into_iter().for_each(&mut add);
+    let add_version = |name: String| {
+        if let Some(first) = tail_first(&name) {
+            add(first);
+        }
+        true
+    };
+    // A bucket without versioning need not permit this.
+    drop(storage.visit_versioned(TAIL, add_version).await);
+
+    if !firsts.contains(&size) {
+        firsts.extend(last_below);
+    }
+    Ok(firsts)
+}
+
+/// Loads a segment that [`after`] named, unless a generation of `size` entries supersedes it.
+pub(super) async fn load_after(
+    location: &Location,
+    first: u64,
+    size: u64,
+) -> anyhow::Result<Option<Segment>> {
+    match Segment::load(location, first).await {
+        Ok(segment) => Ok((segment.end().size > size).then_some(segment)),
+        Err(error) if first < size && error.is::<DamagedFile>() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns where the segments start that a generation of `size` entries supersedes.
+pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result<Vec<u64>> {
+    let mut firsts: Vec<_> = list(&location.storage)
+        .await?
+        .range(..size)
+        .copied()
+        .collect();
+    if let Some(&last) = firsts.last()
+        && load_after(location, last, size).await?.is_some()
+    {
+        firsts.pop();
+    }
+    Ok(firsts)
+}
+
+/// Removes segments with their versions, and those that a lock has kept since an earlier run.
+pub(super) async fn remove(storage: &Storage, superseded: &[u64]) -> anyhow::Result<()> {
+    let Some(&last) = superseded.last() else {
+        return Ok(());
+    };
+
+    // In a directory, a suffix `#N` marks an interrupted write.
+    for file in storage.list(TAIL).await?.unwrap_or_default().keys() {
+        let first = file.split_once('#').and_then(|(name, _)| tail_first(name));
+        if first.is_some_and(|first| first <= last) {
+            storage.remove(file).await?;
+        }
+    }
+
+    let mut firsts: BTreeSet<_> = superseded.iter().copied().collect();
+    let add_version = |name: String| match tail_first(&name) {
+        Some(first) if first > last => false,
+        first => {
+            firsts.extend(first);
+            firsts.len() < superseded.len() + SWEPT_MAX
+        }
+    };
+    let lists_versions = storage.visit_versioned(TAIL, add_version).await;
+    let lists_versions = lists_versions.unwrap_or(false);
+
+    // Locks end in the order of the segments, so the first refusal stands for the rest. A segment
+    // may leave the list of files only if the list of versions will show it again.
+    let mut is_refused = false;
+    for first in firsts {
+        if !is_refused {
+            is_refused = storage.purge(&name(first)).await?.is_some();
+        } else if lists_versions && superseded.binary_search(&first).is_ok() {
+            let removed = storage.remove(&name(first)).await;
+            removed.context("cannot remove a superseded segment")?;
+        }
+    }
+    Ok(())
+}
