@@ -78,9 +78,10 @@ class Quarter(Tenant):
     def start_serving(self, name: str, port: int) -> subprocess.Popen[bytes]:
         options = [*self.signer, "--secrets", str(self.folder)]
         oidc = ("--oidc", str(self.folder / "oidc.toml"))
-        console, _, _ = serve(self.folder / name, *options, port=port, serve_options=oidc)
+        console, url, link = serve(self.folder / name, *options, port=port, serve_options=oidc)
         self.addCleanup(console.wait)
         self.addCleanup(console.kill)
+        self.links[name] = url + link
         return console
 
     def sign_in(self, person: str, path: str) -> Page:
@@ -100,12 +101,15 @@ class Quarter(Tenant):
         fields = [f"--field={field}" for field in (*fields, f"confidence={confidence}")]
         run(CANDOR, "record", "add", case, *fields, *self.service)
 
-    def report(self, page: Page) -> str:
+    def report(self) -> str:
         """Returns the report's text, without what says when it was made."""
-        with page.context.new_page() as paper:
-            paper.set_content(page.request.get(f"{self.url}/report?model=credit").text())
+        with self.context() as context:
+            # A further sign-in by OIDC would add a token to those that the report lists.
+            context.request.get(self.links["first"], max_redirects=0)
+            paper = context.new_page()
+            paper.set_content(context.request.get(f"{self.url}/report?model=credit").text())
             words = text(paper.locator("body"))
-        return re.sub(r"\d\d:\d\d:\d\d[.\d]*|[\d,]+ entries|[0-9a-f]{16,}", "…", words)
+        return re.sub(r"\d\d:\d\d[:.\d]*|[\d,]+ entries|[0-9a-f]{16,}", "…", words)
 
     def administer(self) -> Page:
         """Names the organisation, adds the reviewers' group and a webhook, and meets a conflict."""
@@ -119,10 +123,7 @@ class Quarter(Tenant):
             press(form, "Save")
         self.assertIn("your change did not start from it", text(stale))
 
-        for title, name, box in (
-            ("group", "desk", "Review decisions"),
-            ("webhook", "pager", ""),
-        ):
+        for title, name, box in (("group", "desk", "Review decisions"), ("webhook", "pager", "")):
             page.get_by_text(f"Add a {title}").click()
             form = page.get_by_role("form", name=title)
             form.get_by_label("Name").first.fill(name)
@@ -162,6 +163,7 @@ class Quarter(Tenant):
         self.assertIn("Governed? Yes", text(page))
 
     def test_the_report_is_the_same_after_the_directory_is_deleted(self) -> None:
+        self.links: dict[str, str] = {}
         root = self.issue("root", "write,admin")
         self.signer = self.issue("console-sso", "audit,append,sign-in")
         self.await_token(Path(self.signer[1]).read_text())
@@ -169,10 +171,7 @@ class Quarter(Tenant):
         run(CONSOLE, *root, "settings", "set", str(self.folder / "settings.toml"))
         self.start_provider()
         console = self.start_serving("first", self.port)
-        self.assertIn(
-            "is in no group that may sign in",
-            text(self.sign_in("eve@example.com", "/")),
-        )
+        self.assertIn("is in no group that may sign in", text(self.sign_in("eve@example.com", "/")))
         page = self.administer()
 
         # With a second console, each finding is still sent once.
@@ -189,24 +188,18 @@ class Quarter(Tenant):
         page.get_by_label("What was done").select_option("corrected")
         page.locator("textarea").fill("The applicant was told.")
         press(page, "Record")
-        before = self.report(page)
+        before = self.report()
         for part in (
             f"sso:{ANNA}",
             f"sso:{KIM}",
             f"sso:{OLGA} resolved",
             "Still open: 1.",
+            "Acme Bank",
         ):
             self.assertIn(part, before)
 
         # Nothing is under way once the sender has given up its turn.
-        find = [
-            CANDOR,
-            "record",
-            "find",
-            "--kind=console_task",
-            "--limit=1",
-            "--output=json",
-        ]
+        find = [CANDOR, "record", "find", "--kind=console_task", "--limit=1", "--output=json"]
         wait_until(lambda: re.search(r'"holds": ?false', stdout_of(*find, *root)))
         for process in (console, second):
             process.kill()
@@ -214,10 +207,10 @@ class Quarter(Tenant):
         shutil.rmtree(self.folder / "first")
         self.start_serving("first", self.port)
 
+        self.maxDiff = None
+        self.assertEqual(self.report().split(". "), before.split(". "))
         page = self.sign_in(OLGA, "/findings")
         self.assertIn("Open: 1 Resolved: 1", text(page))
-        self.maxDiff = None
-        self.assertEqual(self.report(page).split(". "), before.split(". "))
         page.goto(f"{self.url}/retention")
         self.assertIn("loans At least 400 days", text(page))
 

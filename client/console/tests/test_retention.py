@@ -1,4 +1,4 @@
-"""Tests retention in batches, and on a conversation whose turns share bytes. It needs no browser."""
+"""Tests retention in batches, and on a conversation whose turns share bytes, without a browser."""
 
 import json
 import subprocess
