@@ -7,4 +7,4 @@ FROM case_reviews AS r -- the smaller side first: the join holds it in memory
 JOIN entries AS e ON e.seq = r.seq
 LEFT JOIN entries AS d ON d.seq = r.decision_seq
 WHERE r.is_override AND r.occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
-ORDER BY r.occurred DESC, e.time DESC, e.decision
+ORDER BY r.occurred DESC, e.time DESC, e.decision, r.seq DESC

@@ -15,4 +15,4 @@ FROM (
   WHERE $model = '' OR model IN ($model, as_stored($model))
   GROUP BY model
 ) AS counted
-ORDER BY saved DESC
+ORDER BY saved DESC, model
