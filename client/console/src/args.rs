@@ -11,6 +11,7 @@ use crate::monitoring::fairness::Analysis;
 use crate::reports::{CaseFilter, ReportArgs};
 use crate::settings::command::SettingsCommand;
 use crate::sql::output::Format;
+use crate::trino::TrinoArgs;
 use crate::web::OutsideArgs;
 
 /// Query the records in a Candor ledger with SQL, dashboards and reports.
@@ -47,6 +48,11 @@ pub(crate) struct Arguments {
     /// other standard variables.
     #[arg(long, value_name = "URL", global = true)]
     pub(crate) bucket: Option<String>,
+    /// A location such as `s3://bucket/prefix`, to which `follow` and `serve` publish the tenant's
+    /// entries and verdicts as Parquet tables, for Trino and other engines. The consoles of several
+    /// ledgers can share it. Credentials are as for `--bucket`.
+    #[arg(long, value_name = "URL", global = true)]
+    pub(crate) publish: Option<String>,
 }
 
 #[derive(Subcommand)]
@@ -82,6 +88,15 @@ pub(crate) enum Command {
         name: Option<String>,
         #[command(flatten)]
         args: QueryArgs,
+        #[command(flatten)]
+        trino: TrinoArgs,
+    },
+    /// Create Trino's tables and views over what `--publish` writes. Without `--trino`, print the SQL.
+    TrinoTables {
+        /// The location of `--publish`, as Trino reaches it.
+        location: String,
+        #[command(flatten)]
+        trino: TrinoArgs,
     },
     /// Write a report on a case, a person or a period: one HTML file that `candor-audit` verifies.
     Report {

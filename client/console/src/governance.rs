@@ -27,7 +27,7 @@ mod tests;
 
 pub(crate) use models::Models;
 pub(crate) use results::{RequiredReview, ResultChange, StoredReview, UnapprovedUse};
-pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, Verdicts};
+pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, Verdicts};
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";

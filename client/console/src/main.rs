@@ -3,6 +3,7 @@
 //! - [`replica`] fetches and verifies entries, and stores them in Parquet segments.
 //! - [`bucket`] uploads the segments to S3 and restores them.
 //! - [`sql`] runs queries over the replica.
+//! - [`publish`] writes tables for other engines to a bucket, and [`trino`] queries them.
 //! - [`retention`] finds and erases record contents that have expired.
 //! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
 //!   drift.
@@ -36,6 +37,7 @@ mod long_cases;
 mod monitoring;
 mod numbering;
 mod parquet_rows;
+mod publish;
 mod replica;
 mod reports;
 mod retention;
@@ -44,6 +46,7 @@ mod sql;
 #[cfg(test)]
 mod testing;
 mod totals;
+mod trino;
 mod web;
 
 use args::{AlertsCommand, AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
@@ -51,6 +54,7 @@ use bucket::Bucket;
 use bucket::recent::Uploader;
 use governance::{Judge, with_three_answers};
 use monitoring::{drift, fairness};
+use publish::Publisher;
 use replica::derived::Key;
 use replica::store::ReplicaMismatch;
 use replica::{CheckResult, Replica};
@@ -140,14 +144,35 @@ fn static_output(command: &Command) -> Option<String> {
 }
 
 async fn run(arguments: Arguments) -> anyhow::Result<()> {
-    if matches!(arguments.command, Command::ParquetToJson) {
-        return parquet_rows::print();
-    }
     if let Some(text) = static_output(&arguments.command) {
         println!("{text}");
         return Ok(());
     }
 
+    match &arguments.command {
+        Command::ParquetToJson => parquet_rows::print(),
+        Command::TrinoTables { location, trino } => trino::create_tables(trino, location).await,
+        Command::Query { name, args, trino } if trino.is_given() => {
+            let config = find_config(arguments.config.as_deref())?;
+            let client = Client::from_config_served(&config).await?;
+            let request = trino::Request {
+                query: saved::find(name.as_deref().unwrap_or_default())?,
+                params: args.params.clone(),
+                all_tenants: args.all_tenants,
+                format: args.format,
+                max_rows: matches!(args.format, Format::Table).then_some(TABLE_ROWS_MAX),
+                limits: Limits {
+                    memory_bytes: args.memory << 20,
+                    time: args.timeout,
+                },
+            };
+            trino::query(trino, &client, request).await
+        }
+        _ => run_with_replica(arguments).await,
+    }
+}
+
+async fn run_with_replica(arguments: Arguments) -> anyhow::Result<()> {
     let config = find_config(arguments.config.as_deref())?;
     let client = Client::from_config_served(&config).await?;
     let folder = &arguments.folder;
@@ -167,7 +192,8 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
     }
 
     let replica = Replica::open(client, &key, folder, arguments.entries)?;
-    let mut bucket = bucket.map(Uploader::new);
+    let publisher = arguments.publish.as_deref().map(Publisher::open);
+    let mut bucket = Uploader::new(bucket, publisher.transpose()?);
     match arguments.command {
         Command::Follow { once: true } => follow_once(&replica, bucket.as_mut()).await,
         Command::Follow { once: false } => tokio::select! {
@@ -177,7 +203,9 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         },
         Command::Check => run_check(&replica, folder).await,
         Command::Report { args, out } => run_report(&replica, folder, &config, args, &out).await,
-        Command::ParquetToJson | Command::Settings(_) => unreachable!("it has returned above"),
+        Command::ParquetToJson | Command::Settings(_) | Command::TrinoTables { .. } => {
+            unreachable!("it has returned above")
+        }
         Command::Alerts(AlertsCommand::Test) => {
             findings::command::test(&replica.client, folder, &secrets).await
         }
@@ -185,7 +213,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<()> {
         Command::Alerts(command) => run_alerts(&replica, folder, command).await,
         Command::Retention(command) => run_retention(&replica, folder, command).await,
         Command::Sql { sql, args } => run_query(&replica, &sql, None, args).await,
-        Command::Query { name, args } => {
+        Command::Query { name, args, .. } => {
             let saved_query = saved::find(&name.unwrap_or_default())?;
             let params = saved_query.bind(&replica.client, &args.params).await?;
             let args = QueryArgs { params, ..args };

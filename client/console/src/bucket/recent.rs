@@ -5,41 +5,61 @@
 use std::time::{Duration, Instant};
 
 use super::{Bucket, VERSION};
+use crate::publish::Publisher;
 use crate::replica::Replica;
 use crate::replica::store::encode;
 
 /// An idle ledger still grows, and a locked bucket keeps every object.
 const INTERVAL: Duration = Duration::from_mins(5);
 
-/// Uploads segments as they fill, and newer entries at intervals.
+/// Uploads segments as they fill. At intervals, it uploads newer entries and publishes the tables.
 pub(crate) struct Uploader {
-    bucket: Bucket,
+    bucket: Option<Bucket>,
+    publisher: Option<Publisher>,
     last_recent_upload: Option<Instant>,
 }
 
 impl Uploader {
-    pub(crate) fn new(bucket: Bucket) -> Self {
-        Self {
+    /// Returns `None` if there is nowhere to upload to.
+    pub(crate) fn new(bucket: Option<Bucket>, publisher: Option<Publisher>) -> Option<Self> {
+        (bucket.is_some() || publisher.is_some()).then_some(Self {
             bucket,
+            publisher,
             last_recent_upload: None,
-        }
+        })
     }
 
+    /// A failure of one destination does not hold up the other.
     pub(crate) async fn upload(&mut self, replica: &Replica) -> anyhow::Result<()> {
-        self.bucket.upload(replica).await?;
+        let stored = self.store(replica).await;
+        let published = match &mut self.publisher {
+            Some(publisher) => publisher.publish_if_due(replica).await,
+            None => Ok(()),
+        };
+        stored.and(published)
+    }
+
+    async fn store(&mut self, replica: &Replica) -> anyhow::Result<()> {
+        let Some(bucket) = &self.bucket else {
+            return Ok(());
+        };
+
+        bucket.upload(replica).await?;
         if self
             .last_recent_upload
             .is_none_or(|time| time.elapsed() >= INTERVAL)
         {
-            self.upload_recent(replica).await?;
+            bucket.upload_recent(replica).await?;
             self.last_recent_upload = Some(Instant::now());
         }
         Ok(())
     }
+}
 
+impl Bucket {
     /// Uploads the entries of the tail that no earlier object has.
     async fn upload_recent(&self, replica: &Replica) -> anyhow::Result<()> {
-        let mut state = self.bucket.state.lock().await;
+        let mut state = self.state.lock().await;
         let Some(state) = state.as_mut() else {
             return Ok(());
         };
@@ -67,8 +87,7 @@ impl Uploader {
 
         let rows = rows.slice((first - start).try_into()?, (end - first).try_into()?);
         let name = format!("{prefix}{first:012}-{end:012}.parquet");
-        self.bucket
-            .create_object(&mut state.names, &name, encode(&rows)?)
+        self.create_object(&mut state.names, &name, encode(&rows)?)
             .await
     }
 }

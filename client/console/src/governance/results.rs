@@ -214,7 +214,13 @@ impl StoredReview {
 impl RequiredReview {
     /// Like [`Requirement::is_overdue`], which changes with time and so cannot be stored.
     pub(crate) fn is_overdue(&self, as_of: Micros) -> bool {
-        let delay = self.due.map_or(0, |due| as_of.0.saturating_sub(due));
-        self.is_waiting && u128::from(delay) > SHIPPING_ALLOWANCE.as_micros()
+        self.overdue_after().is_some_and(|time| as_of.0 > time)
+    }
+
+    /// Returns the last time at which the review is not overdue, if it is waiting and has a deadline.
+    pub(crate) fn overdue_after(&self) -> Option<u64> {
+        let allowance = u64::try_from(SHIPPING_ALLOWANCE.as_micros()).ok()?;
+        let time = self.due?.saturating_add(allowance);
+        self.is_waiting.then_some(time)
     }
 }

@@ -21,10 +21,12 @@ use crate::replica::segment::Segment;
 
 mod answers;
 mod changed_cases;
+mod export;
 mod judging;
 mod result_log;
 
 pub(crate) use changed_cases::{ChangedCases, ScanCursor};
+pub(crate) use export::VerdictChange;
 use judging::GrowingCases;
 use result_log::ResultBatch;
 

@@ -44,7 +44,7 @@ pub(crate) use segments::seq_condition;
 
 /// The views of `entries`: name, record kind and description. They leave out retracted records
 /// and copies.
-const VIEWS: [(&str, &str, &str); 8] = [
+pub(crate) const VIEWS: [(&str, &str, &str); 8] = [
     ("agents", "agent", "Agent runs."),
     ("calls", "inference", "Model calls."),
     ("decisions", "decision", "Decisions."),

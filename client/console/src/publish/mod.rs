@@ -1,0 +1,261 @@
+//! Publishes a tenant's entries and verdicts to a bucket, for query engines on other machines.
+//!
+//! ```text
+//! v1/entries/ledger=ID/day=DAY/BLOCK.parquet   a day's entries in one block, once none can follow
+//! v1/recent/ledger=ID/NAME.parquet             the later entries, in one file for each publication
+//! v1/TABLE/ledger=ID/NAME.parquet              what one block says of verdicts, reviews and marks
+//! v1/manifests/ledger=ID/VERSION.json          the files that count, and their checkpoint
+//! ```
+//!
+//! A *block* is a fixed range of sequence numbers. An entry has one possible file in `entries`, so
+//! that directory never has it twice. Any other file is written once, and counts only while a
+//! manifest names it. Creating the next manifest is the commit: a crash before it leaves files that
+//! no reader counts, and of two publishers only one succeeds.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use candor_client::Client;
+use candor_ledger::digest::sha256_parts;
+use candor_runtime::now;
+use datafusion::arrow::array::RecordBatch;
+use object_store::ObjectStore;
+use serde::Serialize;
+use tokio::task::block_in_place;
+
+mod days;
+pub(crate) mod manifest;
+pub(crate) mod store;
+pub(crate) mod tables;
+#[cfg(test)]
+mod tests;
+
+use crate::governance::{Judge, Summaries};
+use crate::replica::segment::Segment;
+use crate::replica::{Replica, Snapshot};
+use manifest::Manifest;
+use store::LedgerStore;
+use tables::{CaseChanges, FileWriter, Table};
+
+/// The entries of a block make a file of about 100 MB.
+const BLOCK_ENTRIES: u64 = 1 << 18;
+
+const INTERVAL: Duration = Duration::from_mins(5);
+
+/// Keeps the published tables up to date with a replica.
+pub(crate) struct Publisher {
+    store: Arc<dyn ObjectStore>,
+    block_entries: u64,
+    summaries: Summaries,
+    /// The merged files that were uploaded since the last commit, which a retry need not repeat.
+    uncommitted: HashSet<String>,
+    last_publication: Option<Instant>,
+}
+
+/// A publication in progress.
+struct Publication<'p> {
+    store: &'p LedgerStore,
+    snapshot: &'p Snapshot,
+    previous: &'p Manifest,
+    next: Manifest,
+}
+
+impl Publisher {
+    pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
+        let store = candor_storage::Remote::open(address)?.store();
+        Ok(Self::new(store, BLOCK_ENTRIES))
+    }
+
+    fn new(store: Arc<dyn ObjectStore>, block_entries: u64) -> Self {
+        Self {
+            store,
+            block_entries,
+            summaries: Summaries::default(),
+            uncommitted: HashSet::new(),
+            last_publication: None,
+        }
+    }
+
+    /// Publishes what is new, unless it has just done so.
+    pub(crate) async fn publish_if_due(&mut self, replica: &Replica) -> anyhow::Result<()> {
+        if self
+            .last_publication
+            .is_none_or(|time| time.elapsed() >= INTERVAL)
+        {
+            Box::pin(self.publish(replica)).await?;
+            self.last_publication = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    async fn publish(&mut self, replica: &Replica) -> anyhow::Result<()> {
+        let client = &replica.client;
+        let empty = Manifest::empty(client.origin(), client.tenant());
+        let store = LedgerStore::new(Arc::clone(&self.store), &empty);
+        let previous = store.latest_manifest().await?.unwrap_or(empty);
+
+        // Another console may have seen a later checkpoint.
+        if replica.snapshot()?.tail.seqs.end < previous.entries {
+            replica.refresh().await?;
+        }
+        let snapshot = replica.snapshot()?;
+        ensure!(
+            block_in_place(|| previous.is_prefix_of(&snapshot))?,
+            "the ledger lacks entries that were published, as after a restore from an older \
+             backup: keep those files, and choose another prefix with `--publish`"
+        );
+
+        let mut next = block_in_place(|| previous.successor(&snapshot))?;
+        next.pseudonyms = sample_pseudonyms(client).await.unwrap_or_default();
+        let mut publication = Publication {
+            store: &store,
+            snapshot: &snapshot,
+            previous: &previous,
+            next,
+        };
+        if previous.version == 0 {
+            store.put_schemas().await?;
+        }
+        self.add_entries(&mut publication).await?;
+        self.add_blocks(&mut publication).await?;
+
+        store.commit(publication.next).await?;
+        self.uncommitted.clear();
+        store.remove_unused(now()).await
+    }
+
+    /// Merges the entries of the days and blocks that have ended, and adds the others to `recent`.
+    async fn add_entries(&mut self, publication: &mut Publication<'_>) -> anyhow::Result<()> {
+        let snapshot = publication.snapshot;
+        let previous = publication.previous;
+        let from = previous.merged.max(publication.next.first_entry);
+        let (ended, open) = block_in_place(|| days::split(snapshot, from, self.block_entries))?;
+
+        for run in &ended {
+            let path = publication.store.merged_path(&run.day, run.block);
+            if !self.uncommitted.contains(&path) {
+                let file = FileWriter::new(Table::Entries, &publication.next, "")?;
+                let bytes = block_in_place(|| file.with_entries(snapshot, &run.seqs))?;
+                publication.store.put(&path, bytes).await?;
+                self.uncommitted.insert(path);
+            }
+        }
+
+        let Some(mut open) = open else {
+            publication.next.merged = publication.next.entries;
+            return Ok(());
+        };
+        publication.next.merged = open.seqs.start;
+
+        // The earlier recent files all belong to one run, so either all of them count or none.
+        if open.seqs.start < previous.entries {
+            let recent = previous.files_of(Table::Recent, None).cloned();
+            publication.next.files.extend(recent);
+            open.seqs.start = previous.entries;
+        }
+        if open.seqs.is_empty() {
+            return Ok(());
+        }
+
+        let name = publication.next.add_file(Table::Recent, open.block);
+        let file = FileWriter::new(Table::Recent, &publication.next, &name)?;
+        let bytes = block_in_place(|| file.with_entries(snapshot, &open.seqs))?;
+        let path = publication.store.path(Table::Recent, &name);
+        publication.store.put(&path, bytes).await
+    }
+
+    /// Replaces the files of each block whose marks or results have changed.
+    async fn add_blocks(&mut self, publication: &mut Publication<'_>) -> anyhow::Result<()> {
+        let snapshot = publication.snapshot;
+        let judge = block_in_place(|| Judge::load(snapshot, snapshot.directory()))?;
+        self.summaries.update(&judge, snapshot).await?;
+
+        let block_of = |part: &Segment| part.seqs.start - part.seqs.start % self.block_entries;
+        let mut parts: Vec<_> = snapshot.parts().cloned().collect();
+        parts.retain(|part| !part.seqs.is_empty());
+
+        let mut rest = parts.as_slice();
+        while let Some(first) = rest.first() {
+            let block = block_of(first);
+            let (parts, later) =
+                rest.split_at(rest.partition_point(|part| block_of(part) == block));
+            rest = later;
+
+            let end = later.first().map_or(u64::MAX, |part| part.seqs.start);
+            let retracted = within(&snapshot.retracted, first.seqs.start, end);
+            let copies = within(&snapshot.copies, first.seqs.start, end);
+            if !publication.reuse(&[Table::Marks], block, &(retracted, copies))? {
+                let rows = tables::marks(retracted, copies)?;
+                publication.add(Table::Marks, block, &rows).await?;
+            }
+
+            let revisions = parts.iter().map(|part| self.summaries.revision(part));
+            let revisions: Vec<_> = revisions.collect();
+            if !publication.reuse(&Table::OF_CASES, block, &revisions)? {
+                let mut changes = CaseChanges::default();
+                for part in parts {
+                    let added =
+                        block_in_place(|| self.summaries.changes_by(&judge, snapshot, part));
+                    changes.extend(added?);
+                }
+                for table in Table::OF_CASES {
+                    let rows = changes.rows(table, block)?;
+                    publication.add(table, block, &rows).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Publication<'_> {
+    /// Keeps a block's files of these tables if they were made from the same `basis`.
+    fn reuse(
+        &mut self,
+        tables: &[Table],
+        block: u64,
+        basis: &impl Serialize,
+    ) -> anyhow::Result<bool> {
+        let group = tables.first().map_or("", |table| table.name());
+        let key = format!("{group}-{block}");
+        let digest = sha256_parts(&[&serde_json::to_vec(basis)?]);
+        let digest = hex::encode(digest.split_at(16).0);
+
+        let is_unchanged = self.previous.bases.get(&key) == Some(&digest);
+        self.next.bases.insert(key, digest);
+        if is_unchanged {
+            for table in tables {
+                let files = self.previous.files_of(*table, Some(block));
+                self.next.files.extend(files.cloned());
+            }
+        }
+        Ok(is_unchanged)
+    }
+
+    /// Uploads a block's file of a table, unless it would be empty.
+    async fn add(&mut self, table: Table, block: u64, rows: &RecordBatch) -> anyhow::Result<()> {
+        if rows.num_rows() == 0 {
+            return Ok(());
+        }
+
+        let name = self.next.add_file(table, block);
+        let mut file = FileWriter::new(table, &self.next, &name)?;
+        block_in_place(|| file.write(rows))?;
+        let path = self.store.path(table, &name);
+        self.store.put(&path, file.finish()?).await
+    }
+}
+
+/// Returns the pseudonyms of a fixed name. A client that computes all of a ledger's has its keys
+/// and spellings, and so finds any person there.
+pub(crate) async fn sample_pseudonyms(client: &Client) -> anyhow::Result<Vec<String>> {
+    Ok(client.pseudonyms("Candor Sample").await?)
+}
+
+/// Returns the part of an ordered list from `start` up to but not including `end`.
+fn within(seqs: &[u64], start: u64, end: u64) -> &[u64] {
+    let position = |bound| seqs.partition_point(|seq| *seq < bound);
+    seqs.get(position(start)..position(end)).unwrap_or_default()
+}
