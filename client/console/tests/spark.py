@@ -77,7 +77,16 @@ class Spark(unittest.TestCase):
         if not parent:
             lines = "\n".join(map(json.dumps, records()))
             subprocess.run([CANDOR, "record", "import", "-"], input=lines, text=True, check=True)
+            wrong = json.dumps({"decision": "wrong", "model": "model-0", "prediction": "approved"})
+            command = [CANDOR, "record", "import", "-", "--output", "json"]
+            imported = json.loads(subprocess.check_output(command, input=wrong, text=True))
+            entries = map(str, imported["entries"].values())
+            retract = [CANDOR, "record", "retract", *entries, "--approver=anna", "--reason=wrong"]
+            subprocess.run(retract, check=True)
         subprocess.run([CONSOLE, "--entries", "256", "follow", "--once"], check=True)
+        section = PAGE.read_text().partition("## Query with Spark")[2]
+        listing = re.search(r"(?s)```sh\ncandor-console(.*?)```", section)[1]
+        subprocess.run(["bash", "-e", "-c", f'"$CANDOR_CONSOLE"{listing}'], check=True)
         os.environ["TZ"] = "America/Los_Angeles"
         cls.example = re.search(r"(?s)```python\n(.*?)```", PAGE.read_text())[1]
         names = {}
