@@ -205,6 +205,7 @@ def main(programs: Path, folder: str) -> bool:
         print(f"| {'POST ' if page.form else ''}{page.path[:90]} | {cells} |")
     slow = sum(max(row).ms > LIMIT_MS for _, row in rows)
     print(f"\n{slow} of {len(rows)} pages took over a second; peak memory {console.peak_mib()} MiB")
+    print(f"slowest page at rest: {max(again).ms / 1_000:.3f} s")
     for path, error in console.errors.items():
         print(f"{path} failed: {error}")
     return slow == 0 and not console.errors and console.peak_mib() < LIMIT_MIB
