@@ -23,6 +23,9 @@ use crate::clock::now;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 /// Short, so that a node which has gone silent costs little of the lag.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The leader seals a trickle only every 8 seconds, to spare the disks. Asking for a seal just before
+/// that keeps the backup within 10 seconds of the writers.
+const ASK_FOR_SEAL_AFTER_MS: u64 = 7_000;
 /// A node that has had nothing new for this long may be cut off from the others.
 const SWITCH_AFTER: Duration = Duration::from_secs(6);
 
@@ -89,7 +92,15 @@ impl<'a> TailWriter<'a> {
 
     /// Copies what is new. Returns whether the backup now has all that the cluster had sealed.
     pub(in crate::backup) async fn advance(&mut self) -> anyhow::Result<bool> {
-        let newest = ParsedCheckpoint::parse(self.cluster.0.newest_note().await?)?;
+        let age_ms = now()
+            .as_millis()
+            .saturating_sub(self.end.sealed.as_millis());
+        let newest = if age_ms < ASK_FOR_SEAL_AFTER_MS {
+            self.cluster.0.existing_note().await?
+        } else {
+            self.cluster.0.newest_note().await?
+        };
+        let newest = ParsedCheckpoint::parse(newest)?;
         let is_behind = newest.size < self.end.size;
         if newest.size > self.end.size {
             self.copy(newest).await?;
