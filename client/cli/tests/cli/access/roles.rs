@@ -148,6 +148,11 @@ async fn a_restore_repeats_revocations_and_settings_but_grants_nothing() {
     cluster.start(node).await.unwrap();
     shell.until(&format!("health --config node-{node}.toml"), "ready\n");
 
+    let at = cluster.client_address(node);
+    shell.run(&format!(
+        "cluster --node {at} --token-file operator.token recover --trust policy"
+    ));
+    std::fs::write(shell.0.join("app/policy"), shell.read("policy")).unwrap();
     let config = shell.at_node(&cluster, "app/client.toml", node);
     let roles = shell.json(&format!("role list --all --config {config}"));
     assert_eq!(roles["roles"].as_array().unwrap().len(), 2, "{roles}");
