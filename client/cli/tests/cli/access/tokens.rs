@@ -75,7 +75,7 @@ async fn tokens_and_quotas_reach_every_node_and_come_back_from_the_ledger_alone(
     assert!(!is_on_disk(&cluster.folder(1), secret.trim()));
 
     let node = cluster.create_node().unwrap();
-    let restore = "backup restore --from copy --trust policy --reapply-from node-1";
+    let restore = "backup restore --from copy --generation 1 --trust policy --reapply-from node-1";
     shell.run(&format!("{restore} --folder node-{node}"));
     shell.run(&format!(
         "node recover --config node-{node}.toml --force-new-cluster"
