@@ -99,14 +99,15 @@ async fn an_examiner_with_a_period_gets_the_officers_verdict_and_no_other_case()
     shell.run(&by("officer", &format!("{model}=evaluation_completed")));
     shell.run(&by("officer", &format!("{model}=deployment_approved")));
 
-    let decide = |id: &str| format!("record add {id} --field model=m --field model_version=1");
-    shell.run(&decide("early"));
+    let add = |arguments: &str| shell.run(&format!("record add {arguments} --config client.toml"));
+    let decide = |id: &str| add(&format!("{id} --field model=m --field model_version=1"));
+    decide("early");
     let first = shell.decide("first", "client.toml");
-    shell.run(&decide("within"));
+    decide("within");
     let last = shell.decide("last", "client.toml");
-    shell.run(&decide("late"));
-    shell.run("record add within --kind outcome --field action=repaid");
-    shell.run("record add within --kind hold --field action=set --field approver=legal");
+    decide("late");
+    add("within --kind outcome --field action=repaid");
+    add("within --kind hold --field action=set --field approver=legal");
 
     let writer = cluster.client("service-a").unwrap();
     let time = async |seq| writer.entry(Seq(seq)).await.unwrap().entry.time;
