@@ -138,7 +138,7 @@ gateway:
 
 console:
   enabled: false
-  # Its token needs `audit`.
+  # Its token needs `audit,append`.
   secret: candor-console
   # Read-only files in the console's directory, such as `fairness.toml`, by name.
   files: {}
