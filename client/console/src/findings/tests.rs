@@ -402,7 +402,7 @@ fn close_shared(ledger: &Ledger, facts: &Facts) {
 #[test]
 fn an_unapproved_version_is_one_finding_and_a_step_covers_the_cases_before_it() {
     with_ledger(async |ledger| {
-        let receiver = Receiver::start(&ledger, "case_ids = true").await;
+        let receiver = Receiver::start(&ledger, "case_ids = true\nkinds = ['violation']").await;
         let unapproved = |id: String| decide(&ledger, &json!([{"id": id, "model_version": "2"}]));
         let finding = |state: &str, cases: &str| {
             format!("{state}: {cases} used a model that was not approved.")
@@ -455,7 +455,9 @@ fn an_unapproved_version_is_one_finding_and_a_step_covers_the_cases_before_it() 
         let worse = json!([{"id": "c3", "model_version": "2", "policy": {"outcome": "failed"}}]);
         decide(&ledger, &worse);
         update(&ledger, &monitor).await;
-        assert_eq!(listed(&monitor), ["violation - open", "violation c3 open"]);
+        // Once some cases have a category, those without one are also a gap in reports.
+        let expected = ["gap - open", "violation - open", "violation c3 open"];
+        assert_eq!(listed(&monitor), expected);
         assert_eq!(shared(&monitor), [finding("open", "61 cases")]);
 
         for id in 0..causes::MEMBERS_MAX {
