@@ -73,12 +73,13 @@ class Erasures(ClusterTest):
         stored = added.entry["body"]["content"]
         proxy = self.proxy()
 
+        # The other values of the batch are erased all the same.
         proxy.garbled = stored["b"]["digest"].encode()
-        with self.assertRaisesRegex(candor.Rejected, "erased 2 values for certain") as raised:
+        with self.assertRaisesRegex(candor.Rejected, "erased 3 values for certain") as raised:
             candor.Client(config=proxy.config, timeout=TIMEOUT_S).erase_person(self.name, **ERASURE)
         self.assertEqual(raised.exception.erasure.status, "unknown")
 
-        proxy.garbled = stored["c"]["digest"].encode()
+        later = self.client.add(self.name, {"model": "m", "person": self.name}, contents={"d": "4"})
         command = [os.environ.get("CANDOR", "candor"), "erase", "--person", self.name]
         command += ["--reason=r", "--approver=dpo", "--output=json"]
         done = subprocess.run(
@@ -87,7 +88,8 @@ class Erasures(ClusterTest):
         result = json.loads(done.stdout)
         self.assertNotEqual(done.returncode, 0)
         self.assertEqual(result["status"], "unknown")
-        self.assertEqual([item["what"] for item in result["erased"]], [f"b of entry {added.seq}"])
+        erased = [item["what"] for item in result["erased"]]
+        self.assertEqual(erased, [f"key of entry {later.seq}", f"d of entry {later.seq}"])
 
         repeated = self.client.erase_person(self.name, **ERASURE)
         self.assertEqual((repeated.status, len(repeated.erased)), ("complete", 1))
