@@ -1,6 +1,6 @@
 //! Judges the cases of the replica against the approvals of their models.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use crate::replica::Snapshot;
+use crate::replica::snapshot::{next_batch, parse_entries};
 
 mod models;
 mod results;
@@ -31,9 +32,6 @@ pub(crate) use summaries::{ChangedCases, ScanCursor, Summaries, VerdictChange, V
 
 /// The file in the console's directory that lists the accepted approvers, one actor per line.
 const APPROVERS_FILE: &str = "approvers";
-
-/// The number of entries that are in memory at once while cases are judged.
-const BATCH_ENTRIES: usize = 100_000;
 
 /// Stands for the overall question "Governed?" where one of the single questions could be named.
 pub(crate) const GOVERNED: Option<Question> = None;
@@ -83,40 +81,6 @@ pub(crate) fn approvers_in_file(folder: &Path) -> anyhow::Result<Vec<String>> {
     let lines = text.lines().map(str::trim);
     let actors = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(actors.map(str::to_owned).collect())
-}
-
-/// Splits off the first cases that together have about [`BATCH_ENTRIES`] entries, and returns them
-/// with the sequence numbers of those entries.
-pub(crate) fn next_batch<'c>(
-    cases: &mut &'c [(String, Vec<u64>)],
-) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
-    let mut seqs = Vec::new();
-    let mut len = 0;
-    for (_, case_seqs) in *cases {
-        seqs.extend(case_seqs);
-        len += 1;
-        if seqs.len() >= BATCH_ENTRIES {
-            break;
-        }
-    }
-
-    let (batch, rest) = cases.split_at(len);
-    *cases = rest;
-    (batch, seqs)
-}
-
-/// Parses a case's entries, in the ledger's order.
-pub(crate) fn parse_entries(
-    seqs: &[u64],
-    lines: &HashMap<u64, String>,
-) -> anyhow::Result<Vec<Entry>> {
-    let parse = |seq| {
-        let line = lines
-            .get(seq)
-            .with_context(|| format!("entry {seq} is not in the replica"))?;
-        Ok(Entry::parse(line.as_bytes())?)
-    };
-    seqs.iter().map(parse).collect()
 }
 
 impl Judge {

@@ -11,8 +11,7 @@ use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
 use super::segment::Segment;
-use super::snapshot::{Cases, Selection, Snapshot};
-use crate::governance::{next_batch, parse_entries};
+use super::snapshot::{Cases, Selection, Snapshot, next_batch, parse_entries};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 
 /// The kinds of the records that can make a copy of themselves or of another.

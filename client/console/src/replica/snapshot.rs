@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use anyhow::Context as _;
 use candor_client::VerifiedCheckpoint;
-use candor_ledger::entry::tenant;
+use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::recovery::Recovery;
 use candor_records::settings::Settings;
@@ -14,6 +15,9 @@ use super::derived::Derived;
 use super::filter::{Filter, KeyColumn};
 use super::key_index;
 use super::segment::Segment;
+
+/// The number of entries that are in memory at once while cases are read.
+const BATCH_ENTRIES: usize = 100_000;
 
 /// The replica at one checkpoint.
 #[derive(Clone)]
@@ -180,4 +184,38 @@ impl Selection {
             Self::BySubject => KeyColumn::Subject,
         }
     }
+}
+
+/// Splits off the first cases that together have about [`BATCH_ENTRIES`] entries, and returns them
+/// with the sequence numbers of those entries.
+pub(crate) fn next_batch<'c>(
+    cases: &mut &'c [(String, Vec<u64>)],
+) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
+    let mut seqs = Vec::new();
+    let mut len = 0;
+    for (_, case_seqs) in *cases {
+        seqs.extend(case_seqs);
+        len += 1;
+        if seqs.len() >= BATCH_ENTRIES {
+            break;
+        }
+    }
+
+    let (batch, rest) = cases.split_at(len);
+    *cases = rest;
+    (batch, seqs)
+}
+
+/// Parses a case's entries, in the ledger's order.
+pub(crate) fn parse_entries(
+    seqs: &[u64],
+    lines: &HashMap<u64, String>,
+) -> anyhow::Result<Vec<Entry>> {
+    let parse = |seq| {
+        let line = lines
+            .get(seq)
+            .with_context(|| format!("entry {seq} is not in the replica"))?;
+        Ok(Entry::parse(line.as_bytes())?)
+    };
+    seqs.iter().map(parse).collect()
 }

@@ -17,8 +17,7 @@ use tokio::task::block_in_place;
 use super::due::{DueCases, DuePages};
 use super::{Rules, record_removal};
 use crate::counts::pluralize;
-use crate::governance::{next_batch, parse_entries};
-use crate::replica::snapshot::Selection;
+use crate::replica::snapshot::{Selection, next_batch, parse_entries};
 use crate::replica::{Replica, Snapshot};
 use crate::sql::Tables;
 

@@ -813,13 +813,13 @@ fn a_list_reads_only_the_segments_of_its_page() {
             }
         };
         let pages = [
-            ("/cases?range=all", "These are the newest 100 cases"),
-            ("/cases?range=all&rows-page=2", ">case-500<"),
-            ("/cases?range=all&model=old", "Rows 1 to 10 of 10"),
-            ("/entries?range=all", "Rows 1 to 50 of 600"),
-            ("/entries?range=all&rows-page=3", "decision:case-450<"),
-            ("/entries?range=all&rows-page=12", "decision:case-0<"),
-            ("/entries?range=all&rows-page=13", "past the last row"),
+            ("/cases", "These are the newest 100 cases"),
+            ("/cases?rows-page=2", ">case-500<"),
+            ("/cases?model=old", "Rows 1 to 10 of 10"),
+            ("/entries", "Rows 1 to 50 of 600"),
+            ("/entries?rows-page=3", "decision:case-450<"),
+            ("/entries?rows-page=12", "decision:case-0<"),
+            ("/entries?rows-page=13", "past the last row"),
         ];
         check(&pages).await;
 

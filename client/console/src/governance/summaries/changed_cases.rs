@@ -13,9 +13,10 @@ use candor_records::mandate::{Judgement, Rating};
 use serde::{Deserialize, Serialize};
 
 use super::{SegmentHeader, VerdictRow, Verdicts};
-use crate::governance::{GOVERNED, Judge, next_batch, parse_entries};
+use crate::governance::{GOVERNED, Judge};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
+use crate::replica::snapshot::{next_batch, parse_entries};
 
 /// The position of the last scan. It is stored as JSON.
 #[derive(Clone, Default, Deserialize, Serialize)]

@@ -10,12 +10,12 @@ use candor_records::mandate::GrowingCase;
 use super::answers::{CaseAnswers, timeline};
 use super::result_log::ResultBatch;
 use super::{SegmentHeader, SegmentRows, VerdictRow};
+use crate::governance::Judge;
 use crate::governance::results::{CaseResults, ResultChange};
-use crate::governance::{Judge, next_batch, parse_entries};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
-use crate::replica::snapshot::{Cases, Selection};
+use crate::replica::snapshot::{Cases, Selection, next_batch, parse_entries};
 
 /// Updating a case's findings reads all of it. While its answers stay the same, that waits for up to
 /// twice this many microseconds for each of its records.

@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 use super::{approve, decide};
 use crate::governance::results::CaseResults;
-use crate::governance::{Judge, ResultChange, Summaries, Summary, Tally, parse_entries};
+use crate::governance::{Judge, ResultChange, Summaries, Summary, Tally};
 use crate::replica::Snapshot;
+use crate::replica::snapshot::parse_entries;
 use crate::testing::{Ledger, with_ledger};
 
 /// The stored results, each by its encoded removal.
@@ -27,8 +28,13 @@ fn apply(results: &mut Results, change: &ResultChange) {
         ResultChange::Unapproved(seq, _) => ResultChange::Unapproved(*seq, None),
     };
     let encode = |change| postcard::to_extend(change, Vec::new()).unwrap();
-    results.insert(encode(&removal), encode(change));
-    results.retain(|removal, value| removal != value);
+    let key = encode(&removal);
+    let value = encode(change);
+    if key == value {
+        results.remove(&key);
+    } else {
+        results.insert(key, value);
+    }
 }
 
 /// Returns a record that is as the mandate wants it, unless it is one of the `odd` ones.
@@ -96,7 +102,8 @@ fn random_record(rng: &mut StdRng, turn: u32, is_odd: bool) -> Value {
 async fn compare(ledger: &Ledger, snapshot: &Snapshot, summaries: &mut Summaries, ids: &[String]) {
     let judge = Judge::load(snapshot, ledger.folder()).unwrap();
     let stored = summaries.update(&judge, snapshot).await.unwrap();
-    let stored_tally = stored.tally(None).unwrap();
+    let mut stored_tally = stored.tally(None).unwrap();
+    stored_tally.0.retain(|_, cases| *cases > 0);
     let mut stored_results = Results::new();
     let replay = summaries.replay_results(snapshot, |change| apply(&mut stored_results, &change));
     replay.await.unwrap();
