@@ -52,7 +52,7 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "73abab7f9eb4"),
     ("report/src/judge.rs", "2ccd7bf7486b"),
-    ("report/src/page", "443e13d98f28"),
+    ("report/src/page", "5e16527d806a"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -24,6 +24,9 @@ const STYLE: &str = include_str!("style.css");
 /// The rules that layout 2 adds.
 const STYLE_2: &str = include_str!("style-2.css");
 
+/// The rules that layout 3 adds, whose first two pages have more on them.
+const STYLE_3: &str = include_str!("style-3.css");
+
 /// Renders the page. `data` is its bundle as JSON.
 pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let mut page = Html::default();
@@ -45,6 +48,9 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     let mut style: Vec<_> = STYLE.lines().collect();
     if !is_layout_1 {
         style.extend(STYLE_2.lines());
+    }
+    if bundle.revision() >= Revision::V3 {
+        style.extend(STYLE_3.lines());
     }
     if has_transcripts {
         style.extend(TRANSCRIPT_STYLE.lines());
