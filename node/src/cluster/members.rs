@@ -41,6 +41,8 @@ use crate::metrics::Metrics;
 
 /// Timeout for a node to write its marker.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often settling starts over because entries were appended meanwhile.
+const SETTLE_RETRIES: u32 = 3;
 /// How long a request waits for a new leader to apply the entries of earlier terms.
 const LEADER_READY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A learner may be promoted when it lacks at most this many log entries.
@@ -488,6 +490,30 @@ impl<E: Env> Cluster<E> {
     /// # Errors
     /// `NOT_LEADER`; `NOT_SEALED` when the last group is not sealed before the deadline.
     pub async fn settle_all(
+        &self,
+        deadline: Instant,
+    ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
+        let mut nodes = self.settle_once(deadline).await?;
+
+        // The seal that settling asks for can itself cause an entry, such as the anchor's head.
+        for _ in 0..SETTLE_RETRIES {
+            let size = self.ledger.applying.borrow().size.0;
+            let is_behind = nodes
+                .iter()
+                .any(|(_, node)| node.as_ref().is_ok_and(|node| node.sealed_size < size));
+            if !is_behind {
+                break;
+            }
+
+            match tokio::time::timeout_at(deadline, self.settle_once(deadline)).await {
+                Ok(Ok(again)) => nodes = again,
+                _ => break,
+            }
+        }
+        Ok(nodes)
+    }
+
+    async fn settle_once(
         &self,
         deadline: Instant,
     ) -> Result<Vec<(u64, Result<Settled, String>)>, ApiError> {
