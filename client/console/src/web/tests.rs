@@ -815,7 +815,7 @@ fn a_list_reads_only_the_segments_of_its_page() {
         let pages = [
             ("/cases", "These are the newest 100 cases"),
             ("/cases?rows-page=2", ">case-500<"),
-            ("/cases?model=old", "Rows 1 to 10 of 10"),
+            ("/cases?model=old", ">case-0<"),
             ("/entries", "Rows 1 to 50 of 600"),
             ("/entries?rows-page=3", "decision:case-450<"),
             ("/entries?rows-page=12", "decision:case-0<"),
