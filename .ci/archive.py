@@ -63,15 +63,11 @@ def candor(arguments: str, status: int = 0, env: dict[str, str] | None = None) -
     """Runs a command, checks its exit status, and returns its output."""
     done = run(arguments, env)
     if done.returncode != status:
-        raise SystemExit(
-            f"candor {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}"
-        )
+        raise SystemExit(f"candor {arguments}: exit {done.returncode}\n{done.stdout}{done.stderr}")
     return done.stdout if status == 0 else done.stdout + done.stderr
 
 
-def run(
-    arguments: str, env: dict[str, str] | None = None
-) -> subprocess.CompletedProcess[str]:
+def run(arguments: str, env: dict[str, str] | None = None) -> subprocess.CompletedProcess[str]:
     command, env = ["candor", *arguments.split()], {**os.environ, **(env or {})}
     return subprocess.run(command, env=env, capture_output=True, text=True, check=False)
 
@@ -120,9 +116,7 @@ def running(
 
 
 @contextlib.contextmanager
-def node(
-    name: str, archive: str = "", env: dict[str, str] | None = None
-) -> Iterator[None]:
+def node(name: str, archive: str = "", env: dict[str, str] | None = None) -> Iterator[None]:
     with running(name, configure(name, archive), env) as process:
         wait_for(lambda: process.poll() is not None or status().get("leader_id"), name)
         if process.poll() is not None:
@@ -143,32 +137,24 @@ def import_decisions(numbers: range, env: dict[str, str] | None = None) -> None:
 
 def look_up(count: int, env: dict[str, str] | None = None) -> None:
     lookup = '{{"request": {{"model": "m", "prompt": "{}"}}, "model_version": "1"}}\n'
-    Path("lookups.jsonl").write_text(
-        "".join(lookup.format(n % 20_011) for n in range(count))
-    )
+    Path("lookups.jsonl").write_text("".join(lookup.format(n % 20_011) for n in range(count)))
     candor("batch lookups.jsonl", 3, env)
 
 
 def write_ledger() -> None:
     candor("keys generate --origin ledger.example/archive --out log.key")
-    token = (
-        "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
-    )
+    token = "keys token --file tokens --tenant {0} --actor {1} --rights {2} --out {1}.token"
     candor(token.format("ops", "operator", "operate,audit-all,backup"))
     candor(token.format("acme", "service-a", "read,write,audit"))
     Path("client.toml").write_text(CLIENT)
-    Path("backup.toml").write_text(
-        CLIENT.replace("service-a", "operator").replace("acme", "ops")
-    )
+    Path("backup.toml").write_text(CLIENT.replace("service-a", "operator").replace("acme", "ops"))
     Path("plain").mkdir()
     Path("plain/plain").touch()
     with running("plain", configure("plain"), EIGHT_MONTHS_AGO):
         wait_for(status, "the first start")
         candor("cluster init --policy-out policy", env=EIGHT_MONTHS_AGO)
         for number in range(FILES):
-            import_decisions(
-                range(number * 1_000, (number + 1) * 1_000), EIGHT_MONTHS_AGO
-            )
+            import_decisions(range(number * 1_000, (number + 1) * 1_000), EIGHT_MONTHS_AGO)
             look_up(FILE_ENTRIES - 1_000, EIGHT_MONTHS_AGO)
     with node("plain"):
         look_up(12_000)
@@ -194,9 +180,7 @@ def size(path: str) -> int:
 
 def wait_until_archived() -> None:
     def archived() -> bool:
-        return bool(
-            status().get("storage", {}).get("archive", {}).get("objects") == FILES
-        )
+        return bool(status().get("storage", {}).get("archive", {}).get("objects") == FILES)
 
     wait_for(archived, "archiving")
 
@@ -220,10 +204,7 @@ def evidence(name: str) -> list[str]:
     candor(f"record show loan-1500 --evidence {name}.json")
     print(f"evidence from `{name}` took {time.monotonic() - started:.2f} s")
     candor(f"audit verify {name}.json --trust policy")
-    return [
-        entry["line"]
-        for entry in json.loads(Path(f"{name}.json").read_text())["entries"]
-    ]
+    return [entry["line"] for entry in json.loads(Path(f"{name}.json").read_text())["entries"]]
 
 
 def compare_with_and_without() -> None:
@@ -238,15 +219,9 @@ def compare_with_and_without() -> None:
     check(archive["locked"], "the bucket is locked")
     count, total = archive["entries"], archive["entries"] + local
     files = [entry_file("plain", number) for number in range(FILES)]
-    print(
-        f"bytes per entry: entry files {sum(it.stat().st_size for it in files) / count + 8:.0f},"
-    )
-    print(
-        f"  tree {storage['tree_bytes'] / total:.0f}, state {size('cold/state') / total:.0f},"
-    )
-    print(
-        f"  index {archive['index_bytes'] / count:.2f}, archive {archive['bytes'] / count:.0f}"
-    )
+    print(f"bytes per entry: entry files {sum(it.stat().st_size for it in files) / count + 8:.0f},")
+    print(f"  tree {storage['tree_bytes'] / total:.0f}, state {size('cold/state') / total:.0f},")
+    print(f"  index {archive['index_bytes'] / count:.2f}, archive {archive['bytes'] / count:.0f}")
 
     # The same directory at the same size, with the original files in place of the archive.
     shutil.copytree("cold", "warm", ignore=shutil.ignore_patterns("archived"))
@@ -283,9 +258,7 @@ def change_an_object(s3: Any, key: str) -> None:
     check(key in report, "the audit names a changed object")
     with node("cold", BUCKET):
         error = candor("record show loan-1500 --timeout 10s", 3)
-        check(
-            key in error and key in status()["trouble"][0], f"so does the node: {error}"
-        )
+        check(key in error and key in status()["trouble"][0], f"so does the node: {error}")
         s3.put_object(Body=intact, **put)
         wait_for(lambda: not status()["trouble"], "the alarm to clear")
         print("ok: the alarm clears once the object is restored")
@@ -337,10 +310,7 @@ def kill_while_compressing() -> None:
 def kill_while_compacting() -> None:
     """Opts a node with padded contents in, and kills it while it moves them to a new pack."""
     shutil.copytree("plain", "padded")
-    rows = (
-        {"decision": f"p-{n}", "model": "m", "explanation": f"reason {n}"}
-        for n in range(200)
-    )
+    rows = ({"decision": f"p-{n}", "model": "m", "explanation": f"reason {n}"} for n in range(200))
     Path("padded.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     with node("padded"):
         candor("record import padded.jsonl")
@@ -354,10 +324,7 @@ def kill_while_compacting() -> None:
         )
     with node("padded"):
         wait_for(lambda: not (packs / "00000000.pack").exists(), "compaction")
-        shown = [
-            f"reason {n}" in candor(f"record show p-{n} --contents")
-            for n in (0, 99, 199)
-        ]
+        shown = [f"reason {n}" in candor(f"record show p-{n} --contents") for n in (0, 99, 199)]
         check(all(shown) and not status()["trouble"], "the contents are served")
     check(size("padded/values") < before / 2, "they take less than half of the space")
 
@@ -367,9 +334,7 @@ def kill_at_each_step(objects: list[str]) -> None:
     shutil.copytree("plain", "killed")
     shelf, ledger = Path("shelf").resolve(), Path("killed/ledger").resolve()
     shelf.mkdir()
-    index = [
-        ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects
-    ]
+    index = [ledger / "archived" / name.replace("jsonl.gz", "index.tmp") for name in objects]
     entries = [ledger / "entries" / entry_file("killed", n).name for n in range(FILES)]
     steps: list[tuple[str, str | Path]] = [
         ("fsync,fdatasync", f"{shelf / objects[0]}#1"),
@@ -427,9 +392,7 @@ def add_contents(cases: list[str], process: subprocess.Popen[bytes]) -> None:
         time.sleep(0.2)
 
 
-def kill_thread_at(
-    start: list[str], thread: str, calls: str, number: int, cases: list[str]
-) -> str:
+def kill_thread_at(start: list[str], thread: str, calls: str, number: int, cases: list[str]) -> str:
     """Kills a node under load when a thread makes its n-th such call, and returns that call."""
     with running("contents", start) as process:
         wait_for(lambda: thread_of(process, thread), f"the {thread} thread")
@@ -443,9 +406,7 @@ def kill_thread_at(
         with running("strace", trace) as tracer:
             add_contents(cases, process)
             tracer.wait(TIMEOUT_SECONDS)
-    return str(
-        re.findall(r"^\w+\(.*", Path("strace.log").read_text(), re.MULTILINE)[-1]
-    )
+    return str(re.findall(r"^\w+\(.*", Path("strace.log").read_text(), re.MULTILINE)[-1])
 
 
 def kill_while_contents_move() -> None:
@@ -454,9 +415,7 @@ def kill_while_contents_move() -> None:
     Path("contents-shelf").mkdir()
     start = configure("contents", "contents-shelf")
     with Path("contents.toml").open("a") as config:
-        config.write(
-            "after_s = 999999999\nvalues_after_s = 1\n[values]\nindex_pending_max = 2\n"
-        )
+        config.write("after_s = 999999999\nvalues_after_s = 1\n[values]\nindex_pending_max = 2\n")
     rename, unlink = "rename,renameat,renameat2", "unlink,unlinkat"
     # A thread also makes these calls for other files, so each step is tried at several counts.
     steps = [
@@ -472,17 +431,11 @@ def kill_while_contents_move() -> None:
     cases: list[str] = []
     for thread, calls, path in steps:
         kills = (kill_thread_at(start, thread, calls, n, cases) for n in range(1, 30))
-        check(
-            any(re.search(path, call) for call in kills), f"killed at {calls} of {path}"
-        )
+        check(any(re.search(path, call) for call in kills), f"killed at {calls} of {path}")
     with running("contents", start):
         wait_for(lambda: status().get("leader_id"), "the last start")
-        wait_for(
-            lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving"
-        )
-        shown = [
-            f"for {case}" in candor(f"record show {case} --contents") for case in cases
-        ]
+        wait_for(lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving")
+        shown = [f"for {case}" in candor(f"record show {case} --contents") for case in cases]
         check(
             len(shown) > 8 and all(shown),
             f"all {len(cases)} acknowledged contents are served",
