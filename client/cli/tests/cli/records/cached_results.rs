@@ -79,7 +79,8 @@ async fn results_that_the_nodes_do_not_index_are_found_or_declared_missing() {
     let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
     leader.upgrade_rules().await.unwrap();
     let all = vec![before, set(root, "a", "loan-17")];
-    assert_eq!(results(root, "reader"), (all[1..].to_vec(), true, false));
+    // This node lists both. One whose state an earlier release built would lack the first.
+    assert_eq!(results(root, "reader"), (all.clone(), true, false));
 
     let text = run(root, "auditlog decision:loan-17 --config reader.toml");
     assert!(text.contains("INCOMPLETE"), "{text}");
