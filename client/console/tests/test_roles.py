@@ -131,7 +131,10 @@ class Roles(TenantTest):
         basis = re.search(rf'name="{finding}" value="b(\w+)"', self.get(page))[1]
         step = {"finding": finding, "finding_kind": "violation", "step": "accept", "basis": basis}
         fields = [f"--field={name}={value}" for name, value in step.items()]
-        run(CANDOR, "record", "add", "wild-1", "--kind=finding_step", *fields, *self.service)
+        config = Path(self.service[1]).read_text()
+        permanent = f"permanent_fields = {json.dumps(list(step))}"
+        config = self.write("steps.toml", re.sub("(?m)^permanent_fields = .*", permanent, config))
+        run(CANDOR, "record", "add", "wild-1", "--kind=finding_step", *fields, "--config", config)
         self.await_text(page, "This does not count")
         self.assertIn("Violation Open", text(self.get(page)))
         report = self.report("--case", "wild-1")
