@@ -37,6 +37,7 @@ from support import (
     serve,
     stdout_of,
     wait_for,
+    wait_until,
 )
 
 PAGES = [
@@ -311,6 +312,17 @@ class Pages(BrowserTest):
         patched_config.start()
         self.addCleanup(patched_config.stop)
 
+        # The rules can be in the ledger, so even the first command needs the token on every node.
+        single = self.folder / "single.toml"
+        find = [CANDOR, "record", "find", "--kind", "model", "--config", str(single)]
+        for endpoint in re.findall(r'"http://[^"]*"', re.search("endpoints = .*", text)[0]):
+            single.write_text(
+                re.sub("endpoints = .*", f"endpoints = [{endpoint}]", own.read_text())
+            )
+            wait_until(
+                lambda: not subprocess.run(find, capture_output=True, check=False).returncode
+            )
+
         replica = self.folder / "kept"
         console = [CONSOLE, "--folder", str(replica), "--entries", "64"]
         self.assertIn("no retention rules", run(*console, "retention", "due", code=1))
@@ -417,7 +429,8 @@ class Pages(BrowserTest):
             before = victim.read_bytes()
             victim.write_bytes(before[:900] + bytes([before[900] ^ 1]) + before[901:])
             # The overview reads no old file, but reports what another page has found.
-            page.goto(url + "/entries")
+            # A list reads only the files of its page, unless it is sorted.
+            page.goto(url + "/entries?rows-sort=2")
             page.goto(url)
             output = page.locator("main").inner_text()
             self.assertIn(f"{victim.name}` is corrupt", output)

@@ -109,7 +109,7 @@ class Quarter(Tenant):
             paper = context.new_page()
             paper.set_content(context.request.get(f"{self.url}/report?model=credit").text())
             words = text(paper.locator("body"))
-        return re.sub(r"\d\d:\d\d[:.\d]*|[\d,]+ entries|[0-9a-f]{16,}", "…", words)
+        return re.sub(r"sha3-256:|\d\d:\d\d[:.\d]*|[\d,]+ entries|[0-9a-f]{16,}", "…", words)
 
     def administer(self) -> Page:
         """Names the organisation, adds the reviewers' group and a webhook, and meets a conflict."""
