@@ -1,7 +1,7 @@
 //! Refuses the records that need one of the tenant's roles, if the caller lacks it.
 //!
-//! Those are changes of roles and settings, and acts that release something. An approval, an evaluation or a
-//! review is always admitted, because refusing it would hide the event.
+//! Those are changes of roles and settings, and acts that release something. An approval, an
+//! evaluation or a review is always admitted, because refusing it would hide the event.
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::rules::roles::{self, NOW, Role, Roles};
