@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::record::conceal::{normalize_subject, write_requirements};
-use crate::record::order::{BatchSequence, Overlap, Place};
+use crate::record::order::{BatchSequence, Overlap, SequencedBatch};
 use crate::record::stored_form::StoredForm;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
@@ -102,12 +102,12 @@ pub struct PreparedRecords {
     /// The register that they were prepared for. If it changes, they are prepared again.
     state: Arc<TenantState>,
     not_after: Option<Micros>,
-    place: Option<Place>,
+    sequenced: Option<SequencedBatch>,
 }
 
 /// How a batch of a sequence is sent.
 struct OrderedCall<'p> {
-    place: &'p Place,
+    sequenced: &'p SequencedBatch,
     may_overlap: bool,
     deadline: Instant,
     not_after: Option<Micros>,
@@ -134,14 +134,14 @@ impl PreparedRecords {
             drafts,
             state,
             not_after: None,
-            place: None,
+            sequenced: None,
         }
     }
 
     /// Waits until no earlier batch is in flight.
     async fn wait_alone(&self) -> Result<(), Error> {
-        match &self.place {
-            Some(place) => place.wait_for_turn(false).await,
+        match &self.sequenced {
+            Some(sequenced) => sequenced.wait_for_turn(false).await,
             None => Ok(()),
         }
     }
@@ -156,7 +156,7 @@ impl PreparedRecords {
     /// They can then be added only once.
     #[doc(hidden)]
     pub fn append_to(&mut self, sequence: &mut BatchSequence) {
-        self.place = Some(sequence.next_place());
+        self.sequenced = Some(sequence.next_batch());
     }
 
     /// Returns the records as they were passed to [`Client::prepare_records`].
@@ -255,8 +255,8 @@ impl Client {
             }
         }
 
-        if let Some(place) = &batch.place {
-            place.finish(&outcomes).await;
+        if let Some(sequenced) = &batch.sequenced {
+            sequenced.finish(&outcomes).await;
         }
         outcomes
     }
@@ -305,10 +305,10 @@ impl Client {
             Ok(record)
         });
         let checked: Vec<_> = checked.collect();
-        let outcomes = match &batch.place {
-            Some(place) => {
+        let outcomes = match &batch.sequenced {
+            Some(sequenced) => {
                 let call = OrderedCall {
-                    place,
+                    sequenced,
                     may_overlap: state.orders_calls() && fits_one_call(&checked),
                     deadline,
                     not_after: batch.not_after,
@@ -333,8 +333,8 @@ impl Client {
         };
 
         if call.may_overlap
-            && call.place.wait_for_turn(true).await.is_ok()
-            && let Some(overlap) = call.place.overlap()
+            && call.sequenced.wait_for_turn(true).await.is_ok()
+            && let Some(overlap) = call.sequenced.overlap()
         {
             let chunk: Vec<_> = records.iter().flatten().copied().collect();
             let outcomes = self
@@ -343,10 +343,10 @@ impl Client {
             if !overlap.was_too_early(&outcomes) {
                 return outcomes;
             }
-            call.place.withdraw();
+            call.sequenced.withdraw();
         }
 
-        match call.place.wait_for_turn(false).await {
+        match call.sequenced.wait_for_turn(false).await {
             Ok(()) => self.add_checked(records, remaining(), call.not_after).await,
             Err(error) => vec![Err(error); records.len()],
         }

@@ -21,8 +21,8 @@ pub struct BatchSequence {
     last: Option<watch::Receiver<Stage>>,
 }
 
-/// The place of one batch in a sequence.
-pub(super) struct Place {
+/// One batch of a sequence. It watches the previous batch, and reports its own stage to the next.
+pub(super) struct SequencedBatch {
     previous: Option<watch::Receiver<Stage>>,
     own: watch::Sender<Stage>,
 }
@@ -39,16 +39,16 @@ enum Stage {
 }
 
 impl BatchSequence {
-    pub(super) fn next_place(&mut self) -> Place {
+    pub(super) fn next_batch(&mut self) -> SequencedBatch {
         let (own, receiver) = watch::channel(Stage::Waiting);
-        Place {
+        SequencedBatch {
             previous: self.last.replace(receiver),
             own,
         }
     }
 }
 
-impl Place {
+impl SequencedBatch {
     /// Waits until the previous batch is complete or, if this one `may_overlap`, on its way.
     pub(super) async fn wait_for_turn(&self, may_overlap: bool) -> Result<(), Error> {
         let Some(mut previous) = self.previous.clone() else {
@@ -77,7 +77,7 @@ impl Place {
             Some(Stage::Sent(requests)) => Some(requests),
             Some(Stage::Waiting | Stage::Failed) => return None,
         };
-        Some(Overlap { place: self, after })
+        Some(Overlap { batch: self, after })
     }
 
     /// Takes back a call that had no effect.
@@ -105,14 +105,14 @@ impl Place {
 
 /// A call that has a whole batch, and may be sent while the previous one is in flight.
 pub(super) struct Overlap<'p> {
-    place: &'p Place,
+    batch: &'p SequencedBatch,
     after: Option<Arc<[u8]>>,
 }
 
 impl Overlap<'_> {
     /// Makes an attempt follow the previous batch, and lets the next one follow this.
     pub(super) fn before_attempt(&self, round: &Round, metadata: &mut MetadataMap) {
-        let previous = self.place.previous.as_ref();
+        let previous = self.batch.previous.as_ref();
         let is_alone = previous.is_none_or(|stage| matches!(*stage.borrow(), Stage::Complete));
         if let Some(requests) = &self.after
             && !is_alone
@@ -121,7 +121,7 @@ impl Overlap<'_> {
         }
 
         // Later rounds have only some of the records.
-        self.place.own.send_if_modified(|stage| {
+        self.batch.own.send_if_modified(|stage| {
             let is_first = matches!(stage, Stage::Waiting);
             if is_first {
                 *stage = Stage::Sent(round.iter().flat_map(|(_, id)| id.to_bytes()).collect());
@@ -161,16 +161,16 @@ mod tests {
     }
 
     /// Returns whether the batch may be sent, or `None` if it must wait.
-    fn turn(place: &Place, may_overlap: bool) -> Option<bool> {
-        let turn = place.wait_for_turn(may_overlap).now_or_never()?;
+    fn turn(batch: &SequencedBatch, may_overlap: bool) -> Option<bool> {
+        let turn = batch.wait_for_turn(may_overlap).now_or_never()?;
         Some(turn.is_ok())
     }
 
     #[test]
     fn every_attempt_follows_the_first_round_of_the_previous_batch_until_that_is_complete() {
         let mut sequence = BatchSequence::default();
-        let first = sequence.next_place();
-        let second = sequence.next_place();
+        let first = sequence.next_batch();
+        let second = sequence.next_batch();
         assert_eq!(turn(&second, true), None);
 
         let call = first.overlap().unwrap();
@@ -191,14 +191,14 @@ mod tests {
     #[test]
     fn no_batch_is_sent_after_one_that_failed_or_was_dropped() {
         let mut sequence = BatchSequence::default();
-        let [failed, empty, later] = [(); 3].map(|()| sequence.next_place());
+        let [failed, empty, later] = [(); 3].map(|()| sequence.next_batch());
         let last = String::new();
         let outcomes = [Err(Error::Unavailable { last })];
         failed.finish(&outcomes).now_or_never().unwrap();
         empty.finish(&[]).now_or_never().unwrap();
         assert_eq!(turn(&later, true), Some(false));
 
-        drop(sequence.next_place());
-        assert_eq!(turn(&sequence.next_place(), true), Some(false));
+        drop(sequence.next_batch());
+        assert_eq!(turn(&sequence.next_batch(), true), Some(false));
     }
 }
