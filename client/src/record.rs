@@ -1,4 +1,4 @@
-//! Client methods for records: add, search, read contents and erase.
+//! Prepares records and adds them. The submodules have the client's other methods for records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,33 +7,29 @@ use bytes::Bytes;
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
-use candor_ledger::entry::{Body, Content, Entry, Subject};
+use candor_ledger::entry::{Body, Content, Entry};
 use candor_ledger::fingerprint::FieldError;
-use candor_ledger::ids::{RequestId, Seq};
+use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
 use candor_proto::{header, record_v1 as wire};
 use candor_records::packing::Form;
 use candor_records::privacy::PrivacyPolicy;
-use candor_records::schema::RecordKind;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::{Error, VerificationError};
+use crate::error::Error;
 use crate::proof::unproven::{Unproven, check_equal};
 use crate::record::conceal::{normalize_subject, write_requirements};
 use crate::record::order::{BatchSequence, Overlap, SequencedBatch};
 use crate::record::stored_form::StoredForm;
 use crate::request::options::{ChangeOptions, acknowledgement};
 use crate::request::privacy::TenantKey;
-use crate::request::record::{KEY_ROLE, NewContent, NewRecord, Search};
-use crate::response::recorded::{RecordContent, Recorded};
-use crate::response::story::Story;
-use crate::response::trail::AuditTrail;
+use crate::request::record::{KEY_ROLE, NewContent, NewRecord};
+use crate::response::recorded::Recorded;
 use crate::transport::batch::{ItemOutcome, Round, check_result_count, to_item_outcome};
 use crate::transport::call::CallKind;
 use crate::transport::endpoint::NodeChannel;
 use crate::transport::register::{TenantState, WriteRequirements};
-use crate::verify::entry::verify_sealed_entry;
 use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
 
@@ -41,6 +37,7 @@ pub(crate) mod barrier;
 mod by_id;
 mod case_id;
 mod conceal;
+mod content;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;
@@ -59,6 +56,7 @@ mod schema;
 pub(crate) mod search;
 mod settings;
 pub(crate) mod stored_form;
+mod story;
 mod transcript;
 mod turn;
 pub(crate) mod waiting;
@@ -602,146 +600,6 @@ impl Client {
             });
         }
         settled
-    }
-
-    /// Reads and decrypts one content of a record. The read is recorded in the ledger before the
-    /// bytes are returned, as are those of the earlier turns from which the content is rebuilt.
-    ///
-    /// # Errors
-    /// [`Error::Rejected`] with `INVALID_FIELD` if the record has no such content or it was erased,
-    /// which [`Error::is_erased`] tells apart.
-    /// [`Error::NotOpened`] if it was encrypted with another tenant key.
-    pub async fn read_content(&self, record: Seq, role: &str) -> Result<RecordContent, Error> {
-        if role == KEY_ROLE {
-            let (_, key) = self.read_stored(record, role).await?;
-            return Ok(key);
-        }
-        self.content_reader().read(record, role).await?.whole()
-    }
-
-    /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
-    /// reads the contents, and each read is recorded in the ledger. Of a streamed response it reads
-    /// the text, `answer_text`, and not the events. The ID in a gateway's response leads to the
-    /// conversation that its call joined.
-    ///
-    /// # Errors
-    /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
-    pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
-        let trail = self.case_trail(subject).await?;
-        self.story_of(trail, with_contents).await
-    }
-
-    /// Like [`Client::story`] without contents, but fetches only the entries that are newer than
-    /// those of an earlier trail. That may lack entries, but must have only sealed ones. Their
-    /// paths stay those of the earlier checkpoint, so the story gives no evidence.
-    ///
-    /// # Errors
-    /// See [`Client::story`].
-    #[doc(hidden)]
-    pub async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
-        let trail = self.extend_trail(earlier).await?;
-        self.story_of(trail, false).await
-    }
-
-    async fn story_of(&self, trail: AuditTrail, with_contents: bool) -> Result<Story, Error> {
-        let mut models = Vec::new();
-        for (model, model_version) in Story::referenced_models(&trail) {
-            let search = Search {
-                model: Some(model),
-                model_version,
-                kind: Some(RecordKind::Model.to_string()),
-                ..Search::default()
-            };
-            models.extend(self.find_all(&search).await?.into_iter().rev());
-        }
-
-        // A record without a version has found the events of all versions.
-        let mut seen = std::collections::BTreeSet::new();
-        models.retain(|event| seen.insert(event.seq()));
-
-        // Without an event of a model, no verdict depends on a role.
-        if !models.is_empty() {
-            models.append(&mut Box::pin(self.role_records()).await?);
-        }
-
-        let results = match &trail.subject {
-            Subject::Decision(id) => {
-                let search = Search {
-                    decision: Some(id.clone()),
-                    ..Search::default()
-                };
-                self.find_all(&search).await?
-            }
-            _ => Vec::new(),
-        };
-
-        let is_result = |item: &Recorded| !matches!(item.entry.body, Body::RecordAdd(_));
-        let mut story = Story {
-            models,
-            results: results.into_iter().filter(is_result).collect(),
-            contents: BTreeMap::new(),
-            trail,
-        };
-        if with_contents {
-            story.contents = self.read_contents(&story.trail).await?;
-        }
-        Ok(story)
-    }
-
-    /// Reads a content as the nodes store it, without decrypting it, and its record's subject.
-    async fn read_stored(
-        &self,
-        record: Seq,
-        role: &str,
-    ) -> Result<(Subject, RecordContent), Error> {
-        let inner = &*self.inner;
-        let send = |channel: NodeChannel, id: RequestId| {
-            let request = channel.request(wire::ReadContentRequest {
-                request_id: id.to_string(),
-                seq: record.0,
-                role: role.to_owned(),
-                wait_for: acknowledgement(None),
-                known_size: channel.known_size(),
-            });
-            async move { channel.records().read_content(request).await }
-        };
-
-        let verify = |channel: NodeChannel,
-                      request_id: RequestId,
-                      response: wire::ReadContentResponse| async move {
-            inner.observe_time(response.recorded.as_ref());
-            let checkpoint = inner
-                .verify_checkpoint(&channel, response.checkpoint.as_ref())
-                .await?;
-            let verified = checkpoint
-                .as_ref()
-                .ok_or(Unproven::Missing("the record's checkpoint"))?;
-            let entry = verify_sealed_entry("the record", response.record.as_ref(), verified)?;
-            check_equal("the record's seq", record, entry.seq)?;
-
-            let content = find_content(&entry, role)?;
-            let recorded = verify_own_entry(
-                &inner.request_context(&entry.subject, request_id),
-                response.recorded.as_ref(),
-                checkpoint.as_ref(),
-            )?;
-            let Body::RecordRead(read) = &recorded.entry.body else {
-                return Err(unexpected_operation("record.read", &recorded.entry).into());
-            };
-
-            check_equal("the record that was read", record, read.seq)?;
-            check_equal("the role", role, &read.role)?;
-            let expected = content.digest;
-            let actual = sha3_256(&response.value);
-            check_equal("the digest", tagged(&expected), tagged(&read.digest))?;
-            check_equal("the content", tagged(&expected), tagged(&actual))?;
-            let stored = RecordContent {
-                media_type: content.media_type.clone(),
-                value: response.value,
-            };
-            Ok::<_, VerificationError>((entry.subject, stored))
-        };
-        inner.read(None, send, verify).await
     }
 }
 

@@ -1,0 +1,84 @@
+//! Gathers the entries that the timeline of a decision shows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::entry::{Body, Subject};
+use candor_records::schema::RecordKind;
+
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::record::Search;
+use crate::response::recorded::Recorded;
+use crate::response::story::Story;
+use crate::response::trail::AuditTrail;
+
+impl Client {
+    /// Builds the timeline of everything recorded about a decision. With `with_contents`, it also
+    /// reads the contents, and each read is recorded in the ledger. Of a streamed response it reads
+    /// the text, `answer_text`, and not the events. The ID in a gateway's response leads to the
+    /// conversation that its call joined.
+    ///
+    /// # Errors
+    /// See [`Error`]. A read that a node rejects is an error, unless the content was erased.
+    pub async fn story(&self, subject: &Subject, with_contents: bool) -> Result<Story, Error> {
+        let trail = self.case_trail(subject).await?;
+        self.story_of(trail, with_contents).await
+    }
+
+    /// Like [`Client::story`] without contents, but fetches only the entries that are newer than
+    /// those of an earlier trail. That may lack entries, but must have only sealed ones. Their
+    /// paths stay those of the earlier checkpoint, so the story gives no evidence.
+    ///
+    /// # Errors
+    /// See [`Client::story`].
+    #[doc(hidden)]
+    pub async fn story_after(&self, earlier: AuditTrail) -> Result<Story, Error> {
+        let trail = self.extend_trail(earlier).await?;
+        self.story_of(trail, false).await
+    }
+
+    async fn story_of(&self, trail: AuditTrail, with_contents: bool) -> Result<Story, Error> {
+        let mut models = Vec::new();
+        for (model, model_version) in Story::referenced_models(&trail) {
+            let search = Search {
+                model: Some(model),
+                model_version,
+                kind: Some(RecordKind::Model.to_string()),
+                ..Search::default()
+            };
+            models.extend(self.find_all(&search).await?.into_iter().rev());
+        }
+
+        // A record without a version has found the events of all versions.
+        let mut seen = BTreeSet::new();
+        models.retain(|event| seen.insert(event.seq()));
+
+        // Without an event of a model, no verdict depends on a role.
+        if !models.is_empty() {
+            models.append(&mut Box::pin(self.role_records()).await?);
+        }
+
+        let results = match &trail.subject {
+            Subject::Decision(id) => {
+                let search = Search {
+                    decision: Some(id.clone()),
+                    ..Search::default()
+                };
+                self.find_all(&search).await?
+            }
+            _ => Vec::new(),
+        };
+
+        let is_result = |item: &Recorded| !matches!(item.entry.body, Body::RecordAdd(_));
+        let mut story = Story {
+            models,
+            results: results.into_iter().filter(is_result).collect(),
+            contents: BTreeMap::new(),
+            trail,
+        };
+        if with_contents {
+            story.contents = self.read_contents(&story.trail).await?;
+        }
+        Ok(story)
+    }
+}
