@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::Value;
 
+use crate::schema::RecordKind;
 pub(crate) use crate::schemas::personal::PEOPLE;
 use crate::schemas::{COMMON, SCHEMAS, added};
 
@@ -229,6 +230,12 @@ pub fn is_known_kind(kind: &str) -> bool {
 
 /// Returns the warning for a kind without a schema, which may be a typing error.
 pub fn unknown_kind_warning(kind: &str) -> String {
+    if RecordKind::parse(kind).is_some() {
+        return format!(
+            "kind `{kind}` is for Candor's own records and has no schema, so its records are not validated"
+        );
+    }
+
     let known: Vec<&str> = KINDS
         .keys()
         .copied()
@@ -236,7 +243,7 @@ pub fn unknown_kind_warning(kind: &str) -> String {
         .collect();
 
     format!(
-        "kind `{}` has no schema, so its records are not validated and reports ignore them; known kinds: {}",
+        "kind `{}` has no schema, so its records are not validated and reports do not judge them; known kinds: {}",
         candor_ledger::escape::escaped(kind),
         known.join(", ")
     )
@@ -323,4 +330,15 @@ pub(crate) fn snake_case(name: &str) -> String {
 pub(crate) fn fold_name(name: &str) -> String {
     let letters = name.chars().filter(|char| char.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::unknown_kind_warning;
+
+    #[test]
+    fn only_a_kind_that_candor_does_not_read_is_said_to_be_left_out_of_reports() {
+        assert!(unknown_kind_warning("meeting").contains("reports do not judge"));
+        assert!(!unknown_kind_warning("finding_step").contains("reports"));
+    }
 }
