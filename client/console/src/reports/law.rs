@@ -13,7 +13,7 @@ use crate::counts::pluralize;
 use crate::sql::{Tables, number};
 
 /// The built-in laws, by the name that selects them.
-const LAWS: [(&str, &str); 7] = [
+pub(crate) const LAWS: [(&str, &str); 7] = [
     ("eu-ai-act", include_str!("../../laws/eu-ai-act.toml")),
     ("gdpr", include_str!("../../laws/gdpr.toml")),
     ("colorado", include_str!("../../laws/colorado.toml")),

@@ -5,15 +5,7 @@ use candor_ledger::escape::escaped;
 use candor_records::settings::Duties;
 use serde::Deserialize;
 
-const FILES: [(&str, &str); 7] = [
-    ("eu-ai-act", include_str!("../../laws/eu-ai-act.toml")),
-    ("gdpr", include_str!("../../laws/gdpr.toml")),
-    ("colorado", include_str!("../../laws/colorado.toml")),
-    ("california", include_str!("../../laws/california.toml")),
-    ("iso-42001", include_str!("../../laws/iso-42001.toml")),
-    ("pci-dss", include_str!("../../laws/pci-dss.toml")),
-    ("soc-2", include_str!("../../laws/soc-2.toml")),
-];
+use crate::reports::law::LAWS;
 
 /// The headings of a law.
 #[derive(Deserialize)]
@@ -39,7 +31,7 @@ pub(crate) fn all() -> anyhow::Result<Vec<LawOutline>> {
             ..toml::from_str(text)?
         })
     };
-    FILES.into_iter().map(outline).collect()
+    LAWS.into_iter().map(outline).collect()
 }
 
 /// Refuses an unknown law or duty, which would select or exempt nothing.
@@ -47,7 +39,7 @@ pub(super) fn check(duties: &Duties) -> anyhow::Result<()> {
     let laws = all()?;
     let find = |id: &str| {
         laws.iter().find(|law| law.id == id).with_context(|| {
-            let known = FILES.map(|(id, _)| id).join(", ");
+            let known = LAWS.map(|(id, _)| id).join(", ");
             format!("unknown law `{id}`: expected one of {known}")
         })
     };

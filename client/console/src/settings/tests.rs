@@ -5,9 +5,8 @@ use candor_records::settings::{Section, Settings};
 use serde_json::json;
 
 use super::command::{parse_file, to_toml};
-use super::{Change, from_files, laws};
+use super::{Change, from_files};
 use crate::governance::approvers;
-use crate::reports::law::Law;
 use crate::retention::Rules;
 use crate::testing::{assert_contains, error_text, with_ledger};
 
@@ -114,11 +113,4 @@ fn invalid_settings_are_refused_with_their_reason() {
     let actors = vec!["a".repeat(100); 90];
     let long = format!("[approvers]\nactors = {actors:?}");
     assert_contains(&error_text(parse_file(&long)), "one record holds");
-}
-
-#[test]
-fn the_settings_offer_every_law_of_the_reports() {
-    let offered = laws::all().unwrap().into_iter();
-    let offered: Vec<_> = offered.map(|law| (law.id, law.name)).collect();
-    assert_eq!(offered, Law::built_in().unwrap());
 }
