@@ -30,13 +30,13 @@ const HISTORY_MAX: usize = 20;
 struct SettingsPage {
     outcome: Option<Outcome>,
     may_edit: bool,
-    organisation: Shown<Organisation>,
-    duties: Shown<Duties>,
-    retention: Shown<Retention>,
-    schedule: Shown<Schedule>,
-    alerts: Shown<Alerts>,
-    sign_in: Shown<SignIn>,
-    approvers: Shown<Approvers>,
+    organisation: SectionView<Organisation>,
+    duties: SectionView<Duties>,
+    retention: SectionView<Retention>,
+    schedule: SectionView<Schedule>,
+    alerts: SectionView<Alerts>,
+    sign_in: SectionView<SignIn>,
+    approvers: SectionView<Approvers>,
     /// The webhook and the group that the URL selects for editing, or else empty ones.
     webhook: Webhook,
     group: Group,
@@ -51,7 +51,7 @@ struct SettingsPage {
 }
 
 /// A section's value in force, and where it comes from.
-struct Shown<T> {
+struct SectionView<T> {
     value: T,
     revision: u64,
     /// Says who saved it, or that it is a file's.
@@ -68,8 +68,8 @@ pub(super) async fn page(
 ) -> PageResult {
     let settings = console.replica.settings()?;
     console.monitor.reload(&console.replica);
-    let alerts = Shown::<Alerts>::new(&console, &settings);
-    let sign_in = Shown::<SignIn>::new(&console, &settings);
+    let alerts = SectionView::<Alerts>::new(&console, &settings);
+    let sign_in = SectionView::<SignIn>::new(&console, &settings);
 
     let frame = Frame::current();
     let mut webhooks = alerts.value.webhooks.iter();
@@ -82,11 +82,11 @@ pub(super) async fn page(
         history: history.cloned().collect(),
         outcome: done.outcome(&console, &user),
         may_edit: false,
-        organisation: Shown::new(&console, &settings),
-        duties: Shown::new(&console, &settings),
-        retention: Shown::new(&console, &settings),
-        schedule: Shown::new(&console, &settings),
-        approvers: Shown::new(&console, &settings),
+        organisation: SectionView::new(&console, &settings),
+        duties: SectionView::new(&console, &settings),
+        retention: SectionView::new(&console, &settings),
+        schedule: SectionView::new(&console, &settings),
+        approvers: SectionView::new(&console, &settings),
         webhook: webhook.cloned().unwrap_or_default(),
         group: group.cloned().unwrap_or_default(),
         alerts,
@@ -101,7 +101,7 @@ pub(super) async fn page(
     render(&SettingsPage { may_edit, ..page })
 }
 
-impl<T: SectionValue> Shown<T> {
+impl<T: SectionValue> SectionView<T> {
     fn new(console: &Console, settings: &Settings) -> Self {
         let version = settings.version(T::SECTION);
         let value = match version {
