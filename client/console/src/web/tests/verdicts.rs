@@ -1,0 +1,120 @@
+//! Tests that the overview is green only on evidence.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::browser::Browser;
+use crate::testing::{assert_contains, with_ledger};
+
+#[test]
+fn imported_history_is_not_green_and_a_second_person_is_found() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let mandate = json!({
+            "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
+            "authorities": [{"name": "desk", "decide": ["service"]}],
+        });
+        let ann = ledger.client.pseudonym("ann");
+        let bo = ledger.client.pseudonym("bo");
+        ledger.add(json!({"id": "candor.tenant", "kind": "candor.tenant", "strict": false}));
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "occurred": "2020-01-01", "mandate": mandate,
+        }));
+        ledger.add(json!({
+            "id": "joint", "model": "m", "model_version": "1", "prediction": "no", "occurred": "2021-01-01",
+            "person": ann, "candor_persons": [bo],
+        }));
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        for (path, expected) in [
+            (
+                "/",
+                "warn\">\n<h3>Governed?</h3>\n<p class=\"answer\">As stated afterwards.",
+            ),
+            ("/findings?answer=as_stated", "as stated afterwards: "),
+            ("/drift", "notice warn"),
+        ] {
+            user.get(path).await.expect(200, expected);
+        }
+
+        let items: Vec<_> = crate::web::tasks::readiness::record_items(Arc::clone(&user.console))
+            .await
+            .unwrap()
+            .into_iter()
+            .map(|item| item.evidence)
+            .collect();
+        let items = items.join("\n");
+        for expected in [
+            "an approver gave each its latest mandate",
+            "1 passed only as stated afterwards, and 0 passed",
+            "Past the deadline of a mandate: 0.",
+        ] {
+            assert_contains(&items, expected);
+        }
+
+        for (path, form) in [("/search", "q=bo"), ("/cases", "person=bo")] {
+            let found = user.post(path, form).await;
+            user.get(found.header("location"))
+                .await
+                .expect(200, "joint");
+        }
+
+        assert!(!user.get("/cases").await.html.contains("id=candor.tenant"));
+        user.post("/search", "q=tenant")
+            .await
+            .expect(200, "Nothing matches");
+        user.get("/case?id=candor.tenant")
+            .await
+            .expect(404, "not a case");
+    });
+}
+
+#[test]
+fn retracting_a_violation_does_not_turn_the_overview_green() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        let mandate = json!({
+            "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
+            "authorities": [{"name": "desk", "decide": ["service"]}],
+        });
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
+        }));
+        ledger.advance(Duration::from_mins(1));
+        let common = json!({"model": "m", "model_version": "1", "source_id": "row"});
+
+        for (prediction, answer) in [("no", "Yes."), ("maybe", "As stated afterwards.")] {
+            let records = json!([{"id": "kept", "prediction": "no"}, {"id": prediction, "prediction": prediction}]);
+            ledger.add_all(&common, &records);
+            ledger.add(json!({
+                "id": prediction, "kind": "import_retraction", "by": "officer",
+                "retracted_entries": [ledger.end().0 - 1],
+            }));
+
+            let user = Browser::new(&ledger).await.signed_in().await;
+            let verdict = format!("Governed?</h3>\n<p class=\"answer\">{answer}");
+            user.get("/").await.expect(200, &verdict);
+        }
+    });
+}
+
+#[test]
+fn a_check_of_no_entries_is_not_a_yes() {
+    with_ledger(async |ledger| {
+        let browser = Browser::new(&ledger).await;
+        let checked = (
+            candor_runtime::now(),
+            crate::replica::CheckResult::Valid(String::new()),
+        );
+        browser.console.health.lock().checked = Some(checked);
+        let passed = || crate::web::overview::unaltered(&browser.console).passed;
+        assert_eq!(passed(), None);
+        ledger.add(json!({"id": "a"}));
+        ledger.seal();
+        browser.console.refresh().await.unwrap();
+        assert_eq!(passed(), Some(true));
+    });
+}
