@@ -168,8 +168,14 @@ fn report_text(report: &Report) -> String {
         .findings()
         .chunk_by(|a, b| a.status == b.status)
         .filter_map(|group| Some(format!("{} {}", group.len(), group.first()?.status.name())));
+    let has_skipped_service = report
+        .findings()
+        .iter()
+        .any(|finding| finding.check == Check::Services && finding.status == Status::Skipped);
     let verdict = match report.status() {
         Status::Skipped => "Nothing was checked",
+        // "Healthy" means that calls are recorded, which only the services can tell.
+        Status::Ok if has_skipped_service => "No fault found, but not every service was checked",
         Status::Ok => "Healthy",
         Status::Warning => "Needs attention",
         Status::Unknown => "Not fully checked",
@@ -218,5 +224,17 @@ mod tests {
             &[],
         ));
         assert!(!text.contains("\nok") && !text.contains('\x1b'), "{text}");
+    }
+
+    #[test]
+    fn an_unchecked_service_keeps_the_exit_status_but_is_not_called_healthy() {
+        let all_ok = || Check::ALL.iter().map(|check| check.ok("fine"));
+        let complete = Report::new(all_ok().collect(), &[]);
+        assert!(report_text(&complete).starts_with("Healthy"));
+
+        let unchecked = Check::Services.skipped("", "");
+        let partial = Report::new(all_ok().chain([unchecked]).collect(), &[]);
+        assert_eq!(exit_code(&partial), 0);
+        assert!(report_text(&partial).starts_with("No fault found, but"));
     }
 }

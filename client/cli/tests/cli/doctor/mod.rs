@@ -83,11 +83,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     let expect = |flags: &str, status, words: &[&str]| {
         expect(folder, format!("{USUAL} {flags}").trim_end(), status, words);
     };
-    let unknown = [
-        "unknown backup no backup has reported",
-        "unknown services there is no `services.toml`",
-    ];
-    expect("", 3, &unknown);
+    expect("", 3, &["unknown backup no backup has reported"]);
 
     run(
         folder,
@@ -98,9 +94,6 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
         false",
     );
-    let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
-    let list = format!("[[service]]\nrole = 'watcher'\nhost = 'here'\nurl = '{watcher}'\n");
-    fs::write(folder.join(".candor-dev/services.toml"), list).unwrap();
     expect(
         "--backup backup",
         4,
@@ -114,6 +107,12 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
         candor anchor --config daily.toml --once",
     );
 
+    // An installation of an earlier release has no list of its services.
+    expect("--anchors anchors", 0, &[]);
+
+    let watcher = format!("http://127.0.0.1:{}/livez", base + 70);
+    let list = format!("[[service]]\nrole = 'watcher'\nhost = 'here'\nurl = '{watcher}'\n");
+    fs::write(folder.join(".candor-dev/services.toml"), list).unwrap();
     expect("--anchors anchors", 0, &[]);
     expect(
         "--backup-within 1s",

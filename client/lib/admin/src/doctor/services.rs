@@ -25,7 +25,8 @@ struct Route {
     token: Option<String>,
 }
 
-/// Returns a finding if no service is known.
+/// Returns a finding if no service is known. Earlier releases wrote no list, so a missing one does
+/// not change the exit status.
 pub(super) fn check_list(options: &Options<'_>) -> Option<Finding> {
     match &options.services {
         _ if !options.urls.is_empty() => None,
@@ -37,7 +38,7 @@ pub(super) fn check_list(options: &Options<'_>) -> Option<Finding> {
             None
         }
         Some(_) => Some(Check::Services.ok("the deployment has none")),
-        None => Some(Check::Services.unknown(
+        None => Some(Check::Services.skipped(
             format!(
                 "there is no `{}` beside the client configuration",
                 service_list::FILE
@@ -82,14 +83,9 @@ pub(super) async fn check_listed(
             Ok(vec![backup::check_continuous(installation, &name)])
         }
         (None, None) => {
-            let action = format!(
-                "check it yourself, or give it a `url` in `{}`",
-                service_list::FILE
-            );
-            Ok(vec![check.unknown(
-                format!("{name} has no known health route"),
-                &action,
-            )])
+            let message = format!("{name} has no known health route");
+            let action = "pass its address to --url, or check it yourself";
+            Ok(vec![check.skipped(message, action)])
         }
     }
 }
