@@ -233,6 +233,22 @@ async fn the_server_checks_the_host_and_makes_a_backup_that_restores() {
     ledger.close().await;
 }
 
+#[tokio::test]
+async fn only_the_administrator_of_a_new_directory_can_appoint_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let (ledger, _client) = open(&folder.join("ledger")).await;
+
+    let by_owner = "role grant approve board --config ledger";
+    assert!(fail(folder, by_owner).contains("administer"));
+    succeed(
+        folder,
+        "role grant administer owner --config ledger/administrator.toml",
+    );
+    succeed(folder, by_owner);
+    ledger.close().await;
+}
+
 // Each node has a loopback address of its own, and other systems configure only 127.0.0.1.
 #[cfg(target_os = "linux")]
 #[tokio::test]

@@ -11,9 +11,10 @@ use candor_services::files::read_text;
 use candor_storage::file;
 
 use super::layout::{
-    ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA, CERTIFICATE, CERTIFICATE_KEY, CLIENT_CONFIG,
-    CLIENT_TOKEN, DATA, GATEWAY_CLIENT, GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG,
-    OPERATOR_CLIENT, OPERATOR_TOKEN, OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
+    ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN, ANCHOR_CLIENT, ANCHOR_CONFIG, ANCHOR_TOKEN, CA,
+    CERTIFICATE, CERTIFICATE_KEY, CLIENT_CONFIG, CLIENT_TOKEN, DATA, GATEWAY_CLIENT,
+    GATEWAY_CONFIG, GATEWAY_TOKEN, LOG_KEY, NODE_CONFIG, OPERATOR_CLIENT, OPERATOR_TOKEN,
+    OPERATORS, POLICY, TENANT, TENANT_KEY, TOKENS,
 };
 use crate::nodes::ports;
 
@@ -43,10 +44,15 @@ pub(super) fn write() -> anyhow::Result<()> {
     owner.set("", "index", &format!("\"https://{index}\""));
     owner.save(CLIENT_CONFIG)?;
 
-    // The gateway has the owner's keys and privacy settings, but writes under its own name.
-    let mut gateway = owner;
-    gateway.set("", "token_file", &format!("\"{GATEWAY_TOKEN}\""));
-    gateway.save(GATEWAY_CLIENT)?;
+    // These have the owner's keys and privacy settings, but write under their own names.
+    let mut config = owner;
+    for (name, token) in [
+        (GATEWAY_CLIENT, GATEWAY_TOKEN),
+        (ADMINISTRATOR_CLIENT, ADMINISTRATOR_TOKEN),
+    ] {
+        config.set("", "token_file", &format!("\"{token}\""));
+        config.save(name)?;
+    }
 
     for (name, tenant, token) in [
         (OPERATOR_CLIENT, OPERATORS, OPERATOR_TOKEN),

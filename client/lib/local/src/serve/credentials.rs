@@ -65,6 +65,13 @@ fn create_tokens() -> anyhow::Result<()> {
     };
     add(layout::CLIENT_TOKEN, TENANT, "owner", &[Read, Write, Audit])?;
     add(layout::GATEWAY_TOKEN, TENANT, "gateway", &[Read, Write])?;
+    // Programs act as the owner, and must not be able to appoint their own approvers.
+    add(
+        layout::ADMINISTRATOR_TOKEN,
+        TENANT,
+        "administrator",
+        &[Read, Write, Admin],
+    )?;
     add(
         layout::ANCHOR_TOKEN,
         reserved::TENANT,

@@ -14,6 +14,7 @@ pub(super) const CLIENT_TOKEN: &str = "token";
 pub(super) const OPERATOR_TOKEN: &str = "operator.token";
 pub(super) const GATEWAY_TOKEN: &str = "services/gateway.token";
 pub(super) const ANCHOR_TOKEN: &str = "services/anchor.token";
+pub(super) const ADMINISTRATOR_TOKEN: &str = "administrator.token";
 
 pub(super) const CA: &str = "services/ca.crt";
 pub(super) const CA_KEY: &str = "services/ca.key";
@@ -27,6 +28,7 @@ pub(super) const ANCHOR_CONFIG: &str = "anchor.toml";
 
 // These are written anew at each start.
 pub(super) const OPERATOR_CLIENT: &str = "operator.toml";
+pub(super) const ADMINISTRATOR_CLIENT: &str = "administrator.toml";
 pub(super) const GATEWAY_CLIENT: &str = ".gateway-client.toml";
 pub(super) const ANCHOR_CLIENT: &str = ".anchor-client.toml";
 
