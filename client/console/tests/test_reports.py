@@ -26,6 +26,7 @@ PLAIN, WITNESSED = DEV / "policy", DEV / "witnessed.policy"
 DATA = re.compile(r'(<script type="application/json"[^>]*>)(.*)(</script>)')
 HOSTILE = "</script><img src=x onerror=document.title='obeyed'>\u202egpj.exe"
 YEAR = ["--since", "2001-01-01", "--until", "2001-12-31"]
+DOES_NOT_ADD_UP = "genuine, but its period does not add up"
 
 
 def edit(page, change):
@@ -160,7 +161,10 @@ class Reports(BrowserTest):
                 tab.locator("#subject").evaluate("(input, text) => input.value = text", subject)
                 tab.set_input_files("#evidence", self.folder / "checked.html")
                 tab.set_input_files("#policy", policy)
-                self.assertEqual(tab.inner_text("#verdict h2").lower(), outcome)
+                # The year may have other tests' records, which share the ledger.
+                has_strays = name == "period" and not verdict["events"]["adds_up"]
+                heading = DOES_NOT_ADD_UP if has_strays else outcome
+                self.assertEqual(tab.inner_text("#verdict h2").lower(), heading)
                 shown = tab.locator("section:has(h2:text('What is wrong')) code").all_inner_texts()
                 self.assertEqual(shown, [f"[{one}]" for one in codes])
                 shown = tab.locator("section:has(h2:text('Not covered')) li").all_inner_texts()
@@ -194,6 +198,23 @@ class Reports(BrowserTest):
             [verdict["events"][count] for count in ("proved", "here", "other_scopes", "unplaced")],
             [3, 1, 2, 0],
         )
+
+    def test_a_period_that_does_not_add_up_is_green_nowhere(self):
+        # The decisions of 2001 were recorded today, which is in this period.
+        scope = ["--model", self.model, "--model-version", "1", "--category", "loan"]
+        report = self.report(*scope, "--since", "2003-01-01")
+        self.assertNotIn("headline yes", report)
+        verdict = self.audit(report)
+        self.assertEqual(verdict["outcome"], "proved", verdict["findings"])
+        self.assertGreater(verdict["events"]["unplaced"], 0)
+        self.assertNotEqual(verdict["governed"], "yes")
+
+        tab = self.page()
+        tab.goto(Path(os.environ["PAGE"]).resolve().as_uri())
+        tab.set_input_files("#evidence", self.folder / "checked.html")
+        tab.set_input_files("#policy", WITNESSED)
+        self.assertEqual(tab.inner_text("#verdict h2").lower(), DOES_NOT_ADD_UP)
+        self.assertEqual(tab.get_attribute("#verdict", "class"), "verdict unknown")
 
     def test_a_retraction_is_counted_and_cannot_hide_a_violation(self):
         model, file = f"wrong-{self.model}", self.folder / "wrong.jsonl"

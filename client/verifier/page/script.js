@@ -11,8 +11,16 @@ const OUTCOMES = {
   ],
   "could not check": ["unknown", "Could not check", "This is no proof of anything, good or bad."],
 };
-const PROVED_REPORT =
-  "The report lists every case in its scope, and its text follows from the ledger. Read “Not covered” below for what this leaves open.";
+const PROVED_REPORT = [
+  "good",
+  "Proved",
+  "The report lists every case in its scope, and its text follows from the ledger. Read “Not covered” below for what this leaves open.",
+];
+const DOES_NOT_ADD_UP = [
+  "unknown",
+  "Genuine, but its period does not add up",
+  "The report’s text follows from the ledger, and it lists every case that matches its scope exactly. But other events may belong in it, so do not take it as complete.",
+];
 const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
@@ -107,12 +115,16 @@ function tests(report) {
 
 const summaryLine = ([label, text]) => (label ? [element("strong", "", `${capitalised(label)}:`), ` ${text}`] : text);
 
+function headline(report) {
+  if (!report.id || report.outcome !== "proved") return OUTCOMES[report.outcome];
+  return report.adds_up ? PROVED_REPORT : DOES_NOT_ADD_UP;
+}
+
 function showReport(report) {
-  const [style, title, meaning] = OUTCOMES[report.outcome];
+  const [style, title, meaning] = headline(report);
   const lines = report.problem ? [report.problem] : report.summary.map(summaryLine);
   if (report.timestamps > 0) lines.push("This page cannot check the file's time stamps, and has ignored them.");
-  const isProvedReport = report.id && report.outcome === "proved";
-  showStatus(style, element("h2", "", title), paragraph(isProvedReport ? PROVED_REPORT : meaning), ...lines.map((line) => paragraph(line)));
+  showStatus(style, element("h2", "", title), paragraph(meaning), ...lines.map((line) => paragraph(line)));
   if (report.problem) return;
   const findings = report.findings.map(({ text, code }) => element("span", "", `${text} `, element("code", "", `[${code}]`)));
   byId("report").replaceChildren(

@@ -1,5 +1,6 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
+use candor_report::strays::EventTotals;
 use candor_report::summary::{self, StatedQuestion, Summary};
 use candor_report::{Bundle, Expected, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
@@ -41,6 +42,8 @@ pub(crate) struct Verified {
     pub(crate) statements: Vec<(String, Judgement)>,
     /// For a report, its ID and the things that stay unproved.
     pub(crate) bundle: Option<(String, Vec<String>)>,
+    /// False only for a report on a period with events that it may have left out.
+    pub(crate) adds_up: bool,
     pub(crate) entries: Vec<(Seq, String)>,
     /// The number of RFC 3161 tokens in the file, which the core cannot verify by itself.
     pub(crate) timestamps: usize,
@@ -97,6 +100,7 @@ fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Ver
         outside,
         statements: Vec::new(),
         bundle: None,
+        adds_up: true,
         entries: entries.map(|entry| (entry.index, entry.line)).collect(),
         timestamps: file.outside.timestamps.len(),
     }
@@ -133,6 +137,7 @@ fn verify_completeness(
         summary: summary::of_index(&index, &parsed, &request.question()),
         statements: vec![(index.statement, index.report.tests.complete.clone())],
         bundle: None,
+        adds_up: true,
         report: index.report,
         outside: index.outside,
         entries,
@@ -160,6 +165,7 @@ fn verify_report(
     Ok(Verified {
         policy,
         summary: summary::of_report(&verified, &request.question()),
+        adds_up: verified.events.as_ref().is_none_or(EventTotals::adds_up),
         entries: entries.map(line).collect(),
         report: verified.report,
         outside: verified.outside,

@@ -53,6 +53,7 @@ fn report(verified: &Verified, now: Micros) -> Value {
         ("warnings", list(verified.summary.all_warnings())),
         ("endings", list(endings.map(Ending::describe))),
         ("outcome", report.outcome.as_str().into()),
+        ("adds_up", verified.adds_up.into()),
         ("origin", text(&report.origin)),
         ("tenant", text(&report.tenant)),
         ("subject", text(&report.subject)),
