@@ -2,7 +2,7 @@
 
 use candor_ledger::escape::escaped;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::Judgement;
+use candor_ledger::verify::{Judgement, Outcome};
 use candor_records::mandate::{Answer, Rating};
 use candor_report::strays::EventTotals;
 use candor_report::summary::{self, Age};
@@ -109,6 +109,10 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         })
     };
 
+    // As in the text, a report that is not proved gives no answer.
+    let is_proved = report.outcome == Outcome::Proved;
+    let rating = verified.rating.filter(|_| is_proved);
+
     json!({
         "report": "candor.audit.report.v1",
         "outcome": report.outcome.as_str(),
@@ -122,7 +126,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         "claims": verified.statements.iter().map(claim).collect::<Vec<_>>(),
         "not_proved": verified.not_proved,
         "coverage": verified.coverage.as_ref().map(candor_report::coverage_json),
-        "governed": verified.rating.map(|rating| rating.answer().name()),
+        "governed": rating.map(|rating| rating.answer().name()),
         "events": verified.events.as_ref().map(EventTotals::to_json),
         "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
         "trust": trust.to_json(),

@@ -156,6 +156,7 @@ class Reports(BrowserTest):
                 codes = [finding["code"] for finding in verdict.get("findings", [])]
                 self.assertEqual(verdict["outcome"], outcome, verdict.get("findings"))
                 self.assertIn(code, codes or [None])
+                self.assertEqual(verdict.get("governed") is not None, outcome == "proved")
 
                 tab.goto(Path(os.environ["PAGE"]).resolve().as_uri())
                 tab.locator("#subject").evaluate("(input, text) => input.value = text", subject)
