@@ -30,7 +30,7 @@ pub struct StrayCause {
     pub reason: Reason,
     /// What they have in common, in words. It is not escaped.
     pub names: String,
-    /// Who recorded some of them.
+    /// Who recorded the oldest of them.
     pub actor: String,
     /// Their number and positions.
     pub sum: LabelSum,
@@ -86,7 +86,12 @@ pub fn stray_causes(
         for reason in usual.reason(labels).into_iter().chain(late) {
             causes
                 .entry(labels.finding(reason))
-                .and_modify(|cause| cause.sum.add(sum))
+                .and_modify(|cause| {
+                    if sum.first < cause.sum.first {
+                        cause.actor.clone_from(&labels.actor);
+                    }
+                    cause.sum.add(sum);
+                })
                 .or_insert_with(|| StrayCause {
                     reason,
                     names: labels.describe(reason),
