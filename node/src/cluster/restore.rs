@@ -36,6 +36,22 @@ const RESTORED_POSITION: LogPos = LogPos {
 /// The names that may already exist in the target directory.
 const ALLOWED_NAMES: [&str; 3] = ["keys", "lock", "plain"];
 
+/// The names that a restore writes there.
+const WRITTEN_NAMES: [&str; 10] = [
+    "compact",
+    "continuation.json",
+    "genesis.json",
+    "ledger",
+    "marker.0",
+    "marker.1",
+    "redo.json",
+    IN_PROGRESS_FILE,
+    "values",
+    "values-erasing",
+];
+/// The start of the name of the directory in which `candor backup restore` collects later entries.
+const SCRATCH_PREFIX: &str = "candor-rehearsal-";
+
 /// The reason why a restore failed. The partly written directory is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
@@ -75,14 +91,20 @@ impl<E: Env> Restore<E> {
         let disk = env.disk();
         let lock = disk.lock("lock")?;
         let is_retry = disk.stat(IN_PROGRESS_FILE)?.is_some();
-        for entry in disk.list("")? {
-            if ALLOWED_NAMES.contains(&entry.name.as_str()) || entry.name == IN_PROGRESS_FILE {
-                continue;
-            }
+        let mut leftovers = disk.list("")?;
+        leftovers.retain(|entry| {
+            !ALLOWED_NAMES.contains(&entry.name.as_str()) && entry.name != IN_PROGRESS_FILE
+        });
 
-            if !is_retry {
-                return Err(RestoreError::NotEmpty(entry.name));
-            } else if entry.is_dir {
+        // Whatever the operator has put here since may be the last copy of the ledger.
+        for entry in &leftovers {
+            if !is_retry || !is_written_by_restore(&entry.name) {
+                return Err(RestoreError::NotEmpty(entry.name.clone()));
+            }
+        }
+
+        for entry in leftovers {
+            if entry.is_dir {
                 disk.remove_dir_all(&entry.name)?;
             } else {
                 disk.remove_file(&entry.name)?;
@@ -156,6 +178,11 @@ impl<E: Env> Restore<E> {
         self.env.disk().rename(IN_PROGRESS_FILE, RESTORED_FILE)?;
         Ok(self.env.disk().sync_dir("")?)
     }
+}
+
+fn is_written_by_restore(name: &str) -> bool {
+    let name = name.strip_suffix(".tmp").unwrap_or(name);
+    WRITTEN_NAMES.contains(&name) || name.starts_with(SCRATCH_PREFIX)
 }
 
 /// The reason why a node cannot start from a restored directory.

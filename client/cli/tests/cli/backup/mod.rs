@@ -249,6 +249,12 @@ async fn a_restored_node_serves_old_results_accepts_writes_and_adds_a_member() {
     fs::rename(marker("restored"), marker("restoring")).unwrap();
     let half_made = refused(&root, &format!("node --config node-{node}.toml"));
     assert!(half_made.contains("restore again"), "{half_made}");
+
+    // A retry deletes only what a restore wrote.
+    fs::write(marker("feed.jsonl"), "the last copy").unwrap();
+    let occupied = refused(&root, &restore);
+    assert!(occupied.contains("it contains `feed.jsonl`"), "{occupied}");
+    fs::remove_file(marker("feed.jsonl")).unwrap();
     run(&root, &restore);
     let recover = format!("node recover --config node-{node}.toml");
     let text = run(&root, &recover);
