@@ -8,6 +8,7 @@ use object_store::azure::{
 use object_store::client::{
     HttpClient, HttpConnector as _, HttpRequest, HttpRequestBody, ReqwestConnector,
 };
+use object_store::path::Path;
 use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use serde::Deserialize;
@@ -122,7 +123,9 @@ impl Container {
             .pop_if_empty()
             .push(&container);
 
-        let parts = prefix.split('/').filter(|part| !part.is_empty());
+        // The library stores blobs under the escaped prefix.
+        let escaped = Path::from(prefix).to_string();
+        let parts = escaped.split('/').filter(|part| !part.is_empty());
         let options = client_options("AZURE_");
         Some(Self {
             url,
