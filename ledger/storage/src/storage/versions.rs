@@ -75,7 +75,16 @@ impl Storage {
         #[cfg(feature = "s3")]
         if let Some(store) = self.versioned() {
             match store.versions_of(file).await {
-                Ok(versions) if versions.is_empty() => return Ok(None),
+                // A store may answer with an empty list although it has the file.
+                Ok(versions) if versions.is_empty() => {
+                    if self.len(file).await?.is_none() {
+                        return Ok(None);
+                    }
+                    if self.has_versions() {
+                        let reason = "the bucket has versions, but lists none of this file";
+                        return Ok(Some(reason.to_owned()));
+                    }
+                }
                 Ok(versions) => {
                     // A bucket whose versioning is suspended gives none, but keeps the earlier ones.
                     let has_id = versions.iter().any(|version| version.id != NO_VERSION);
