@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use candor_client::operator::{AlarmCode, NodeStatus};
 use candor_client::{Error, ErrorCode, Operator};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::escape::escaped;
@@ -69,7 +70,7 @@ pub(super) async fn add(
 }
 
 pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joined> {
-    let leader = cluster.leader().await?;
+    let leader = wait_for_checkpoint(cluster).await?;
     let joining = cluster.operator(address)?;
     let identity = fetch_identity(&joining, address, start_deadline(cluster)).await?;
     if !identity.has_log_keys {
@@ -130,6 +131,32 @@ pub(super) async fn join(cluster: &Cluster, address: &str) -> anyhow::Result<Joi
         seq,
         voters,
     })
+}
+
+/// Returns whether a node has yet to sign its first checkpoint, or the first since a recovery.
+pub(super) fn lacks_checkpoint(node: &NodeStatus) -> bool {
+    let mut codes = node.alarms.iter().map(|alarm| alarm.code);
+    codes.any(|code| matches!(code, Some(AlarmCode::Restoring | AlarmCode::NoCheckpoint)))
+}
+
+/// Returns the leader once it has a checkpoint. A node that joined earlier would have to cosign the
+/// first one, and could not.
+async fn wait_for_checkpoint(cluster: &Cluster) -> anyhow::Result<Operator> {
+    let deadline = Instant::now() + cluster.timeout;
+    loop {
+        let leader = cluster.leader().await?;
+        if !lacks_checkpoint(&leader.status_with_alarms().await?) {
+            return Ok(leader);
+        }
+
+        if Instant::now() >= deadline {
+            bail!(
+                "no node was added, because the leader has no checkpoint yet: see its log, and \
+                 raise `--timeout`"
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn report_progress(leader: &Operator, joining: &Operator) {

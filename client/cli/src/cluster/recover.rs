@@ -4,7 +4,6 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::operator::AlarmCode;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -58,13 +57,9 @@ async fn wait_for_recovered_node(cluster: &Cluster) -> anyhow::Result<Vec<u64>> 
     let deadline = Instant::now() + cluster.timeout;
     loop {
         let node = cluster.leader().await?.status_with_alarms().await?;
-        let mut codes = node.alarms.iter().map(|alarm| alarm.code);
-        // A node that joined before the first checkpoint would have to cosign it, and could not.
-        let is_restoring =
-            codes.any(|code| matches!(code, Some(AlarmCode::Restoring | AlarmCode::NoCheckpoint)));
         let members = node.status.members.iter();
         let is_recorded = members.clone().all(|member| member.cosigner);
-        if !is_restoring && is_recorded {
+        if is_recorded && !add::lacks_checkpoint(&node) {
             let voters = members.filter(|member| member.voter);
             let nodes = voters.filter_map(|member| member.node.as_ref());
             return Ok(nodes.map(|node| node.node_id).collect());
