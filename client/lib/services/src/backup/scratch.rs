@@ -1,6 +1,7 @@
 //! Temporary directories for large audits and trial restores.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
@@ -19,7 +20,11 @@ pub(super) struct Scratch {
 impl Scratch {
     pub(super) fn create(parent: &Path) -> anyhow::Result<Self> {
         let create = || {
-            let directory = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
+            // It holds every tenant's subjects, and its parent may be shared with other users.
+            let directory = tempfile::Builder::new()
+                .prefix(PREFIX)
+                .permissions(Permissions::from_mode(0o700))
+                .tempdir_in(parent)?;
             let lock = File::create(directory.path().join(LOCK))?;
             lock.lock()?;
             anyhow::Ok(Self {
