@@ -31,13 +31,39 @@ pub(super) async fn rewind(
         return Ok(cursor);
     };
 
-    let mut kept = out.as_os_str().to_owned();
-    kept.push(format!(".lost-after-{size}"));
-    let kept = PathBuf::from(kept);
-    // An earlier attempt may have ended before it saved the cursor.
-    if !kept.exists() {
-        std::fs::rename(out, &kept)
+    // An earlier attempt may have renamed the file, and ended before it saved the cursor.
+    if std::fs::metadata(out)?.len() > 0 {
+        std::fs::rename(out, unused_name(out, size))
             .with_context(|| format!("cannot rename `{}`", out.display()))?;
     }
     Ok(cursor)
+}
+
+/// Returns the name under which `out` is kept. Two recoveries may go back to the same size.
+fn unused_name(out: &Path, size: TreeSize) -> PathBuf {
+    let first = out.with_added_extension(format!("lost-after-{size}"));
+    let mut name = first.clone();
+    let mut number = 1_u32;
+    while name.exists() {
+        number += 1;
+        name = first.with_added_extension(number.to_string());
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+
+    #[test]
+    fn a_second_recovery_to_the_same_size_keeps_its_file_under_another_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let out = folder.path().join("feed.jsonl");
+        for expected in ["feed.jsonl.lost-after-7", "feed.jsonl.lost-after-7.2"] {
+            let name = unused_name(&out, TreeSize(7));
+            assert_eq!(name, folder.path().join(expected));
+            std::fs::write(name, "").unwrap();
+        }
+    }
 }
