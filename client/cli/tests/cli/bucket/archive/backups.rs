@@ -11,9 +11,7 @@ async fn cluster_with(s3: &WithBucket, sections: &str) -> Cluster {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).hosts(s3.clone());
     let setup = setup.nodes(1).principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.sections(sections).bootstrap().await.unwrap();
-    let config = fs::read_to_string(cluster.root().join("client.toml")).unwrap();
-    let config = config.replace("service-a.token", "backup.token");
-    fs::write(cluster.root().join("backup.toml"), config).unwrap();
+    write_backup_config(cluster.root());
     cluster
 }
 
@@ -118,9 +116,7 @@ async fn a_locked_backup_keeps_its_locks_and_is_restored_after_all_its_objects_w
     }
 
     let folder = tempfile::tempdir().unwrap();
-    let minio = Minio::start(folder.path(), free_ports(1) + 1);
-    minio.python(CREATE_BUCKET);
-    let s3 = WithBucket::of(&minio);
+    let (minio, s3) = start_with_locked_bucket(folder.path());
     let cluster = cluster_with(&s3, "").await;
     let root = cluster.root();
     let probed = s3.expect(root, 0, "backup probe s3://archive/backup");

@@ -73,6 +73,19 @@ impl Hosts for WithBucket {
     }
 }
 
+fn start_with_locked_bucket(folder: &Path) -> (Minio, WithBucket) {
+    let minio = Minio::start(folder, free_ports(1) + 1);
+    minio.python(CREATE_BUCKET);
+    let s3 = WithBucket::of(&minio);
+    (minio, s3)
+}
+
+fn write_backup_config(root: &Path) {
+    let config = fs::read_to_string(root.join("client.toml")).unwrap();
+    let config = config.replace("service-a.token", "backup.token");
+    fs::write(root.join("backup.toml"), config).unwrap();
+}
+
 fn fields(seed: u64) -> FieldsWithParameters {
     let request = format!(r#"{{"model": "m", "seed": {seed}, "messages": []}}"#);
     FieldsWithParameters::of_request(&request, "1", HARDWARE_UNDISCLOSED).unwrap()

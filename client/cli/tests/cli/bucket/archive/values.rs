@@ -45,9 +45,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
     }
 
     let folder = tempfile::tempdir().unwrap();
-    let minio = Minio::start(folder.path(), free_ports(1) + 1);
-    minio.python(CREATE_BUCKET);
-    let s3 = WithBucket::of(&minio);
+    let (minio, s3) = start_with_locked_bucket(folder.path());
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).hosts(s3.clone());
     let setup = setup.principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.sections(SECTIONS).bootstrap().await.unwrap();
@@ -94,9 +92,7 @@ async fn a_content_in_a_locked_bucket_is_served_until_an_erasure_destroys_its_ke
         .filter(|key| files.iter().any(|file| is_in(file, key)));
     assert_eq!((before.len(), left.count()), (15, 9));
 
-    let config = fs::read_to_string(root.join("client.toml")).unwrap();
-    let config = config.replace("service-a.token", "backup.token");
-    fs::write(root.join("backup.toml"), config).unwrap();
+    write_backup_config(root);
     s3.expect(root, 0, "backup create copy --config backup.toml");
     let copied = contents(&root.join("copy/values"));
     assert!(copied.iter().any(|file| is_in(file, OUTPUT.as_bytes())));
