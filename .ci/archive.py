@@ -189,10 +189,8 @@ def rebuild_state(name: str, archive: str = "") -> str:
     """Starts a node without its state, and returns the digest of the state that it rebuilds."""
     shutil.rmtree(f"{name}/state")
     with running(name, configure(name, archive)):
-        log, opened = (
-            Path(f"{name}.log"),
-            re.compile(r"ledger opened.* state=(.*) origin=Rebuilt"),
-        )
+        log = Path(f"{name}.log")
+        opened = re.compile(r"ledger opened.* state=(.*) origin=Rebuilt")
         wait_for(lambda: opened.search(log.read_text()), "the rebuild")
         wait_for(status, name)
         return str(opened.findall(log.read_text())[0])
@@ -230,14 +228,8 @@ def compare_with_and_without() -> None:
     audit = "audit ledger {} --trust policy --output json"
     report = candor(audit.format("cold") + f" --archive {BUCKET}")
     check(report == candor(audit.format("warm")), "the audit's report is the same")
-    check(
-        "--archive" in candor(audit.format("cold"), 3),
-        "an audit without the archive says so",
-    )
-    check(
-        rebuild_state("cold", BUCKET) == rebuild_state("warm"),
-        "the rebuilt state is the same",
-    )
+    check("--archive" in candor(audit.format("cold"), 3), "an audit without the archive says so")
+    check(rebuild_state("cold", BUCKET) == rebuild_state("warm"), "the rebuilt state is the same")
     with node("warm"):
         expected = evidence("warm")
     with node("cold", BUCKET):
@@ -318,10 +310,7 @@ def kill_while_compacting() -> None:
     Path("padded/compact").touch()
     packs = Path("padded/values/acme").resolve()
     for calls, number in [("pwrite64", 1), ("fdatasync", 1), ("unlink,unlinkat", 0)]:
-        check(
-            kill_at("padded", calls, packs / f"{number:08}.pack"),
-            f"killed at {calls} of a pack",
-        )
+        check(kill_at("padded", calls, packs / f"{number:08}.pack"), f"killed at {calls} of a pack")
     with node("padded"):
         wait_for(lambda: not (packs / "00000000.pack").exists(), "compaction")
         shown = [f"reason {n}" in candor(f"record show p-{n} --contents") for n in (0, 99, 199)]
@@ -364,10 +353,7 @@ def kill_at_each_step(objects: list[str]) -> None:
         check(was_killed, f"nothing is lost by kill -9 at {calls} of {Path(path).name}")
     with node("killed", str(shelf)):
         wait_until_archived()
-        check(
-            not entries[1].exists() and not status()["trouble"],
-            "the node finishes the work",
-        )
+        check(not entries[1].exists() and not status()["trouble"], "the node finishes the work")
     candor(f"audit ledger killed --trust policy --archive {shelf}")
     print("ok: its ledger is proved")
 
@@ -397,12 +383,7 @@ def kill_thread_at(start: list[str], thread: str, calls: str, number: int, cases
     with running("contents", start) as process:
         wait_for(lambda: thread_of(process, thread), f"the {thread} thread")
         trace = ["strace", "-y", "-s", "0", "-p", str(thread_of(process, thread))]
-        trace += [
-            "-e",
-            f"trace={calls}",
-            "-e",
-            f"inject={calls}:signal=KILL:when={number}",
-        ]
+        trace += ["-e", f"trace={calls}", "-e", f"inject={calls}:signal=KILL:when={number}"]
         with running("strace", trace) as tracer:
             add_contents(cases, process)
             tracer.wait(TIMEOUT_SECONDS)
@@ -436,10 +417,7 @@ def kill_while_contents_move() -> None:
         wait_for(lambda: status().get("leader_id"), "the last start")
         wait_for(lambda: not any(it.stat().st_size for it in Path().glob(PACKS)), "archiving")
         shown = [f"for {case}" in candor(f"record show {case} --contents") for case in cases]
-        check(
-            len(shown) > 8 and all(shown),
-            f"all {len(cases)} acknowledged contents are served",
-        )
+        check(len(shown) > 8 and all(shown), f"all {len(cases)} acknowledged contents are served")
         check(not status()["trouble"], "the node reports no damage")
 
 
@@ -473,20 +451,8 @@ def main() -> None:
         MINIO_BROWSER="off",
         MINIO_UPDATE="off",
     )
-    minio = [
-        "minio",
-        "server",
-        "minio",
-        "--certs-dir",
-        "certs",
-        "--address",
-        "127.0.0.1:7409",
-    ]
-    with (
-        tempfile.TemporaryDirectory() as folder,
-        contextlib.chdir(folder),
-        running("minio", minio),
-    ):
+    minio = ["minio", "server", "minio", "--certs-dir", "certs", "--address", "127.0.0.1:7409"]
+    with tempfile.TemporaryDirectory() as folder, contextlib.chdir(folder), running("minio", minio):
         write_ledger()
         s3 = locked_bucket()
         compare_with_and_without()
