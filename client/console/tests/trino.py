@@ -440,6 +440,19 @@ class Answers(unittest.TestCase):
             expected = self.answers[0] | {"counts": self.own.rows(*query)}
             self.assert_rows("counts", self.own.rows(*query, *self.options), expected)
 
+    def test_a_missing_file_fails_the_query(self):
+        for part in ("/day=20", "/marks-"):
+            # The last one belongs to the latest publication.
+            file = [file for file in self.bucket.objects.all() if part in file.key][-1]
+            body = file.get()["Body"].read()
+            file.delete()
+            try:
+                done = self.own.console("query", "counts", *self.options, code=1)
+            finally:
+                file.put(Body=body)
+            self.assertIn(f"{file.key}` is missing", done.stderr.decode())
+            self.assertEqual(done.stdout, b"")
+
     def test_mistakes_are_named(self):
         def error(*arguments, **environment):
             return self.own.console(*arguments, code=1, **environment).stderr.decode()

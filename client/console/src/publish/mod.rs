@@ -10,7 +10,8 @@
 //! A *block* is a fixed range of sequence numbers. An entry has one possible file in `entries`, so
 //! that directory never has it twice. Any other file is written once, and counts only while a
 //! manifest names it. Creating the next manifest is the commit: a crash before it leaves files that
-//! no reader counts, and of two publishers only one succeeds.
+//! no reader counts, and of two publishers only one succeeds. A manifest also names the merged files,
+//! so that the loss of any file is noticed.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ use crate::governance::{Judge, Summaries};
 use crate::replica::segment::Segment;
 use crate::replica::{Replica, Snapshot};
 use manifest::Manifest;
-use store::LedgerStore;
+use store::{LedgerStore, merged_name};
 use tables::{CaseChanges, FileWriter, Table};
 
 /// The entries of a block make a file of about 100 MB.
@@ -94,7 +95,7 @@ impl Publisher {
         let client = &replica.client;
         let empty = Manifest::empty(client.origin(), client.tenant());
         let store = LedgerStore::new(Arc::clone(&self.store), &empty);
-        let previous = store.latest_manifest().await?.unwrap_or(empty);
+        let mut previous = store.latest_manifest().await?.unwrap_or(empty);
 
         // Another console may have seen a later checkpoint.
         if replica.snapshot()?.tail.seqs.end < previous.entries {
@@ -109,6 +110,12 @@ impl Publisher {
 
         let mut next = block_in_place(|| previous.successor(&snapshot))?;
         next.pseudonyms = sample_pseudonyms(client).await.unwrap_or_default();
+
+        if let Some(path) = store.find_missing(&previous).await? {
+            eprintln!("warning: the published file `{path}` is missing: uploading all files again");
+            previous = Manifest::empty(client.origin(), client.tenant());
+        }
+
         let mut publication = Publication {
             store: &store,
             snapshot: &snapshot,
@@ -133,8 +140,16 @@ impl Publisher {
         let from = previous.merged.max(publication.next.first_entry);
         let (ended, open) = block_in_place(|| days::split(snapshot, from, self.block_entries))?;
 
+        // The earlier merged files stay, except those of the days that were pruned.
+        let first_name = merged_name(&publication.next.first_day, 0);
+        let earlier = previous.files_of(Table::Entries, None);
+        let kept = earlier.filter(|name| name.as_str() >= first_name.as_str());
+        publication.next.files.extend(kept.cloned());
+
         for run in &ended {
-            let path = publication.store.merged_path(&run.day, run.block);
+            let name = merged_name(&run.day, run.block);
+            let path = publication.store.path(Table::Entries, &name);
+            publication.next.files.insert(name);
             if !self.uncommitted.contains(&path) {
                 let file = FileWriter::new(Table::Entries, &publication.next, "")?;
                 let bytes = block_in_place(|| file.with_entries(snapshot, &run.seqs))?;

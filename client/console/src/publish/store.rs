@@ -1,5 +1,6 @@
 //! The objects of one tenant of one ledger: their paths, the commit, and the removal of old ones.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,11 +39,7 @@ impl LedgerStore {
     }
 
     pub(super) fn path(&self, table: Table, name: &str) -> String {
-        format!("{}/{name}.parquet", self.prefix(table.name()))
-    }
-
-    pub(super) fn merged_path(&self, day: &str, block: u64) -> String {
-        self.path(Table::Entries, &format!("day={day}/{block:012}"))
+        format!("{}/{}", self.prefix(table.name()), relative_path(name))
     }
 
     fn prefix(&self, table: &str) -> String {
@@ -72,6 +69,21 @@ impl LedgerStore {
             Some(object) => Ok(Some(self.read_manifest(&object.location).await?)),
             None => Ok(None),
         }
+    }
+
+    /// Returns the path of a file that a manifest lists and the bucket lacks.
+    pub(super) async fn find_missing(&self, manifest: &Manifest) -> anyhow::Result<Option<String>> {
+        for table in Table::ALL {
+            let objects = self.list(table.name()).await?;
+            let stored: BTreeSet<_> = objects.into_iter().map(|object| object.location).collect();
+            for name in manifest.files_of(table, None) {
+                let path = self.path(table, name);
+                if !stored.contains(&ObjectPath::from(path.as_str())) {
+                    return Ok(Some(path));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Makes a manifest's files count, all at once.
@@ -157,6 +169,17 @@ impl LedgerStore {
             Err(error) => Err(error).with_context(|| format!("cannot delete `{location}`")),
         }
     }
+}
+
+/// Returns the name under which a manifest lists a merged file. These names sort by day.
+pub(super) fn merged_name(day: &str, block: u64) -> String {
+    format!("entries-day={day}/{block:012}")
+}
+
+/// Returns the path of a manifest's file, within the ledger's directory of its table.
+pub(crate) fn relative_path(name: &str) -> String {
+    let stem = name.strip_prefix("entries-").unwrap_or(name);
+    format!("{stem}.parquet")
 }
 
 /// Returns whether a file counts neither by the manifest `kept` nor by any later one.

@@ -139,6 +139,28 @@ fn each_entry_counts_once_through_merges_crashes_and_clean_ups() {
         bucket.remove_unused_after(&pruned, 121).await;
         assert_eq!(bucket.paths("day=2025-05-14/").await.len(), 0);
         assert_eq!(bucket.seqs(&pruned).await.len(), 1);
+        let missing = bucket.of(&pruned).find_missing(&pruned).await;
+        assert_eq!(missing.unwrap(), None);
+    });
+}
+
+#[test]
+fn a_file_that_was_deleted_from_the_bucket_is_published_again() {
+    with_ledger(async |ledger| {
+        let bucket = Bucket::new();
+        ledger.add(json!({"id": "a"}));
+        ledger.advance(DAY);
+        ledger.add(json!({"id": "b"}));
+        bucket.publish(&ledger).await.unwrap();
+        let mut manifest = bucket.publish(&ledger).await.unwrap();
+
+        for table in ["/entries/", "/recent/"] {
+            let path = bucket.paths(table).await.pop_last().unwrap();
+            bucket.0.delete(&path.as_str().into()).await.unwrap();
+            let missing = bucket.of(&manifest).find_missing(&manifest).await;
+            assert_eq!(missing.unwrap(), Some(path));
+            manifest = bucket.publish(&ledger).await.unwrap();
+        }
     });
 }
 
@@ -184,7 +206,8 @@ fn later_records_change_the_results_of_a_merged_day_and_rewrite_only_what_they_t
         // Another list of approvers can change any verdict, but no mark.
         ledger.write("approvers", "risk");
         let third = bucket.publish(&ledger).await.unwrap();
-        let kept: Vec<_> = second.files.intersection(&third.files).collect();
+        let mut kept: Vec<_> = second.files.intersection(&third.files).collect();
+        kept.retain(|name| !name.starts_with("entries-"));
         assert!(kept[0].starts_with("marks-") && kept[1].starts_with("recent-"));
         assert_eq!(kept.len(), 2);
     });

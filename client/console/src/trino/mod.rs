@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use candor_client::Client;
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
@@ -147,6 +147,9 @@ pub(crate) async fn query(
 
         let sql = ledger.statement(request.query, &params)?;
         let rows = trino.run(&sql, request.max_rows).await?;
+        let first_day = dialect::first_day(request.query, &params);
+        check_files(&mut trino, ledger, first_day).await?;
+
         let count: usize = rows.iter().map(RecordBatch::num_rows).sum();
         if request.max_rows == Some(count) {
             notes.push(format!(
@@ -194,6 +197,24 @@ async fn published(trino: &mut Connection) -> anyhow::Result<Vec<Published>> {
     }
     ledgers.sort_by_key(|ledger| name(&ledger.manifest));
     Ok(ledgers)
+}
+
+/// Fails if a published file is missing, which Trino takes for one without rows. Call it after the
+/// query, so that a deletion meanwhile is noticed too.
+async fn check_files(
+    trino: &mut Connection,
+    ledger: &Published,
+    first_day: &str,
+) -> anyhow::Result<()> {
+    let found = trino.run(&ledger.select_paths(first_day), None).await?;
+    if let Some(path) = ledger.find_missing(first_day, &texts(&found, 0)) {
+        bail!(
+            "the published file `{}` is missing: run `follow --publish` for {} to upload it again",
+            escaped(&path),
+            name(&ledger.manifest)
+        );
+    }
+    Ok(())
 }
 
 /// Returns whether the client's pseudonyms of a person include all that a ledger may have.

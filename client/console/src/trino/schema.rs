@@ -12,7 +12,7 @@ use datafusion::arrow::datatypes::DataType;
 
 use super::dialect::{self, literal, timestamp};
 use crate::publish::manifest::Manifest;
-use crate::publish::store::{LAYOUT, MANIFESTS};
+use crate::publish::store::{LAYOUT, MANIFESTS, relative_path};
 use crate::publish::tables::{Table, questions};
 use crate::sql::VIEWS;
 use crate::sql::saved::SavedQuery;
@@ -153,16 +153,40 @@ impl Published {
         })
     }
 
+    /// Returns a query for the paths of this manifest's files that Trino finds.
+    pub(super) fn select_paths(&self, first_day: &str) -> String {
+        let selects = Table::ALL.map(|table| {
+            let name = table.name();
+            let condition = self.file_condition(table, first_day);
+            format!("SELECT DISTINCT \"$path\" FROM stored_{name} WHERE {condition}")
+        });
+        selects.join("\nUNION ALL\n")
+    }
+
+    /// Returns a path that the result of [`Self::select_paths`] should have, but lacks.
+    pub(super) fn find_missing(&self, first_day: &str, found: &[&str]) -> Option<String> {
+        let found: BTreeSet<&str> = found.iter().copied().collect();
+        let first_merged = self.path(Table::Entries, &format!("day={first_day}"));
+        for table in Table::ALL {
+            for name in self.manifest.files_of(table, None) {
+                let path = self.path(table, &relative_path(name));
+                let is_skipped = table == Table::Entries && path < first_merged;
+                if !is_skipped && !found.contains(path.as_str()) {
+                    return Some(path);
+                }
+            }
+        }
+        None
+    }
+
+    fn path(&self, table: Table, rest: &str) -> String {
+        let directory = self.manifest.directory();
+        format!("{}/{}/{directory}/{rest}", self.root, table.name())
+    }
+
     /// Selects a table's files by their paths, so that Trino opens no others.
     fn file_condition(&self, table: Table, first_day: &str) -> String {
-        let directory = self.manifest.directory();
-        let path = |rest: &str| {
-            literal(&format!(
-                "{}/{}/{directory}/{rest}",
-                self.root,
-                table.name()
-            ))
-        };
+        let path = |rest: &str| literal(&self.path(table, rest));
         if table == Table::Entries {
             let from = path(&format!("day={first_day}"));
             let to = path("day=~");
@@ -171,7 +195,7 @@ impl Published {
         }
 
         let names = self.manifest.files_of(table, None);
-        let paths: Vec<_> = names.map(|name| path(&format!("{name}.parquet"))).collect();
+        let paths: Vec<_> = names.map(|name| path(&relative_path(name))).collect();
         if paths.is_empty() {
             return "FALSE".to_owned();
         }

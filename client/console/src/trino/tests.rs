@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use super::protocol::{Connection, Credential};
+use super::schema::Published;
 use super::{TrinoArgs, dialect};
+use crate::publish::manifest::Manifest;
 use crate::sql::{Limits, saved};
 use crate::testing::{assert_contains, error_text, rows};
 
@@ -133,6 +135,26 @@ fn a_url_that_would_expose_the_password_is_refused() {
         let error = error_text(connect(url));
         assert_contains(&error, expected);
         assert!(!error.contains("secret"));
+    }
+}
+
+#[test]
+fn a_missing_file_is_named_unless_the_query_skips_its_day() {
+    let directory = Manifest::default().directory();
+    let mut manifest = serde_json::to_value(Manifest::default()).unwrap();
+    manifest["files"] = json!(["entries-day=2025-05-14/0", "marks-0-1-a"]);
+    let path = format!("s3://b/v1/manifests/{directory}/1.json");
+    let ledger = Published::parse(&path, &manifest.to_string()).unwrap();
+
+    let merged = format!("s3://b/v1/entries/{directory}/day=2025-05-14/0.parquet");
+    let marks = format!("s3://b/v1/marks/{directory}/marks-0-1-a.parquet");
+    for (first_day, found, expected) in [
+        ("", vec![merged.as_str(), marks.as_str()], None),
+        ("2025-05-14", vec![marks.as_str()], Some(merged.as_str())),
+        ("2025-05-15", vec![marks.as_str()], None),
+        ("2025-05-15", Vec::new(), Some(marks.as_str())),
+    ] {
+        assert_eq!(ledger.find_missing(first_day, &found).as_deref(), expected);
     }
 }
 
