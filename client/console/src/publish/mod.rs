@@ -52,6 +52,8 @@ pub(crate) struct Publisher {
     summaries: Summaries,
     /// The merged files that were uploaded since the last commit, which a retry need not repeat.
     uncommitted: HashSet<String>,
+    /// The store of the last publication, until its unused files have been removed.
+    to_clean: Option<LedgerStore>,
     last_publication: Option<Instant>,
 }
 
@@ -75,6 +77,7 @@ impl Publisher {
             block_entries,
             summaries: Summaries::default(),
             uncommitted: HashSet::new(),
+            to_clean: None,
             last_publication: None,
         }
     }
@@ -88,6 +91,12 @@ impl Publisher {
             Box::pin(self.publish(replica)).await?;
             self.last_publication = Some(Instant::now());
         }
+
+        // A failed deletion is retried alone, because each publication adds files.
+        if let Some(store) = &self.to_clean {
+            store.remove_unused(now()).await?;
+        }
+        self.to_clean = None;
         Ok(())
     }
 
@@ -130,7 +139,8 @@ impl Publisher {
 
         store.commit(publication.next).await?;
         self.uncommitted.clear();
-        store.remove_unused(now()).await
+        self.to_clean = Some(store);
+        Ok(())
     }
 
     /// Merges the entries of the days and blocks that have ended, and adds the others to `recent`.
