@@ -148,20 +148,13 @@ def main() -> int:
         cluster = Cluster(folder)
         stack.callback(cluster.stop)
         recipe = Recipe(cluster.dir, "OpenSearch", {"OPENSEARCH": server.url})
-        recipe.follow(recipe.create)
-        recipe.run(
-            "candor record add loan-17 --field model=credit-risk --field prediction=declined"
-        )
-        recipe.follow(recipe.load)
         version = server.call("GET", "/")["version"]["number"]
-        print("ok the recipe, with OpenSearch", version, flush=True)
-        for check in [
+        checks = [
             any_field_is_stored_and_found,
             lines_are_stored_once_whatever_fails,
             a_lost_index_is_noticed,
-        ]:
-            check(recipe, server)
-            print("ok", check.__name__.replace("_", " "), flush=True)
+        ]
+        recipe.check(server, f"OpenSearch {version}", checks)
     return 0
 
 

@@ -179,19 +179,13 @@ def main() -> int:
         cluster = Cluster(folder)
         stack.callback(cluster.stop)
         recipe = Recipe(cluster.dir, server)
-        recipe.follow(recipe.create)
-        recipe.run(
-            "candor record add loan-17 --field model=credit-risk --field prediction=declined"
-        )
-        recipe.follow(recipe.load)
-        print("ok the recipe, with PostgreSQL", recipe.sql("SHOW server_version"), flush=True)
-        for check in [
+        version = recipe.sql("SHOW server_version")
+        checks = [
             text_stays_text,
             rows_are_stored_once_whatever_is_killed,
             nothing_changes_a_row_unnoticed,
-        ]:
-            check(recipe, server)
-            print("ok", check.__name__.replace("_", " "), flush=True)
+        ]
+        recipe.check(server, f"PostgreSQL {version}", checks)
     return 0
 
 

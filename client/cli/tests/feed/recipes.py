@@ -7,7 +7,7 @@ import os
 import re
 import shutil
 import subprocess
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from servers import PROGRAM
@@ -73,6 +73,16 @@ class Recipe:
         output = re.sub(r"\d+", "N", self.run(block["code"])).split()
         shown = re.sub(r"\d+", "N", block["output"] or "").split()
         assert output[len(output) - len(shown) :] == shown, output
+
+    def check(self, server: object, product: str, checks: Iterable[Callable[..., None]]) -> None:
+        """Follows the page, and then calls each check with this recipe and the server."""
+        self.follow(self.create)
+        self.run("candor record add loan-17 --field model=credit-risk --field prediction=declined")
+        self.follow(self.load)
+        print("ok the recipe, with", product, flush=True)
+        for check in checks:
+            check(self, server)
+            print("ok", check.__name__.replace("_", " "), flush=True)
 
     def feed(self, failure: str | None = None) -> None:
         self.run(self.load["code"].splitlines()[0], failure=failure)
