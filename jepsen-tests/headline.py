@@ -10,6 +10,7 @@ import argparse
 import contextlib
 import http.server
 import json
+import math
 import os
 import random
 import re
@@ -85,7 +86,7 @@ class Bench:
         log = self.folder / "dev.log"
         while not (found := re.search(pattern, log.read_text())):
             if self.dev.poll() is not None:
-                sys.exit(log.read_text())
+                raise RuntimeError(log.read_text())
             time.sleep(0.1)
         return found[0]
 
@@ -100,10 +101,12 @@ class Bench:
         with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Model) as model:
             threading.Thread(target=model.serve_forever, daemon=True).start()
             upstream = f"--upstream=http://127.0.0.1:{model.server_port}/v1"
-            with self.cluster("--gateway", upstream, "--cache=off", "--store-content"):
-                disk = self.settled_disk_bytes()
-                written = self.bytes_written_a_day()
-            model.shutdown()
+            try:
+                with self.cluster("--gateway", upstream, "--cache=off", "--store-content"):
+                    disk = self.settled_disk_bytes()
+                    written = self.bytes_written_a_day()
+            finally:
+                model.shutdown()
 
         return {
             "records a second, with a content": rate,
@@ -167,7 +170,7 @@ class Bench:
 
         most = max(after - earlier for earlier, after in zip(before, written(), strict=True))
         if most == 0:
-            sys.exit("no write reached a device: set TMPDIR to a directory on a disk")
+            raise RuntimeError("no write reached a device: set TMPDIR to a directory on a disk")
         return most * DAY_S / (time.monotonic() - started)
 
     def compare(self, *command: object, clients: int) -> Figures:
@@ -210,7 +213,7 @@ class Bench:
         print(table, file=sys.stderr)
         slowest = re.search(r"slowest page at rest: (\S+) s", table)
         if not slowest or " failed: " in table:
-            sys.exit("a page of the console failed")
+            raise RuntimeError("a page of the console failed")
         return {"the console's slowest page, in seconds": float(slowest[1])}
 
 
@@ -237,16 +240,21 @@ def describe_machine() -> str:
     return f"{cores} cores of {model[1] if model else os.uname().machine}; {etcd}"
 
 
+def format_cell(value: float) -> str:
+    if math.isnan(value):
+        return "not measured"
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
+
+
 def print_table(columns: dict[str, Figures]) -> None:
     has_baseline = len(columns) == 2
     names = ["figure", *columns, *(["after / before"] if has_baseline else [])]
     print("\n| " + " | ".join(names) + " |\n" + "| --- " * len(names) + "|")
-    for figure in next(iter(columns.values())):
-        values = [figures[figure] for figures in columns.values()]
+    for figure in dict.fromkeys(figure for figures in columns.values() for figure in figures):
+        values = [figures.get(figure, math.nan) for figures in columns.values()]
         if has_baseline:
             values.append(values[1] / values[0])
-        cells = (f"{value:,.0f}" if value >= 100 else f"{value:.3g}" for value in values)
-        print(f"| {figure} | " + " | ".join(cells) + " |")
+        print(f"| {figure} | " + " | ".join(map(format_cell, values)) + " |")
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -281,20 +289,30 @@ def main() -> None:
     if options.baseline:
         builds = {"before": options.baseline.resolve(), "after": builds["result"]}
 
+    # First, because a checkout can move on during the hours of a run.
+    heading = [f"{describe_machine()}; ledgers of {options.records:,} records"]
+    heading += [f"{name}: {describe(programs)}" for name, programs in builds.items()]
+
     # The builds take turns, because a machine's speed drifts.
     columns: dict[str, Figures] = {name: {} for name in builds}
+    failed: list[str] = []
     for part in options.only or PARTS:
         for name, programs in builds.items():
             print(f"== {part}: {name}", file=sys.stderr)
-            with tempfile.TemporaryDirectory() as folder:
-                figures = PARTS[part](Bench(programs, Path(folder), options))
+            try:
+                with tempfile.TemporaryDirectory() as folder:
+                    figures = PARTS[part](Bench(programs, Path(folder), options))
+            except (OSError, RuntimeError, subprocess.CalledProcessError) as error:
+                print(f"error: {error}", file=sys.stderr)
+                failed.append(f"{part} ({name})")
+                continue
             print(figures, file=sys.stderr)
             columns[name] |= figures
 
-    print(f"{describe_machine()}; ledgers of {options.records:,} records")
-    for name, programs in builds.items():
-        print(f"{name}: {describe(programs)}")
+    print("\n".join(heading))
     print_table(columns)
+    if failed:
+        sys.exit(f"error: these parts failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":
