@@ -1,5 +1,7 @@
 //! Finds out whether the cases are all governed only because others were retracted.
 
+use std::collections::HashSet;
+
 use candor_records::mandate::{Rating, rests_on_retraction};
 use candor_records::view::Revision;
 use parking_lot::Mutex;
@@ -8,16 +10,28 @@ use tokio::task::block_in_place;
 use super::Console;
 use crate::governance::{ChangedCases, GOVERNED, Judge, Tally};
 use crate::replica::Snapshot;
+use crate::replica::snapshot::Selection;
 
 /// The number of retracted records whose cases are looked up at once.
 const BATCH: usize = 10_000;
 
-/// The last answer, because it reads every retracted case.
+/// The last search, because it reads every retracted case.
 #[derive(Default)]
-pub(super) struct RetractedCases(Mutex<Option<(Inputs, bool)>>);
+pub(super) struct RetractedCases(Mutex<Option<Search>>);
 
+struct Search {
+    inputs: Inputs,
+    /// The cases that were read.
+    cases: HashSet<String>,
+    /// The first entry that was not examined.
+    end: u64,
+    is_found: bool,
+}
+
+/// What a search depends on, besides the entries of its cases.
 #[derive(PartialEq)]
 struct Inputs {
+    first: u64,
     retracted: usize,
     model_events: (usize, Option<[u8; 32]>),
     approvers: Vec<String>,
@@ -37,35 +51,73 @@ impl Console {
         }
 
         let inputs = Inputs {
+            first: snapshot.first.0,
             retracted: snapshot.retracted.len(),
             model_events: judge.events_seen(),
             approvers: judge.approvers.clone(),
         };
-        if let Some((known, answer)) = &*self.retracted.0.lock()
-            && *known == inputs
-        {
-            return Ok(*answer);
-        }
-
-        let answer = block_in_place(|| has_such_case(snapshot, judge))?;
-        *self.retracted.0.lock() = Some((inputs, answer));
-        Ok(answer)
+        block_in_place(|| {
+            let mut last = self.retracted.0.lock();
+            if let Some(search) = last.as_mut()
+                && search.inputs == inputs
+                && search.is_current(snapshot)?
+            {
+                search.end = snapshot.tail.seqs.end;
+                return Ok(search.is_found);
+            }
+            Ok(last.insert(Search::run(inputs, snapshot, judge)?).is_found)
+        })
     }
 }
 
-fn has_such_case(snapshot: &Snapshot, judge: &Judge) -> anyhow::Result<bool> {
-    let approvals = &judge.models.approvals;
-    let mut is_found = false;
-    for seqs in snapshot.retracted.chunks(BATCH) {
-        let ids = ChangedCases::cases_at(snapshot, seqs)?;
-        judge.judge_each(snapshot, ids, |_, case, _| {
-            let entries: Vec<_> = case.entries().collect();
-            is_found = is_found
-                || rests_on_retraction(Revision::default(), &entries, approvals, &judge.approvers);
-        })?;
-        if is_found {
-            break;
+impl Search {
+    fn run(inputs: Inputs, snapshot: &Snapshot, judge: &Judge) -> anyhow::Result<Self> {
+        let pruned = snapshot
+            .retracted
+            .partition_point(|seq| *seq < inputs.first);
+        let (_, retracted) = snapshot.retracted.split_at(pruned);
+
+        let approvals = &judge.models.approvals;
+        let mut cases = HashSet::new();
+        let mut is_found = false;
+        for seqs in retracted.chunks(BATCH) {
+            let ids = ChangedCases::cases_at(snapshot, seqs)?;
+            judge.judge_each(snapshot, ids, |id, case, _| {
+                cases.insert(id.to_owned());
+                let entries: Vec<_> = case.entries().collect();
+                is_found = is_found
+                    || rests_on_retraction(
+                        Revision::default(),
+                        &entries,
+                        approvals,
+                        &judge.approvers,
+                    );
+            })?;
+            if is_found {
+                break;
+            }
         }
+
+        Ok(Self {
+            inputs,
+            cases,
+            end: snapshot.tail.seqs.end,
+            is_found,
+        })
     }
-    Ok(is_found)
+
+    /// Returns whether the snapshot has the same entries of the cases that were read.
+    fn is_current(&self, snapshot: &Snapshot) -> anyhow::Result<bool> {
+        if self.cases.is_empty() {
+            return Ok(true);
+        }
+
+        let mut has_changed = snapshot.tail.seqs.end < self.end;
+        for part in snapshot.parts().filter(|part| part.seqs.end > self.end) {
+            Selection::Judged.each(part, |id, seq| {
+                has_changed |= seq >= self.end && self.cases.contains(id);
+            })?;
+        }
+        Ok(!has_changed)
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::browser::Browser;
-use crate::testing::{assert_contains, with_ledger};
+use crate::testing::{Ledger, assert_contains, with_ledger};
 
 #[test]
 fn imported_history_is_not_green_and_a_second_person_is_found() {
@@ -72,18 +72,22 @@ fn imported_history_is_not_green_and_a_second_person_is_found() {
     });
 }
 
+fn approve(ledger: &Ledger) {
+    ledger.write("approvers", "risk");
+    let mandate = json!({
+        "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
+        "authorities": [{"name": "desk", "decide": ["service"]}],
+    });
+    ledger.add(json!({
+        "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
+    }));
+    ledger.advance(Duration::from_mins(1));
+}
+
 #[test]
 fn retracting_a_violation_does_not_turn_the_overview_green() {
     with_ledger(async |ledger| {
-        ledger.write("approvers", "risk");
-        let mandate = json!({
-            "requires": {"fields": ["prediction"]}, "bounds": [{"field": "prediction", "one_of": ["no"]}],
-            "authorities": [{"name": "desk", "decide": ["service"]}],
-        });
-        ledger.add(json!({
-            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved", "mandate": mandate,
-        }));
-        ledger.advance(Duration::from_mins(1));
+        approve(&ledger);
         let common = json!({"model": "m", "model_version": "1", "source_id": "row"});
 
         for (prediction, answer) in [("no", "Yes."), ("maybe", "As stated afterwards.")] {
@@ -98,6 +102,31 @@ fn retracting_a_violation_does_not_turn_the_overview_green() {
             let verdict = format!("Governed?</h3>\n<p class=\"answer\">{answer}");
             user.get("/").await.expect(200, &verdict);
         }
+    });
+}
+
+#[test]
+fn a_later_violation_in_a_retracted_case_ends_the_green_overview() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        let common =
+            json!({"model": "m", "model_version": "1", "source_id": "row", "prediction": "no"});
+        ledger.add_all(&common, &json!([{"id": "kept"}, {"id": "gone"}]));
+        ledger.add(json!({
+            "id": "gone", "kind": "import_retraction", "by": "officer",
+            "retracted_entries": [ledger.end().0 - 1],
+        }));
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let verdict = |answer: &str| format!("Governed?</h3>\n<p class=\"answer\">{answer}");
+        user.get("/").await.expect(200, &verdict("Yes."));
+
+        // The mandate lets nobody review.
+        ledger.add(json!({"id": "gone", "kind": "review", "by": "kim", "action": "confirm"}));
+        ledger.seal();
+        user.console.refresh().await.unwrap();
+        user.get("/")
+            .await
+            .expect(200, &verdict("As stated afterwards."));
     });
 }
 
