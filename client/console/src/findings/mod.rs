@@ -109,10 +109,12 @@ struct SearchInputs {
 
 impl Monitor {
     /// Fails if the settings are invalid, so that a mistake does not silence the alerts unnoticed.
+    /// If the replica has not been refreshed yet, none apply until [`Self::start`].
     pub(crate) fn open(replica: &Replica, folder: &Path, secrets: &Path) -> anyhow::Result<Self> {
-        // `serve` opens it before the first refresh, and reloads after that.
-        let recorded = replica.settings().unwrap_or_default();
-        let settings = AlertSettings::in_force(&recorded, folder, secrets)?;
+        let settings = match replica.settings() {
+            Ok(recorded) => AlertSettings::in_force(&recorded, folder, secrets)?,
+            Err(_) => AlertSettings::default(),
+        };
         let mut store = FindingStore::read(&folder.join(DIRECTORY).join(STORE_FILE))?;
         store.resolvers.clone_from(&settings.resolvers);
 
@@ -136,6 +138,16 @@ impl Monitor {
             webhooks: Mutex::default(),
             problems: Mutex::default(),
         })
+    }
+
+    /// Applies the settings after the first refresh. Fails if they come from an invalid file.
+    /// Invalid ones in the ledger are only reported, because the console is where they are edited.
+    pub(crate) fn start(&self, replica: &Replica) -> anyhow::Result<()> {
+        if replica.settings()?.version(Section::Alerts).is_none() {
+            AlertSettings::read(&self.folder)?;
+        }
+        self.reload(replica);
+        Ok(())
     }
 
     pub(crate) fn store(&self) -> MutexGuard<'_, FindingStore> {

@@ -125,6 +125,18 @@ fn file_error(folder: &Path) -> String {
     format!("cannot use `{}`", folder.join(FILE).display())
 }
 
+impl Default for AlertSettings {
+    fn default() -> Self {
+        Self {
+            address: None,
+            review_notice: DEFAULT_NOTICE,
+            resolvers: Vec::new(),
+            webhooks: Vec::new(),
+            unusable: Vec::new(),
+        }
+    }
+}
+
 impl AlertSettings {
     /// Returns the ledger's settings if it has any, and else those of the file.
     pub(super) fn in_force(

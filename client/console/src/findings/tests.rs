@@ -15,8 +15,10 @@ use super::message::Message;
 use super::settings::AlertSettings;
 use super::{Facts, Monitor, cases, causes, collect_measurements, record_failure};
 use crate::monitoring::Selection;
+use crate::replica::Replica;
+use crate::replica::derived::Key;
 use crate::sql::Engine;
-use crate::testing::{Ledger, assert_contains, error_text, with_ledger};
+use crate::testing::{Ledger, SEGMENT_ENTRIES, assert_contains, error_text, with_ledger};
 
 const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
@@ -211,6 +213,29 @@ fn invalid_settings_are_refused_without_quoting_a_secret() {
             "{error}"
         );
     }
+}
+
+#[test]
+fn an_invalid_file_stops_the_start_only_until_the_ledger_has_the_settings() {
+    with_ledger(async |ledger| {
+        let webhook = "[[webhook]]\nname = 'w'\nurl = 'https://example.net'\nsecret_file = 'moved'";
+        ledger.write("alerts.toml", webhook);
+        let folder = ledger.folder();
+        let key = Key::new(b"secret");
+        let replica = Replica::open(ledger.client.clone(), &key, folder, SEGMENT_ENTRIES).unwrap();
+        let monitor = Monitor::open(&replica, folder, folder).unwrap();
+
+        ledger.add(json!({"id": "a"}));
+        ledger.seal();
+        replica.refresh().await.unwrap();
+        assert_contains(&error_text(monitor.start(&replica)), "moved");
+
+        ledger.set("alerts", 1, &json!({"resolvers": ["kim"]}));
+        ledger.seal();
+        replica.refresh().await.unwrap();
+        monitor.start(&replica).unwrap();
+        assert_eq!(monitor.settings().resolvers, ["kim"]);
+    });
 }
 
 #[test]

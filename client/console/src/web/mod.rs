@@ -181,7 +181,7 @@ pub(crate) async fn serve(
         () = &mut stop => return Ok(()),
     }
 
-    console.monitor.reload(&console.replica);
+    console.monitor.start(&console.replica)?;
 
     let url = listener.url()?;
     console.monitor.listener.get_or_init(|| url.clone());
