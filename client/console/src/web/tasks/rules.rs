@@ -45,7 +45,7 @@ struct RulesPage {
     invalid_part: String,
     preview: Option<Plan>,
     is_scheduled: bool,
-    /// An administrator's rules go into the ledger. Until then, the right `write` edits the file.
+    /// Otherwise the editor rewrites the file, which needs only the right `write`.
     saves_to_ledger: bool,
     may_save: bool,
     guard: HiddenFields,
@@ -142,6 +142,13 @@ fn base_of(settings: &Settings, folder: &Path) -> anyhow::Result<String> {
         Some(version) => version.revision.to_string(),
         None => digest(&read_rules_file(folder)?),
     })
+}
+
+/// Returns whether rules that the ledger lacks must stay out of it. Only `settings import` moves a
+/// file's rules there, or makes SQL permanent.
+fn needs_file(folder: &Path, rows: &[RuleInput]) -> anyhow::Result<bool> {
+    let has_sql = rows.iter().any(|row| !row.condition.is_empty());
+    Ok(has_sql || !read_rules_file(folder)?.is_empty())
 }
 
 /// Saves `change` in the ledger, or without one the rules in their file. Fails unless `base` is
@@ -258,12 +265,14 @@ impl RulesPage {
     ) -> anyhow::Result<Self> {
         let is_administrator = console.may_administer().await?;
         let is_recorded = console.is_recorded(Section::Retention)?;
+        let saves_to_ledger =
+            is_recorded || (is_administrator && !needs_file(&console.folder, &rows)?);
 
         // The empty row lets the user add a rule.
         rows.push(RuleInput::default());
         let state = schedule::ScheduleState::read(&console.folder);
         Ok(Self {
-            saves_to_ledger: is_administrator || is_recorded,
+            saves_to_ledger,
             may_save: is_administrator || (!is_recorded && Frame::current().may_write()),
             rows,
             replica_days,
@@ -344,5 +353,27 @@ impl RuleInput {
             rule.category = optional(&self.category);
         }
         Ok(rule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+
+    use super::{FILE, RuleInput, needs_file};
+
+    #[test]
+    fn the_editor_moves_neither_a_file_nor_sql_into_the_ledger() {
+        let folder = tempfile::tempdir().unwrap();
+        let plain = [RuleInput::default()];
+        let with_sql = [RuleInput {
+            condition: "decision = 'anna'".to_owned(),
+            ..RuleInput::default()
+        }];
+        assert!(!needs_file(folder.path(), &plain).unwrap());
+        assert!(needs_file(folder.path(), &with_sql).unwrap());
+
+        std::fs::write(folder.path().join(FILE), "[[rule]]\npreset = 'fca'").unwrap();
+        assert!(needs_file(folder.path(), &plain).unwrap());
     }
 }
