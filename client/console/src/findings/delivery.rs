@@ -56,6 +56,9 @@ struct Cursor {
     /// Identifies this directory in receipts, so that a console keeps its turn when it restarts.
     #[serde(default)]
     sender: String,
+    /// The value of `after` when a new message last failed. While they are equal, it is retried.
+    #[serde(default)]
+    failed_after: Option<u64>,
 }
 
 /// The delivery statistics of a webhook.
@@ -220,7 +223,10 @@ impl<'m> WebhookSender<'m> {
 
         if let Some(receipts) = &mut self.receipts {
             let must_wait = receipts.is_turn_of_another();
-            if receipts.is_due(has_work && !must_wait, is_finished) {
+
+            // A retry takes no turn, or a receiver that is down would cause receipts without end.
+            let is_retry = new.is_none() || self.cursor.failed_after == Some(self.cursor.after);
+            if receipts.is_due(!is_retry && !must_wait, is_finished) {
                 let monitor = self.monitor;
                 let holds = !is_finished && !must_wait;
                 let result = receipts
@@ -283,6 +289,8 @@ impl<'m> WebhookSender<'m> {
         if result.is_ok() || should_defer {
             self.cursor.after = new.number;
             self.cursor.rejected.retain(|id| *id != new.finding_id);
+        } else {
+            self.cursor.failed_after = Some(self.cursor.after);
         }
         if should_defer {
             self.cursor.rejected.push_back(new.finding_id);

@@ -40,7 +40,7 @@ const FIELDS: [&str; 7] = [
 ];
 
 /// How long a console keeps its turn without a further receipt. It gives the turn up when it has
-/// sent everything, so others wait this long only after a crash.
+/// sent everything, so others wait this long only after a crash or a failed delivery.
 pub(super) const TURN_MS: u64 = 5 * 60_000;
 
 /// A turn is renewed this long before its end, which covers a request and its receipt.
@@ -226,13 +226,13 @@ impl Receipts {
             .is_some_and(|holder| holder != self.sender)
     }
 
-    /// Returns whether a receipt must be recorded now. `has_work` says whether messages are due, and
-    /// `is_finished` that none is left.
-    pub(super) fn is_due(&self, has_work: bool, is_finished: bool) -> bool {
+    /// Returns whether a receipt must be recorded now. `needs_turn` says that a message is due for
+    /// its first attempt, and `is_finished` that none is left.
+    pub(super) fn is_due(&self, needs_turn: bool, is_finished: bool) -> bool {
         let has_turn = |time| self.holder(time) == Some(self.sender.as_str());
         if Instant::now() < self.paused_until {
             false
-        } else if has_work {
+        } else if needs_turn {
             !has_turn(now().plus_millis(RENEWAL_MS)) || self.unrecorded.len() >= SENT_MAX
         } else {
             !self.unrecorded.is_empty() || (is_finished && has_turn(now()))

@@ -1,6 +1,7 @@
 #![allow(clippy::indexing_slicing, clippy::unwrap_used, reason = "test")]
 
 use std::fmt::Write as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -100,6 +101,7 @@ fn close(ledger: &Ledger, facts: &Facts, step: &str, by: &str) {
 struct Receiver {
     accepted: Arc<Mutex<Vec<(String, String)>>>,
     refuses: Arc<Mutex<Option<String>>>,
+    is_down: Arc<AtomicBool>,
 }
 
 impl Receiver {
@@ -107,6 +109,9 @@ impl Receiver {
         let receiver = Self::default();
         let own = receiver.clone();
         let handle = async move |headers: HeaderMap, body: String| {
+            if own.is_down.load(Ordering::Relaxed) {
+                return StatusCode::SERVICE_UNAVAILABLE;
+            }
             if own
                 .refuses
                 .lock()
@@ -383,6 +388,36 @@ fn a_refused_message_waits_aside_and_closing_a_finding_does_not_silence_it() {
         let sent = receiver.deliver(&monitor).await;
         assert!(sent.len() == 1 && sent[0].1.contains("first"), "{sent:?}");
         assert_eq!(monitor.webhooks()[0].1.pending, 0);
+    });
+}
+
+#[test]
+fn a_retry_records_no_receipt() {
+    with_ledger(async |ledger| {
+        let receiver = Receiver::start(&ledger, "case_ids = true\nkinds = ['violation']").await;
+        *receiver.refuses.lock().unwrap() = Some("first".to_owned());
+        approve(&ledger);
+        let monitor = restart(&ledger).await;
+
+        // A file's webhook has no receipts, so these first attempts need none.
+        for (id, is_down) in [("first", false), ("second", true)] {
+            receiver.is_down.store(is_down, Ordering::Relaxed);
+            decide(&ledger, &json!([{"id": id, "prediction": "maybe"}]));
+            update(&ledger, &monitor).await;
+            assert_eq!(receiver.deliver(&monitor).await, []);
+        }
+
+        let webhook = json!({"name": "w", "case_ids": true, "kinds": ["violation"]});
+        ledger.set("alerts", 1, &json!({"webhook": [webhook]}));
+        update(&ledger, &monitor).await;
+        assert!(monitor.settings().webhooks[0].is_shared);
+
+        let end = ledger.end();
+        let failures = monitor.webhooks()[0].1.failures;
+        assert_eq!(receiver.deliver(&monitor).await, []);
+        assert!(monitor.webhooks()[0].1.failures >= failures + 2);
+        assert_eq!(ledger.end(), end);
+        assert_eq!(Vec::from_iter(monitor.problems()), []);
     });
 }
 
