@@ -219,12 +219,20 @@ impl Monitor {
 
         let read = || AlertSettings::in_force(&recorded, &self.folder, &self.secrets);
         let result = block_in_place(read).map(|settings| {
+            if settings.unusable != self.settings().unusable {
+                for (name, reason) in &settings.unusable {
+                    tracing::error!("cannot use the webhook `{name}`: {reason}");
+                }
+            }
             self.store().resolvers.clone_from(&settings.resolvers);
             *self.settings.lock() = Arc::new(settings);
         });
         self.report("settings", result);
 
-        let describe = |(name, reason)| format!("the webhook `{name}` gets nothing: {reason}");
+        // Every reader sees this problem, and the reasons name paths on the server.
+        let describe = |(name, _)| {
+            format!("the webhook `{name}` gets nothing: its URL or secret is missing or invalid")
+        };
         let unusable: Vec<_> = self.unusable_webhooks().into_iter().map(describe).collect();
         let result = if unusable.is_empty() {
             Ok(())

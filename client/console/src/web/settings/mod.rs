@@ -167,7 +167,12 @@ impl SettingsPage {
     fn why_unusable(&self, webhook: &Webhook) -> Option<String> {
         let mut unusable = self.unusable.iter();
         let (_, reason) = unusable.find(|(name, _)| *name == webhook.name)?;
-        Some(reason.replace('`', ""))
+        // The reason names a path on the server.
+        if self.may_edit {
+            Some(reason.replace('`', ""))
+        } else {
+            Some("its URL or secret is missing or invalid".to_owned())
+        }
     }
 
     fn describe_schedule(&self) -> String {

@@ -171,6 +171,20 @@ fn a_prefix_reaches_every_link_and_cookie_and_signing_in_returns_to_the_page() {
 }
 
 #[test]
+fn a_reader_learns_that_a_webhook_lacks_its_files_but_not_where() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a"}));
+        ledger.set("alerts", 1, &json!({"webhook": [{"name": "pager"}]}));
+        let reader = Browser::new(&ledger).await.signed_in().await;
+        for path in ["/settings", "/", "/findings"] {
+            let page = reader.get(path).await;
+            page.expect(200, "its URL or secret is missing");
+            assert!(!page.html.contains("pager.url"), "{path}");
+        }
+    });
+}
+
+#[test]
 fn a_refused_token_or_a_lost_directory_is_not_healthy() {
     with_ledger(|ledger| async move {
         let probe = Browser::new(&ledger).await;
