@@ -10,7 +10,7 @@ use candor_records::view::Record;
 
 use super::Monitor;
 use super::causes::CauseScan;
-use super::store::{DETAILS_MAX, Facts, FindingStore};
+use super::store::{Breach, DETAILS_MAX, Facts, FindingStore};
 use crate::governance::{ChangedCases, Judge};
 use crate::replica::{Snapshot, format_time};
 
@@ -163,7 +163,7 @@ impl CaseScan {
         (id, case): (&str, &Case<'_>),
         shared: Cause,
         facts: Facts,
-        breach: String,
+        breach: Breach,
     ) {
         let open = self.open.entry(Kind::Violation).or_default();
         let own = store.find_by_case(Kind::Violation, id);
@@ -183,22 +183,36 @@ impl CaseScan {
 fn violation_facts(case: &Case<'_>, judgement: &Judgement) -> Option<Facts> {
     let basis = basis_of(judgement)?;
     let reasons: Vec<_> = violations(judgement).collect();
-    let summary = format!("A case {}.", describe_breach(judgement));
+    let summary = format!("A case {}.", describe_breach(judgement).singular);
     case_facts(Kind::Violation, case, &reasons, summary, basis)
 }
 
 /// Says what is wrong with a case, without a subject.
-fn describe_breach(judgement: &Judgement) -> String {
+fn describe_breach(judgement: &Judgement) -> Breach {
     let questions: BTreeSet<_> = violations(judgement)
         .map(|finding| finding.question)
         .collect();
     let words = questions.into_iter().map(|question| match question {
-        Question::Approved => "used a model that was not approved",
-        Question::Authorised => "involved an actor without authority",
-        Question::Reconstructable => "lacks required data",
-        _ => "is outside the approved bounds",
+        Question::Approved => (
+            "used a model that was not approved",
+            "used a model that was not approved",
+        ),
+        Question::Authorised => (
+            "involved an actor without authority",
+            "involved an actor without authority",
+        ),
+        Question::Reconstructable => ("lacks required data", "lack required data"),
+        _ => (
+            "is outside the approved bounds",
+            "are outside the approved bounds",
+        ),
     });
-    words.collect::<Vec<_>>().join(", and ")
+
+    let (singular, plural): (Vec<_>, Vec<_>) = words.unzip();
+    Breach {
+        singular: singular.join(", and "),
+        plural: plural.join(", and "),
+    }
 }
 
 /// Describes a case's deadlines up to `horizon`, if it has any.

@@ -7,7 +7,7 @@ use candor_ledger::ids::Seq;
 use candor_records::case::Case;
 use candor_records::findings::{Cause, Kind, UNVERSIONED};
 
-use super::store::{DETAILS_MAX, Facts, FindingStatus, FindingStore, Member, SharedCases};
+use super::store::{Breach, DETAILS_MAX, Facts, FindingStatus, FindingStore, Member, SharedCases};
 use crate::counts::pluralize;
 
 /// The number of cases that one finding lists, at about 100 bytes each. It still stands for further
@@ -63,7 +63,7 @@ impl CauseScan {
         (id, case): (&str, &Case<'_>),
         shared: Cause,
         facts: Facts,
-        breach: String,
+        breach: Breach,
     ) {
         let details = facts.details.clone();
         let deciders = facts.deciders.clone();
@@ -155,10 +155,11 @@ impl SharedFinding {
             (count, None) => pluralize(count, "case"),
             (count, Some(_)) => format!("More than {}", pluralize(count, "case")),
         };
-        let mut breach = cases.breach.clone();
-        if cases.count != 1 {
-            breach = breach.replace("lacks", "lack");
-        }
+        let breach = if cases.count == 1 {
+            &cases.breach.singular
+        } else {
+            &cases.breach.plural
+        };
         facts.summary = format!("{subject} {breach}.");
         facts.shared = Some(cases);
         Some(facts)

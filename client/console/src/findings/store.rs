@@ -63,10 +63,16 @@ pub(crate) struct SharedCases {
     pub(crate) count: usize,
     /// The ID of the oldest.
     pub(crate) first: String,
-    /// The summary without its subject, such as `used a model that was not approved`.
-    pub(super) breach: String,
+    pub(super) breach: Breach,
     /// The newest `since` of the cases that are too many to list.
     pub(super) uncounted: Option<u64>,
+}
+
+/// A summary without its subject, such as `lacks required data` and `lack required data`.
+#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
+pub(super) struct Breach {
+    pub(super) singular: String,
+    pub(super) plural: String,
 }
 
 /// A case that shares a finding.
