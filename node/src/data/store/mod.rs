@@ -54,6 +54,7 @@ mod marker;
 mod marker_writer;
 mod names;
 mod open_files;
+mod read_only;
 mod reader;
 mod recover;
 mod redo;
@@ -87,6 +88,8 @@ pub(crate) use self::key_history::NamedKeySet;
 pub use self::ledger::Ledger;
 pub use self::marker::Marker;
 pub use self::marker_writer::{MarkerDraft, MarkerWriter};
+#[doc(hidden)]
+pub use self::read_only::ReadOnlyStore;
 pub use self::reader::{LedgerReader, Tip};
 pub use self::recover::OpenedLedger;
 pub use self::registry::{Damage, DamageKind, ledger_damage};

@@ -117,8 +117,7 @@ impl EntrySource {
         }
     }
 
-    /// Opens the source as a node's store, if it is one. That drops what the node had not synced, so
-    /// the entries must have been read before.
+    /// Opens the source as a node's store, if it is one.
     pub(super) fn node(&self) -> anyhow::Result<Option<NodeCopy>> {
         let folder = Path::new(&self.name);
         if !folder.join("ledger/entries").is_dir() {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use candor_ledger::ids::TreeSize;
-use candor_node::data::store::{Ledger, OpenedLedger};
+use candor_node::data::store::ReadOnlyStore;
 use candor_node::env::real::RealEnv;
 use candor_node::env::{Disk, Env};
 
@@ -13,9 +13,9 @@ use super::encoding::ValueName;
 
 type RealDisk = <RealEnv as Env>::Disk;
 
-/// A node's store, opened as its own start would.
+/// A node's store, which is only read.
 pub(super) struct NodeCopy {
-    opened: OpenedLedger<RealDisk>,
+    store: ReadOnlyStore<RealDisk>,
     _lock: <RealDisk as Disk>::Lock,
 }
 
@@ -27,24 +27,23 @@ impl NodeCopy {
             .lock("lock")
             .context("its node must be stopped")?;
         Ok(Self {
-            opened: Ledger::open(env.disk().clone())?,
+            store: ReadOnlyStore::open(env.disk().clone())?,
             _lock: lock,
         })
     }
 
     /// Returns the intact checkpoints that cover more than `size` entries.
     pub(super) fn checkpoints(&self, size: u64) -> impl Iterator<Item = ParsedCheckpoint> {
-        let reader = self.opened.ledger.reader();
-        let mut sizes = reader.checkpoints();
+        let mut sizes = self.store.checkpoints();
         sizes.retain(|stored| *stored > TreeSize(size));
         sizes.into_iter().filter_map(move |stored| {
-            let note = reader.checkpoint(stored).ok()??;
+            let note = self.store.checkpoint(stored).ok()??;
             ParsedCheckpoint::parse(note.into()).ok()
         })
     }
 
     /// Returns a value, unless it is missing, damaged or archived.
     pub(super) fn value(&self, (tenant, digest): &ValueName) -> Option<Vec<u8>> {
-        self.opened.ledger.reader().value(tenant, digest).ok()?
+        self.store.value(tenant, digest).ok()?
     }
 }

@@ -231,6 +231,27 @@ async fn a_pack_stays_if_it_is_damaged_or_only_seemed_sparse() {
     assert_eq!(pack_bytes(&disk), 12 * 200);
 }
 
+#[test]
+fn a_read_only_store_finds_what_a_marker_covers_and_keeps_the_rest() {
+    let disk = SimDisk::new();
+    let mut opened = start(&disk);
+    store(&mut opened, 0..3);
+    opened.ledger.append(&entries(0..3)).unwrap();
+    put_checkpoint(&mut opened.ledger, 3).unwrap();
+    make_durable(&mut opened, 1);
+    store(&mut opened, 3..4);
+    opened.ledger.append(&entries(3..5)).unwrap();
+
+    let files = || [names::ENTRIES, names::VALUES].map(|dir| dump(&disk, dir));
+    let before = files();
+    let copy = ReadOnlyStore::open(disk.clone()).unwrap();
+    assert_eq!(copy.checkpoints(), [TreeSize(3)]);
+    assert_eq!(copy.checkpoint(TreeSize(3)).unwrap(), Some(note(3)));
+    let found = copy.value(TENANT, &sha3_256(&content(2))).unwrap();
+    assert_eq!(found, Some(content(2)));
+    assert_eq!(files(), before);
+}
+
 #[tokio::test]
 async fn a_pack_that_is_compacted_while_it_is_archived_gets_no_keys() {
     let (disk, mut opened) = filled();

@@ -155,6 +155,23 @@ impl<D: Disk> ValueIndex<D> {
         Ok(slots)
     }
 
+    /// Like [`ValueIndex::find`] in any order, but replaces damaged runs only in memory. The
+    /// pending slots must have no limit.
+    pub(super) fn find_without_repair(
+        &self,
+        packs: &Packs<D>,
+        tenant: &str,
+        key: u64,
+    ) -> Result<Vec<Slot>, StoreError> {
+        let Ok(mut slots) = self.find_in_runs(tenant, key) else {
+            let end = packs.change(tenant, |stored| end_position(&stored.lengths));
+            self.load(packs, tenant, Vec::new(), end)?;
+            return Ok(self.find_pending(tenant, key));
+        };
+        slots.extend(self.find_pending(tenant, key));
+        Ok(slots)
+    }
+
     fn find_in_runs(&self, tenant: &str, key: u64) -> Result<Vec<Slot>, RunError> {
         let mut found = Vec::new();
         for run in self.runs.read().get(tenant).into_iter().flatten() {

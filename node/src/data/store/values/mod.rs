@@ -178,6 +178,21 @@ impl<D: Disk> Values<D> {
         self.find(tenant, hash, FramePart::Whole)
     }
 
+    /// Reads an intact local copy of a value, after [`Values::open_read_only`].
+    pub(super) fn read_without_repair(
+        &self,
+        tenant: &str,
+        hash: &[u8; 32],
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let key = frame::key(hash);
+        for slot in self.index.find_without_repair(&self.packs, tenant, key)? {
+            if let Frame::Local(value) = self.frame(tenant, hash, slot, FramePart::Whole)? {
+                return Ok(Some(value));
+            }
+        }
+        Ok(None)
+    }
+
     fn find(
         &self,
         tenant: &str,

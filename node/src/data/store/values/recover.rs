@@ -37,6 +37,30 @@ impl<D: Disk> Values<D> {
         Ok(damages)
     }
 
+    /// Indexes the local packs up to these lengths without changing a file. Use it only with
+    /// [`Values::read_without_repair`].
+    pub(in crate::data::store) fn open_read_only(
+        disk: &D,
+        tenants: &PackLengths,
+    ) -> Result<Self, StoreError> {
+        // Without a limit on the pending slots, no run is written.
+        let values = Self::new(disk, u64::MAX);
+        for (tenant, lengths) in tenants {
+            let mut runs = Vec::new();
+            for file in list(disk, &names::tenant_dir(tenant))? {
+                runs.extend(Run::from_file_name(tenant, &file.name));
+            }
+
+            let end = end_position(lengths);
+            let packs = &values.packs;
+            packs.change(tenant, |stored| stored.lengths.clone_from(lengths));
+            values
+                .index
+                .load(packs, tenant, covering_runs(&runs, end), end)?;
+        }
+        Ok(values)
+    }
+
     fn recover_tenant(
         &self,
         disk: &D,
