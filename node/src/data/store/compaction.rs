@@ -78,7 +78,7 @@ impl<D: Disk> PackCompactor<D> {
             let mut batch = Vec::new();
             let mut bytes = 0;
             for (slot, hash) in rest.by_ref().take(BATCH_VALUES) {
-                if values.has_later_copy(tenant, &hash, pack.number)? {
+                if values.has_later_copy(tenant, &hash, slot)? {
                     continue;
                 }
 

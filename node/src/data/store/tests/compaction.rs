@@ -231,6 +231,26 @@ async fn a_pack_stays_if_it_is_damaged_or_only_seemed_sparse() {
     assert_eq!(pack_bytes(&disk), 12 * 200);
 }
 
+#[tokio::test]
+async fn a_damaged_value_that_was_stored_again_in_its_pack_does_not_keep_the_pack() {
+    let disk = SimDisk::new();
+    let mut opened = start(&disk);
+    store(&mut opened, 0..5);
+    make_durable(&mut opened, 1);
+
+    let pack = names::pack(TENANT, 0);
+    disk.flip_bit(&pack, 700, 0).unwrap();
+    let hash = sha3_256(&content(3));
+    opened.ledger.reader().value(TENANT, &hash).unwrap_err();
+    store(&mut opened, 3..VALUES);
+    opened.ledger.erase_values(&ids(&[0, 1, 2])).unwrap();
+    make_durable(&mut opened, 2);
+
+    compact(&mut opened).await;
+    assert!(disk.stat(&pack).unwrap().is_none());
+    assert_eq!(missing(&opened), [0, 1, 2]);
+}
+
 #[test]
 fn a_read_only_store_finds_what_a_marker_covers_and_keeps_the_rest() {
     let disk = SimDisk::new();

@@ -136,15 +136,16 @@ impl<D: Disk> Values<D> {
         matches!(self.find(tenant, hash, FramePart::Header), Ok(Some(_)))
     }
 
-    /// Returns whether a local pack after `pack` has an intact copy of a value.
+    /// Returns whether a local frame after `after` has an intact copy of a value. One in the same
+    /// pack counts, because compaction copies it in its turn.
     pub(super) fn has_later_copy(
         &self,
         tenant: &str,
         hash: &[u8; 32],
-        pack: u32,
+        after: Slot,
     ) -> Result<bool, StoreError> {
         for slot in self.slots(tenant, hash)? {
-            if slot.pack > pack
+            if slot.position() > after.position()
                 && !self.is_damaged(tenant, slot)
                 && let Frame::Local(_) = self.frame(tenant, hash, slot, FramePart::Whole)?
             {
