@@ -27,6 +27,16 @@ pub(crate) const TRANSFER_TIMEOUT: &str = "40 minutes";
 /// The ID of an object that was stored without versioning.
 pub(crate) const NO_VERSION: &str = "null";
 const QUERY_TIMEOUT: Duration = Duration::from_mins(1);
+/// The sets of variables that `object_store` prefers to the machine's identity.
+const CREDENTIAL_VARIABLES: [&[&str]; 4] = [
+    &["AWS_ACCESS_KEY_ID"],
+    &["AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"],
+    &["AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"],
+    &[
+        "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE",
+    ],
+];
 
 /// A location such as `s3://bucket/prefix`, configured by the standard environment variables
 /// (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL` and so on).
@@ -130,7 +140,7 @@ impl Bucket {
         })?;
         let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
 
-        require_no_profile()?;
+        require_no_profile(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()))?;
         let timeout = AmazonS3ConfigKey::Client(ClientConfigKey::Timeout);
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
@@ -413,10 +423,12 @@ impl Bucket {
 }
 
 /// The library reads no profiles, and would use the machine's identity in place of the chosen one.
-fn require_no_profile() -> anyhow::Result<()> {
-    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+fn require_no_profile(is_set: impl Fn(&str) -> bool) -> anyhow::Result<()> {
+    let has_credentials = CREDENTIAL_VARIABLES
+        .iter()
+        .any(|names| names.iter().copied().all(&is_set));
     ensure!(
-        !is_set("AWS_PROFILE") || is_set("AWS_ACCESS_KEY_ID"),
+        !is_set("AWS_PROFILE") || has_credentials,
         "`AWS_PROFILE` is set, but profiles are not read: set the variables that `aws configure \
          export-credentials --format env` prints, or unset it to use the machine's identity"
     );
@@ -444,4 +456,22 @@ fn is_transient(status: StatusCode) -> bool {
 fn parse_xml<T: DeserializeOwned>(status: StatusCode, body: &[u8]) -> anyhow::Result<T> {
     quick_xml::de::from_reader(body)
         .with_context(|| format!("the bucket's response ({status}) is not one of S3"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::require_no_profile;
+
+    #[test]
+    fn a_profile_is_refused_only_without_other_credentials() {
+        let is_accepted = |others: &str| {
+            let is_set = |name: &str| name == "AWS_PROFILE" || others.contains(name);
+            require_no_profile(is_set).is_ok()
+        };
+        assert!(is_accepted("AWS_ACCESS_KEY_ID"));
+        assert!(is_accepted("AWS_WEB_IDENTITY_TOKEN_FILE AWS_ROLE_ARN"));
+        assert!(is_accepted("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"));
+        assert!(!is_accepted("AWS_ROLE_ARN"));
+        assert!(!is_accepted(""));
+    }
 }
