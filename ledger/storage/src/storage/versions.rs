@@ -165,13 +165,16 @@ impl Storage {
     ) -> anyhow::Result<Option<String>> {
         match store {
             Versioned::S3(bucket) => {
+                // An older marker does not hide a file that was written again.
+                let is_current = versions.last().is_some_and(|newest| newest.len.is_some());
+
                 // Markers go last, or the file would come back.
                 versions.sort_by_key(|version| version.len.is_none());
                 for version in &versions {
                     let Some(code) = bucket.remove(version).await? else {
                         continue;
                     };
-                    if versions.iter().all(|version| version.len.is_some()) {
+                    if is_current {
                         self.remove(file).await?;
                     }
                     return Ok(Some(format!(
