@@ -6,7 +6,7 @@
 use std::io;
 
 use candor_ledger::entry::Subject;
-use candor_ledger::recovery::{ACTOR, DRILL_ACTOR};
+use candor_ledger::recovery::ACTOR;
 use candor_ledger::rules::{EraseValue, Operation};
 use serde::{Deserialize, Serialize};
 
@@ -56,12 +56,6 @@ impl Continuation {
             Some(_) => disk.remove_file(PATH),
             None => Ok(()),
         }
-    }
-
-    /// Returns the actor under which this node replaces the members.
-    pub(super) fn members_actor(disk: &impl Disk) -> io::Result<&'static str> {
-        let is_drill = Self::load(disk)?.is_some_and(|continuation| continuation.is_drill);
-        Ok(if is_drill { DRILL_ACTOR } else { ACTOR })
     }
 }
 

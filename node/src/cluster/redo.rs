@@ -8,7 +8,7 @@ use std::io;
 
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Revocation, Subject, SupersedeBy, tenant};
-use candor_ledger::recovery::ACTOR;
+use candor_ledger::recovery::{ACTOR, DRILL_ACTOR};
 use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::settings;
 use candor_ledger::rules::{
@@ -63,8 +63,19 @@ impl Redo {
         if disk.stat(PATH)?.is_some() {
             disk.remove_file(PATH)?;
         }
+
+        // A restore that is repeated after a crash needs its continuation.
+        disk.sync_dir("")?;
         Continuation::remove(disk)?;
         disk.sync_dir("")
+    }
+
+    /// Returns the actor under which this node replaces the members.
+    pub(super) fn members_actor(disk: &impl Disk) -> io::Result<&'static str> {
+        // A crash can leave the continuation of a restore that has finished.
+        let is_drill = disk.stat(PATH)?.is_some()
+            && Continuation::load(disk)?.is_some_and(|continuation| continuation.is_drill);
+        Ok(if is_drill { DRILL_ACTOR } else { ACTOR })
     }
 
     /// Repeats the entries and records the restore. It can be rerun after an error, because the
@@ -318,4 +329,26 @@ fn limits_access(entry: &Entry, add: &RecordAdd) -> bool {
     ];
     let event = add.record.get("event").and_then(Value::as_str);
     entry.tenant == events::TENANT && event.is_some_and(|event| limits.contains(&event))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+    use crate::env::sim::SimDisk;
+
+    #[test]
+    fn what_a_finished_drill_left_does_not_make_the_next_recovery_a_drill() {
+        let disk = SimDisk::new();
+        let drill = Continuation {
+            is_drill: true,
+            ..Continuation::default()
+        };
+        drill.store(&disk).unwrap();
+        Redo::default().store(&disk).unwrap();
+        assert_eq!(Redo::members_actor(&disk).unwrap(), DRILL_ACTOR);
+
+        disk.remove_file(PATH).unwrap();
+        assert_eq!(Redo::members_actor(&disk).unwrap(), ACTOR);
+    }
 }

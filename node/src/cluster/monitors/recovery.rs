@@ -9,7 +9,6 @@ use candor_ledger::ids::NodeId;
 use tokio::sync::watch;
 
 use super::is_leader;
-use crate::cluster::continuation::Continuation;
 use crate::cluster::members::{Cluster, NewMember};
 use crate::cluster::redo::Redo;
 use crate::env::{Disk, Env, MODE_PUBLIC};
@@ -122,7 +121,7 @@ async fn record_membership<E: Env>(
     cluster: &Cluster<E>,
     removed: &[NodeId],
 ) -> Result<(), ApiError> {
-    let actor = Continuation::members_actor(cluster.env.disk())
+    let actor = Redo::members_actor(cluster.env.disk())
         .map_err(|error| ApiError::new(ErrorCode::StorageDamaged, error.to_string()))?;
     for node in removed.iter().take(removed.len().saturating_sub(1)) {
         cluster.remove(actor, node.0).await?;
