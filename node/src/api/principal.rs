@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use candor_ledger::recovery;
 use candor_ledger::time::Micros;
 
 /// Longest tenant or actor name.
@@ -203,6 +204,20 @@ impl Principal {
         principal
     }
 
+    /// Whether it has a name by which readers know the entries of a recovery.
+    pub(super) fn is_named_like_recovery(&self) -> bool {
+        [recovery::ACTOR, recovery::DRILL_ACTOR].contains(&self.actor.as_str())
+    }
+
+    /// Returns the actor of its changes of members, which must not pass for a recovery.
+    pub(super) fn members_actor(&self) -> String {
+        if self.is_named_like_recovery() {
+            format!("token:{}", self.actor)
+        } else {
+            self.actor.clone()
+        }
+    }
+
     /// Returns its rights.
     pub fn rights(&self) -> impl Iterator<Item = Right> {
         self.rights.iter().copied()
@@ -222,6 +237,18 @@ impl Principal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_token_never_changes_members_under_the_name_of_a_recovery() {
+        for (actor, recorded) in [
+            ("recovery", "token:recovery"),
+            ("recovery-drill", "token:recovery-drill"),
+            ("recovery-team", "recovery-team"),
+        ] {
+            let principal = Principal::forwarded("acme".to_owned(), actor.to_owned(), Vec::new());
+            assert_eq!(principal.members_actor(), recorded);
+        }
+    }
 
     #[test]
     fn a_period_survives_forwarding_and_a_release_without_periods_grants_nothing() {

@@ -265,7 +265,7 @@ impl<E: Env> Api<E> {
             .ok_or_else(|| ApiError::field("node", "missing"))?;
         let seq = self
             .cluster
-            .add(&call.principal.actor, parse_member(&node)?)
+            .add(&call.principal.members_actor(), parse_member(&node)?)
             .await?;
 
         // The seal may need the new node's cosignature, which requires it to catch up first.
@@ -309,7 +309,7 @@ impl<E: Env> Api<E> {
     ) -> Result<RemoveNodeResponse, ApiError> {
         let (seq, voters) = self
             .cluster
-            .remove(&call.principal.actor, request.node_id)
+            .remove(&call.principal.members_actor(), request.node_id)
             .await?;
         self.wait_for_changes_sealed(call).await?;
         Ok(RemoveNodeResponse {

@@ -5,7 +5,7 @@
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::rules::roles::{self, NOW, Role, Roles};
-use candor_ledger::rules::{self, HOLD_KIND, Operation, privileged};
+use candor_ledger::rules::{self, HOLD_KIND, Operation, privileged, settings};
 use candor_proto::record_v1::RecordItem;
 
 use super::Api;
@@ -63,7 +63,13 @@ impl<E: Env> Api<E> {
     ) -> Result<(), ApiError> {
         let principal = &call.principal;
         let actor = &principal.actor;
+        let is_setting =
+            matches!(operation, Operation::AddRecord(add) if add.kind == settings::KIND);
         let message = match required_role(operation) {
+            // Readers would take them for settings that a restore has repeated.
+            _ if is_setting && principal.is_named_like_recovery() => {
+                format!("the name `{actor}` is reserved for restores: save settings under another")
+            }
             // This role is never open to all, or an application could appoint its own approver.
             Some(role @ Role::Administer) => {
                 if principal.may(Right::Admin) || roles.holds(actor, role, NOW) {
