@@ -628,6 +628,7 @@ impl<E: Env> RunningNode<E> {
             limits: self.config.limits.clone(),
             sealing: self.config.sealing.clone(),
             directory: LocalDirectory::load(env.disk(), &self.cluster.ledger.reader),
+            token_history: tokio::sync::Mutex::default(),
             usage: Usage::load(env.disk(), &self.cluster.ledger.reader),
             administration: tokio::sync::Mutex::default(),
             rates: RateLimiter::default(),

@@ -14,6 +14,7 @@ pub mod serve;
 mod token_changes;
 #[doc(hidden)]
 pub mod token_expiry;
+pub(crate) mod token_history;
 pub mod tokens;
 pub(crate) mod trail;
 pub(crate) mod usage;

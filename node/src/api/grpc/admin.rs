@@ -23,7 +23,7 @@ use tokio::sync::MutexGuard;
 
 use super::call::Call;
 use super::{Api, convert, sign_in};
-use crate::api::directory::{Directory, DirectoryChange, newest_change};
+use crate::api::directory::{Directory, DirectoryChange, IssuedToken, newest_change};
 use crate::api::principal::{NAME_LEN_MAX, Principal, Right};
 use crate::api::token_expiry;
 use crate::api::tokens::{TOKEN_ID_LEN, TOKENS_MAX, parse_principal};
@@ -152,27 +152,42 @@ impl<E: Env> Api<E> {
         call: &Call,
         tokens: &mut Vec<Token>,
     ) -> Result<(), ApiError> {
-        let known: BTreeSet<_> = tokens.iter().map(|token| token.id.clone()).collect();
-        let mut next = newest_change(&self.ledger)?;
-        while let Some(seq) = next {
+        let newest = newest_change(&self.ledger)?;
+        let mut history = self.token_history.lock().await;
+        while let Some(seq) = history.next_unread(newest) {
             let entry = convert::parse_entry(&self.read_entry(call, seq).await?)?;
-            if let Some(DirectoryChange::TokenCreated { token_id, line, .. }) =
+            if let Some(DirectoryChange::TokenCreated { tenant, line, .. }) =
                 DirectoryChange::from_entry(&entry)
-                && !known.contains(&token_id)
-                && let Ok(holder) = parse_principal(&line)
-                && holder.tenant == call.principal.tenant
             {
-                tokens.push(Token {
-                    id: token_id,
-                    grant: Some(to_grant(&holder)),
-                    status: TokenStatus::Expired.into(),
-                    seq: Some(seq.0),
+                let issued = IssuedToken {
+                    line,
+                    seq: seq.0,
                     created_by: entry.actor.clone(),
-                });
+                };
+                history.insert(tenant, issued);
             }
 
-            next = entry.subject_prev;
+            history.advance(entry.subject_prev);
             tokio::task::coop::consume_budget().await;
+        }
+
+        // A token that was created since `tokens` were listed has not been forgotten.
+        let known: BTreeSet<_> = tokens.iter().map(|token| token.id.clone()).collect();
+        let directory = self.directory.current(&self.ledger)?;
+        for issued in history.tokens(&call.principal.tenant) {
+            if let Ok(holder) = parse_principal(&issued.line)
+                && let Some(id) = holder.token_id()
+                && !known.contains(id)
+                && !directory.issued.contains_key(id)
+            {
+                tokens.push(Token {
+                    id: id.to_owned(),
+                    grant: Some(to_grant(&holder)),
+                    status: TokenStatus::Expired.into(),
+                    seq: Some(issued.seq),
+                    created_by: issued.created_by.clone(),
+                });
+            }
         }
         Ok(())
     }

@@ -67,6 +67,7 @@ use crate::api::access::rights_for;
 use crate::api::directory::LocalDirectory;
 use crate::api::principal::{Principal, Quota};
 use crate::api::rates::RateLimiter;
+use crate::api::token_history::TokenHistory;
 use crate::api::tokens::Tokens;
 use crate::api::trail::Trail;
 use crate::api::usage::Usage;
@@ -99,6 +100,8 @@ pub struct Api<E: Env> {
     pub(crate) sealing: SealingSection,
     /// The tenants and tokens that were created by command.
     pub(crate) directory: LocalDirectory,
+    /// All tokens that were ever created by command, as far as they have been read.
+    pub(crate) token_history: tokio::sync::Mutex<TokenHistory>,
     /// The bytes that each tenant has written.
     pub(crate) usage: Usage,
     /// Held from the checks of a change to the directory until it is recorded.
