@@ -90,7 +90,7 @@ pub struct LimitsSection {
     /// Longest deadline that a client may request.
     pub deadline_max_ms: u64,
     /// Maximum number of new subjects per principal and hour. Further ones fail with
-    /// `SUBJECT_LIMIT`.
+    /// `SUBJECT_LIMIT`. Calls that are already in flight can exceed it.
     pub subjects_per_hour: u64,
     /// With less free disk space than this, nothing new is proposed. With less than a quarter of
     /// it, no entries are stored. Data in flight at that point is written at most three times (Raft
