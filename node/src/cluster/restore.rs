@@ -50,7 +50,8 @@ const WRITTEN_NAMES: [&str; 10] = [
     "values-erasing",
 ];
 /// The start of the name of the directory in which `candor backup restore` collects later entries.
-const SCRATCH_PREFIX: &str = "candor-rehearsal-";
+#[doc(hidden)]
+pub const SCRATCH_PREFIX: &str = "candor-rehearsal-";
 
 /// The reason why a restore failed. The partly written directory is unusable.
 #[derive(Debug, thiserror::Error)]

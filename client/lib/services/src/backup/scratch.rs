@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use candor_node::cluster::restore::SCRATCH_PREFIX;
 use tempfile::TempDir;
 
-/// The start of a directory's name, and the file in it that is locked while it is in use.
-const PREFIX: &str = "candor-rehearsal-";
+/// The file in a directory that is locked while the directory is in use.
 const LOCK: &str = "lock";
 
 /// A directory that is removed when this is dropped.
@@ -22,7 +22,7 @@ impl Scratch {
         let create = || {
             // It holds every tenant's subjects, and its parent may be shared with other users.
             let directory = tempfile::Builder::new()
-                .prefix(PREFIX)
+                .prefix(SCRATCH_PREFIX)
                 .permissions(Permissions::from_mode(0o700))
                 .tempdir_in(parent)?;
             let lock = File::create(directory.path().join(LOCK))?;
@@ -44,7 +44,10 @@ impl Scratch {
 pub(super) fn remove_abandoned(parent: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(parent)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(SCRATCH_PREFIX)
             && let Ok(lock) = File::open(entry.path().join(LOCK))
             && lock.try_lock().is_ok()
         {
