@@ -25,6 +25,13 @@ pub use candor_proto::access_v1 as messages;
 
 type AccessClient = AccessServiceClient<UnaryChannel>;
 
+/// Returns the hash by which the nodes know a token. The token's ID is the start of it, in hex.
+#[doc(hidden)]
+#[must_use]
+pub fn token_hash(token: &str) -> [u8; 32] {
+    sha3_256_parts(&[b"candor.token.v1\n", token.as_bytes()])
+}
+
 /// The holder of a credential, and what it may do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -183,7 +190,7 @@ impl Admin<'_> {
         let mut random = Zeroizing::new([0; 32]);
         rand::fill(&mut random[..]);
         let secret = Zeroizing::new(format!("candor_{}", hex::encode(&random[..])));
-        let hash = sha3_256_parts(&[b"candor.token.v1\n", secret.as_bytes()]);
+        let hash = token_hash(&secret);
 
         let request = wire::CreateTokenRequest {
             token_hash: Bytes::copy_from_slice(&hash),

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use candor_client::Caller;
 use candor_client::access::messages::Token;
+use candor_client::access::token_hash;
 use candor_client::operator::messages::RevokeTokenRequest;
-use candor_ledger::digest::sha3_256_parts;
 use clap::Args;
 use serde_json::json;
 
@@ -80,6 +80,5 @@ fn is_selected(token: &Token, request: &RevokeTokenRequest) -> bool {
             && (request.tenant.is_empty() || holder.tenant == request.tenant);
     }
 
-    let hash = sha3_256_parts(&[b"candor.token.v1\n", request.token.as_bytes()]);
-    hex::encode(hash).starts_with(&token.id)
+    hex::encode(token_hash(&request.token)).starts_with(&token.id)
 }

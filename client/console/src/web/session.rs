@@ -13,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use candor_client::{Caller, Client, ClientBuilder, Config, Connection};
-use candor_ledger::digest::{sha3_256_parts, sha256_parts};
+use candor_ledger::digest::sha256_parts;
 use parking_lot::Mutex;
 use serde::Deserialize;
 
@@ -155,7 +155,7 @@ pub(super) async fn caller(client: &Client) -> Option<Caller> {
 
 /// Names a token by the start of its line in the token file. Nodes of 0.1.0 name no actor.
 fn token_name(token: &str) -> String {
-    let id = hex::encode(sha3_256_parts(&[b"candor.token.v1\n", token.as_bytes()]));
+    let id = hex::encode(candor_client::access::token_hash(token));
     format!("token {}", id.get(..8).unwrap_or_default())
 }
 
