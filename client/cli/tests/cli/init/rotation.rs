@@ -61,4 +61,11 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
     assert_eq!(accepted(&first, &before), [0, 0]);
     let lines = |files: &Files| files["operator/tokens"].lines().count();
     assert_eq!(lines(&before), lines(&first));
+
+    // A repeated `finish` leaves a CA alone that awaits the next rotation.
+    deployment.write("offline/next-ca.crt", "the company's\n");
+    let finished = deployment.files();
+    deployment.run("init --rotate-ca finish --rotate-tokens finish");
+    assert_eq!(deployment.files(), finished);
+    deployment.refuses("init --rotate-ca switch", "`--rotate-ca start`");
 }

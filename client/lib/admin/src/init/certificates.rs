@@ -119,7 +119,7 @@ pub(super) fn issue(tree: &mut FileTree<'_>, plan: &Plan, renew: bool) -> anyhow
             .insert(certificate.path, certificate.names);
     }
 
-    if has_invalid && tree.written.ca_rotation.is_none() {
+    if has_invalid && matches!(tree.written.ca_rotation, None | Some(Step::Finish)) {
         tree.warnings.push(format!(
             "some certificates had expired or were not from a CA in `{CA}`, and were replaced: \
              their hosts fail until all are installed, which `--rotate-ca` avoids for a new CA"
@@ -156,7 +156,7 @@ pub(super) fn rotate(tree: &mut FileTree<'_>, plan: &Plan, step: Step) -> anyhow
         Step::Finish => {}
     }
 
-    tree.written.ca_rotation = (step != Step::Finish).then_some(step);
+    tree.written.ca_rotation = Some(step);
     Ok(())
 }
 

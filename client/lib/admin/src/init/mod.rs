@@ -132,12 +132,19 @@ impl Options {
 /// Refuses a step of a rotation unless it follows or repeats the last one.
 fn check_step(flag: &str, last: Option<Step>, step: Option<Step>) -> Result<(), Usage> {
     let expected = match (last, step) {
-        (None, Some(Step::Switch | Step::Finish)) => "start",
+        (None, Some(Step::Switch | Step::Finish)) | (Some(Step::Finish), Some(Step::Switch)) => {
+            "start"
+        }
         (Some(Step::Start), Some(Step::Finish)) => "switch",
         (Some(Step::Switch), Some(Step::Start)) => "finish",
         _ => return Ok(()),
     };
     Err(Usage(format!("the next step is `{flag} {expected}`")))
+}
+
+/// Returns the step to take. A repeated `finish` must not touch what awaits the next rotation.
+fn due_step(last: Option<Step>, step: Option<Step>) -> Option<Step> {
+    step.filter(|step| *step != Step::Finish || last != Some(Step::Finish))
 }
 
 /// Creates or updates a deployment, and passes the result to `on_report`.
@@ -265,11 +272,11 @@ fn write_deployment(
 ) -> anyhow::Result<()> {
     let plan = renderer.plan;
     tokens::issue(tree, plan)?;
-    if let Some(step) = options.rotate_tokens {
+    if let Some(step) = due_step(tree.written.token_rotation, options.rotate_tokens) {
         tokens::rotate(tree, step)?;
     }
 
-    if let Some(step) = options.rotate_ca {
+    if let Some(step) = due_step(tree.written.ca_rotation, options.rotate_ca) {
         certificates::rotate(tree, plan, step)?;
     }
     let renew = options.renew || options.rotate_ca == Some(Step::Switch);

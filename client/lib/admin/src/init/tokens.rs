@@ -168,7 +168,7 @@ pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> 
         Step::Switch => tree.retire(NEXT_TOKENS)?,
         Step::Finish => end_outgoing(tree)?,
     }
-    tree.written.token_rotation = (step != Step::Finish).then_some(step);
+    tree.written.token_rotation = Some(step);
     Ok(())
 }
 

@@ -37,7 +37,7 @@ pub(super) struct Manifest {
     /// had them. `None` if its tokens differed.
     #[serde(default)]
     pub(super) grants: BTreeMap<String, Option<String>>,
-    /// The last step of each rotation that is under way.
+    /// The last step of each rotation.
     #[serde(default)]
     pub(super) ca_rotation: Option<Step>,
     #[serde(default)]
