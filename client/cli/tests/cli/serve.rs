@@ -300,4 +300,16 @@ async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_ev
     for policy in ["ledger/policy", "deployment/tenant/policy"] {
         succeed(folder, &format!("verify first.json --trust {policy}"));
     }
+
+    let count = |grant: &str| {
+        let tokens = fs::read_to_string(folder.join("deployment/operator/tokens")).unwrap();
+        tokens.matches(grant).count()
+    };
+    let admins = [" default administrator ", " ops operator "];
+    assert_eq!(admins.map(count), [1, 2]);
+    let started = succeed(folder, "init --rotate-tokens start");
+    assert!(started.contains("no successors: owner, "), "{started}");
+    succeed(folder, "init --rotate-tokens switch");
+    succeed(folder, "init --rotate-tokens finish");
+    assert_eq!(admins.map(count), [0, 1]);
 }

@@ -5,12 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 use candor_services::Usage;
+use candor_services::files::read_text;
 use zeroize::Zeroizing;
 
 use super::change::Change;
 use super::configs::POLICY;
 use super::credentials::{LOG_KEY, TENANT_KEY, TOKENS};
 use super::plan::{Plan, Platform};
+use super::tokens;
 use super::tree::FileTree;
 
 /// A stopped node that is the only member of its ledger, and the files that belong to it.
@@ -24,6 +26,8 @@ pub struct ExistingLedger {
     pub log_key: PathBuf,
     pub tenant_key: PathBuf,
     pub tokens: PathBuf,
+    /// The files of the tokens that were made for this node's own services and users.
+    pub own_tokens: Vec<PathBuf>,
     pub policy: PathBuf,
 }
 
@@ -70,6 +74,11 @@ impl ExistingLedger {
                     tree.path(to).display()
                 );
             }
+        }
+
+        for path in &self.own_tokens {
+            let token = Zeroizing::new(read_text(path)?);
+            tokens::inherit(tree, token.trim());
         }
         Ok(())
     }

@@ -146,6 +146,11 @@ pub(super) fn issue(tree: &mut FileTree<'_>, plan: &Plan) -> anyhow::Result<()> 
     Ok(())
 }
 
+/// Has the next rotation end a token that `candor serve` made, which gets no successor.
+pub(super) fn inherit(tree: &mut FileTree<'_>, token: &str) {
+    tree.written.outgoing_tokens.insert(hash_of(token));
+}
+
 /// Takes a step of the rotation. Each can be repeated.
 pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> {
     for (path, hashes) in tree.written.tokens.clone() {
@@ -164,11 +169,33 @@ pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> 
 
     match step {
         // While this directory is offline, the later steps would end tokens without a successor.
-        Step::Start => tree.written.originals.extend([NEXT_TOKENS.to_owned()]),
+        Step::Start => {
+            tree.written.originals.insert(NEXT_TOKENS.to_owned());
+            warn_of_inherited(tree)?;
+        }
         Step::Switch => tree.retire(NEXT_TOKENS)?,
         Step::Finish => end_outgoing(tree)?,
     }
     tree.written.token_rotation = Some(step);
+    Ok(())
+}
+
+fn warn_of_inherited(tree: &mut FileTree<'_>) -> anyhow::Result<()> {
+    let issued = hashes_under(tree, "");
+    let text = tree.text(TOKENS)?;
+    let actors: Vec<_> = text
+        .lines()
+        .filter(|line| tree.written.outgoing_tokens.contains(hash_in(line)))
+        .filter(|line| !issued.contains(hash_in(line)))
+        .filter_map(|line| line.split_ascii_whitespace().nth(2))
+        .collect();
+
+    if !actors.is_empty() {
+        tree.warnings.push(format!(
+            "`finish` also ends the tokens that `candor serve` made, and they get no successors: {}",
+            actors.join(", ")
+        ));
+    }
     Ok(())
 }
 

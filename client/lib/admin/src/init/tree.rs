@@ -42,7 +42,7 @@ pub(super) struct Manifest {
     pub(super) ca_rotation: Option<Step>,
     #[serde(default)]
     pub(super) token_rotation: Option<Step>,
-    /// The hashes of the tokens that this rotation ends.
+    /// The hashes of the tokens that this rotation ends, or else the next.
     #[serde(default)]
     pub(super) outgoing_tokens: BTreeSet<String>,
 }

@@ -66,6 +66,15 @@ fn describe(root: &Path) -> anyhow::Result<ExistingLedger> {
     let tenant_key = Connection::read(&config)?.tenant_key_file;
     let node = candor_node::config::Config::parse(&read_text(&root.join(layout::NODE_CONFIG))?)?;
 
+    let own_tokens = [
+        layout::CLIENT_TOKEN,
+        layout::GATEWAY_TOKEN,
+        layout::ADMINISTRATOR_TOKEN,
+        layout::ANCHOR_TOKEN,
+        layout::OPERATOR_TOKEN,
+    ];
+    let own_tokens = own_tokens.iter().map(|name| root.join(name));
+
     Ok(ExistingLedger {
         origin: client.origin().to_owned(),
         tenant: client.tenant().to_owned(),
@@ -75,6 +84,7 @@ fn describe(root: &Path) -> anyhow::Result<ExistingLedger> {
         log_key: root.join(node.keys.log.context("`node.toml` lacks `keys.log`")?),
         tenant_key: tenant_key.context("`client.toml` lacks `tenant_key_file`")?,
         tokens: root.join(node.keys.tokens),
+        own_tokens: own_tokens.filter(|path| path.exists()).collect(),
         policy: root.join(layout::POLICY),
     })
 }
