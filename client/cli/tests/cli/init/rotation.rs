@@ -43,7 +43,8 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
 
     let mut before = first.clone();
     for step in ["start", "start", "switch", "switch", "finish"] {
-        deployment.run(&format!("init --rotate-ca {step} --rotate-tokens {step}"));
+        let text = deployment.run(&format!("init --rotate-ca {step} --rotate-tokens {step}"));
+        assert_eq!(text.contains("revoked by command"), step == "start");
         let after = deployment.files();
         for (users, checkers) in [(&before, &after), (&after, &before), (&after, &after)] {
             assert_eq!(accepted(users, checkers), all, "{step}");

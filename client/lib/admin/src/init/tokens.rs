@@ -172,6 +172,11 @@ pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> 
         Step::Start => {
             tree.written.originals.insert(NEXT_TOKENS.to_owned());
             warn_of_inherited(tree)?;
+            tree.warnings.push(format!(
+                "a token that was revoked by command gets a successor too, because `candor init` \
+                 does not read the ledger: before you install the hosts, compare `{NEXT_TOKENS}` \
+                 with `candor token list --all`, and take such holders out of the deployment"
+            ));
         }
         Step::Switch => tree.retire(NEXT_TOKENS)?,
         Step::Finish => end_outgoing(tree)?,
