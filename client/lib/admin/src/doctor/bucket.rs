@@ -14,8 +14,9 @@ pub(super) async fn check(location: &str) -> Option<Finding> {
     Some(match probe.await {
         Ok(probed) => Check::Backup.ok(format!("in `{location}`, {probed}")),
         Err(error) => Check::Backup.failed(
-            format!("{error:#}"),
-            "use the backup's credentials, and see docs/operate/backup.md, Buckets",
+            format!("cannot confirm that files can be written, read and deleted: {error:#}"),
+            "the probe writes a file, so read-only credentials fail it: use the backup's own, and \
+             see docs/operate/backup.md, Buckets",
         ),
     })
 }
