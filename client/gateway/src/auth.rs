@@ -92,8 +92,7 @@ impl Authenticator {
         allowed: &[String],
     ) -> Result<String, ApiError> {
         let (caller, _) = self.identify(api, request).await?;
-        // The right `read` admitted callers before there was a right `gateway`, and still does.
-        if !caller.may("gateway") && !caller.may("read") {
+        if !may_call(&caller) {
             let (code, message) = NO_RIGHT;
             return Err(ApiError::new(api, code, message));
         }
@@ -110,23 +109,41 @@ impl Authenticator {
     ) -> Result<(Caller, Client), ApiError> {
         let reject = |(code, message): Rejection| ApiError::new(api, code, message);
         let token = candor_token(request).map_err(reject)?;
-        let (caller, client) = self.verify_token(&token).await.map_err(reject)?;
+        let (caller, client) = self
+            .verify_token(&token, self.grace)
+            .await
+            .map_err(reject)?;
         if caller.tenant != client.tenant() {
             return Err(reject(OTHER_TENANT));
         }
         Ok((caller, client))
     }
 
-    /// Whether the request's token has the right `metrics`, which is not tied to a tenant.
-    pub(crate) async fn has_metrics_right(&self, request: &Parts) -> bool {
+    /// Whether the request's token has the right `metrics`, which is not tied to a tenant, or
+    /// belongs to one of the `monitors`.
+    ///
+    /// The last verdict holds until the token expires, because an outage is when metrics matter.
+    pub(crate) async fn is_monitor(&self, request: &Parts, monitors: &[String]) -> bool {
         let Ok(token) = candor_token(request) else {
             return false;
         };
-        let verified = self.verify_token(&token).await;
-        verified.is_ok_and(|(caller, _)| caller.may("metrics"))
+        let Ok((caller, client)) = self.verify_token(&token, Duration::MAX).await else {
+            return false;
+        };
+
+        let now = candor_runtime::now();
+        let is_current = caller.expires.is_none_or(|time| now < time);
+        let is_listed = caller.tenant == client.tenant()
+            && may_call(&caller)
+            && require_listed(Api::Other, &caller.actor, monitors).is_ok();
+        is_current && (caller.may("metrics") || is_listed)
     }
 
-    async fn verify_token(&self, token: &str) -> Result<(Caller, Client), Rejection> {
+    async fn verify_token(
+        &self,
+        token: &str,
+        grace: Duration,
+    ) -> Result<(Caller, Client), Rejection> {
         let state = self.token_state(token);
         let mut state = state.lock().await;
 
@@ -146,7 +163,7 @@ impl Authenticator {
         match (&state.verdict, &state.client) {
             (Some((_, Err(rejection))), _) => Err(*rejection),
             (Some((time, Ok(caller))), Some(client))
-                if time.elapsed() <= self.grace.max(VERDICT_TTL) =>
+                if time.elapsed() <= grace.max(VERDICT_TTL) =>
             {
                 Ok((caller.clone(), client.clone()))
             }
@@ -194,6 +211,11 @@ impl Authenticator {
         state.client = verdict.is_ok().then_some(client);
         Some(verdict)
     }
+}
+
+/// The right `read` admitted callers before there was a right `gateway`, and still does.
+fn may_call(caller: &Caller) -> bool {
+    caller.may("gateway") || caller.may("read")
 }
 
 /// Fails unless one of the `allowed` patterns matches the actor.
@@ -256,4 +278,48 @@ fn token_rejection(error: &Error) -> Option<Rejection> {
         }
     };
     Some(rejection)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use axum::http::Request;
+
+    use super::*;
+    use crate::credentials::TOKEN_HEADER;
+
+    const TOKEN: &str = "candor_invented";
+
+    #[tokio::test(start_paused = true)]
+    async fn only_metrics_can_be_read_after_the_grace() {
+        let builder = Client::builder()
+            .endpoint("http://127.0.0.1:0")
+            .policy(include_str!("../../lib/report/reports/policy"))
+            .tenant("acme");
+        let client = builder.clone().token(TOKEN).build().unwrap();
+        let authenticator = Authenticator::new(builder, Duration::from_mins(1));
+
+        let mut caller = Caller::default();
+        caller.tenant.push_str("acme");
+        caller.actor.push_str("prometheus");
+        caller.rights.push("gateway".to_owned());
+        let state = authenticator.token_state(TOKEN);
+        *state.lock().await = TokenState {
+            verdict: Some((Instant::now(), Ok(caller))),
+            // No node answers for that long.
+            next_check: Some(Instant::now() + Duration::from_hours(1)),
+            client: Some(client),
+        };
+
+        let request = Request::builder().header(TOKEN_HEADER, TOKEN);
+        let (request, ()) = request.body(()).unwrap().into_parts();
+        let listed = ["prometheus".to_owned()];
+        let call = || authenticator.authorize(Api::Other, &request, &listed);
+        assert_eq!(call().await.ok().as_deref(), Some("prometheus"));
+
+        tokio::time::advance(Duration::from_mins(2)).await;
+        assert_eq!(call().await.ok(), None);
+        assert!(authenticator.is_monitor(&request, &listed).await);
+        assert!(!authenticator.is_monitor(&request, &[]).await);
+    }
 }

@@ -206,8 +206,11 @@ impl Gateway {
             .map(Some)
     }
 
-    pub(crate) async fn has_metrics_right(&self, request: &Parts) -> bool {
-        self.config.auth.is_some() && self.authenticator.has_metrics_right(request).await
+    pub(crate) async fn is_monitor(&self, request: &Parts) -> bool {
+        let Some(auth) = &self.config.auth else {
+            return false;
+        };
+        self.authenticator.is_monitor(request, &auth.monitors).await
     }
 
     /// Returns the caller of the JSON API, and a client with its token. It needs a token even without

@@ -125,12 +125,13 @@ async fn authorize_monitor(
     next: Next,
 ) -> Response {
     let (parts, body) = request.into_parts();
-    let has_right = gateway.has_metrics_right(&parts).await;
+    let is_monitor = gateway.is_monitor(&parts).await;
     let request = Request::from_parts(parts, body);
-    if has_right {
+    if is_monitor {
         return next.run(request).await;
     }
 
+    // This gives the reason for a refusal, and serves a gateway without `[auth]`.
     let monitors: ActorListSelector = |auth| &auth.monitors;
     authorize(State((gateway, monitors)), request, next).await
 }
