@@ -4,13 +4,18 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
+use candor_node::principal::Right;
+use candor_services::files::read_text;
+use candor_storage::file;
 use tokio::process::Command;
 
 use super::anchoring::WITNESSED_POLICY;
 use super::directory::DevDirectory;
 use super::{Reporter, programs};
+use crate::Cluster;
 
 const NAME: &str = "candor-console";
+const ADMINISTRATOR: &str = "administrator";
 
 /// Offset of the console's port from the cluster's base port.
 const PORT_OFFSET: u16 = 90;
@@ -18,6 +23,22 @@ const PORT_OFFSET: u16 = 90;
 /// Finds the console executable, building it if necessary.
 pub(super) fn find(reporter: &dyn Reporter) -> anyhow::Result<PathBuf> {
     programs::find(NAME, reporter)
+}
+
+/// Adds the token that can let the console's user edit the settings.
+pub(super) fn add_token(folder: &DevDirectory, cluster: &Cluster) -> anyhow::Result<()> {
+    let tenant = &cluster.principal("service-a")?.tenant;
+    let rights = [Right::Read, Right::Write, Right::Admin];
+    folder.add_token(tenant, ADMINISTRATOR, &rights)
+}
+
+/// Writes the administrator's client configuration, and returns its path.
+fn write_administrator_config(folder: &DevDirectory) -> anyhow::Result<PathBuf> {
+    let client = read_text(&folder.path("client.toml"))?;
+    let text = client.replace("service-a.token", &format!("{ADMINISTRATOR}.token"));
+    let path = folder.path(format!("{ADMINISTRATOR}.toml"));
+    file::replace(&path, text).with_context(|| format!("cannot write `{}`", path.display()))?;
+    Ok(path)
 }
 
 /// Runs the console until the future is dropped. The console prints its sign-in link.
@@ -30,6 +51,20 @@ pub(super) async fn run(
     reporter.notice(&format!(
         "the console's directory is {}",
         console_folder.display()
+    ));
+
+    let config = write_administrator_config(folder)?.display().to_string();
+    let grant = [
+        "role",
+        "grant",
+        "administer",
+        "service-a",
+        "--config",
+        &config,
+    ];
+    reporter.notice(&format!(
+        "to edit the settings in the console, run once: {}",
+        programs::command_line(&["candor".to_owned()], &grant)
     ));
 
     let listen = format!(

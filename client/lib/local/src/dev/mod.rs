@@ -139,6 +139,9 @@ impl<'a> Dev<'a> {
         let folder = DevDirectory::open(&options.dir, requested, options.fresh)?;
         let cluster = folder.cluster()?;
         anchoring::add_tokens(&folder)?;
+        if options.console {
+            console::add_token(&folder, &cluster)?;
+        }
         if options.demo {
             demo::add_tokens(&folder)?;
         }
