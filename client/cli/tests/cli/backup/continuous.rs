@@ -4,7 +4,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
-use candor_local::Setup;
+use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 
 use super::erased::{erase, is_on_disk};
@@ -25,8 +25,8 @@ fn add(root: &Path, id: &str) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
+/// Starts one node, and writes the client configurations of the backup and the anchor.
+async fn start_for_anchor() -> Cluster {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).nodes(1);
     let setup = setup.principal("_anchor", "anchor", &[Right::Anchor, Right::AuditAll]);
     let setup = setup.principal("ops", "backup", &[Right::Backup]);
@@ -36,6 +36,13 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
     let with = |token, tenant| client.replace("service-a", token).replace("acme", tenant);
     fs::write(root.join("backup.toml"), with("backup", "ops")).unwrap();
     fs::write(root.join("anchoring.toml"), with("anchor", "_anchor")).unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
+    let cluster = start_for_anchor().await;
+    let root = cluster.root();
 
     run(root, "anchor keygen --out head.key --config client.toml");
     let keys = run(root, "audit watch --state watcher --init w.example");
@@ -111,7 +118,7 @@ async fn fetch(url: &str) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write_to_it() {
-    let mut cluster = start(1, "").await;
+    let mut cluster = start_for_anchor().await;
     let root = &cluster.root().to_owned();
     add(root, "early");
     run(root, CREATE);
@@ -155,7 +162,7 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     let at = cluster.client_address(node);
     let recover = format!("cluster --node {at} --token-file operator.token recover --trust policy");
     run(root, &recover);
-    for file in ["client.toml", "backup.toml"] {
+    for file in ["client.toml", "backup.toml", "anchoring.toml"] {
         let config = fs::read_to_string(root.join(file)).unwrap();
         fs::write(
             root.join(file),
@@ -177,6 +184,13 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     assert!(refused(root, CREATE).contains("is a drill"));
     assert_eq!(files(&root.join("copy")), before);
     run(root, "backup create drill --config backup.toml");
+
+    // The anchor needs no backup to notice the drill.
+    let anchor = "client = \"anchoring.toml\"\nstate = \"anchor\"\n[daily]\nto = \"anchors\"\n";
+    fs::write(root.join("anchor.toml"), anchor).unwrap();
+    let refusal = refused(root, "anchor --config anchor.toml --once");
+    assert!(refusal.contains("this ledger is a drill"), "{refusal}");
+
     write(&client_of(&cluster, node), 0..1).await;
     cluster.stop_all().await.unwrap();
     audit_ledger(root, "node-2", "policy");

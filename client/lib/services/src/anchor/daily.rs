@@ -17,7 +17,7 @@ use candor_storage::Storage;
 use super::authority::AuthorityClient;
 use super::backup::Backup;
 use super::metrics::Metrics;
-use super::task::{Task, join_problems};
+use super::task::{Task, join_problems, refuse_drill};
 use crate::clock::{TimeAhead, now, require_past};
 
 /// The time from the start of a day until the next day's first checkpoint is overdue.
@@ -156,6 +156,7 @@ impl Task for DailyTask {
 
         let day = Day::of(sealed);
         if self.finished != Some(day) {
+            refuse_drill(&self.client, &checkpoint).await?;
             if let Some(backup) = &self.backup {
                 backup.wait_for(checkpoint.size()).await?;
             }

@@ -19,7 +19,7 @@ use super::backup::Backup;
 use super::config;
 use super::http::Http;
 use super::metrics::Metrics;
-use super::task::{Task, join_problems, time_remaining};
+use super::task::{Task, join_problems, refuse_drill, time_remaining};
 use super::witness::{Refusal, WitnessClient};
 use crate::clock::require_past;
 use crate::secrets::read_secret;
@@ -149,10 +149,11 @@ impl Task for HeadsTask {
         let target = self.update_target(&checkpoint).await?;
         let head = self.key.sign(&Head::of(checkpoint.checkpoint()))?;
         self.metrics.set_sealed(size);
-        if let Some(backup) = &self.backup
-            && self.witnesses.iter().any(|(_, stored)| *stored < target)
-        {
-            backup.wait_for(size).await?;
+        if self.witnesses.iter().any(|(_, stored)| *stored < target) {
+            refuse_drill(&self.client, &checkpoint).await?;
+            if let Some(backup) = &self.backup {
+                backup.wait_for(size).await?;
+            }
         }
 
         let client = &self.client;

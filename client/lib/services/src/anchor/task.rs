@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use candor_client::{Client, Error, VerifiedCheckpoint};
 use candor_ledger::escape::escaped;
 use candor_ledger::time::Micros;
@@ -62,6 +62,20 @@ pub(super) fn run<T: Task>(
         }
     };
     steps.boxed()
+}
+
+/// Fails if the ledger is a drill. It has the real ledger's name and keys, so a witness or a daily
+/// anchor that got its checkpoint would contradict the real ledger for ever.
+pub(super) async fn refuse_drill(
+    client: &Client,
+    checkpoint: &VerifiedCheckpoint,
+) -> anyhow::Result<()> {
+    let recoveries = client.recoveries(checkpoint).await?;
+    ensure!(
+        !recoveries.iter().any(|recovery| recovery.is_drill),
+        "nothing is handed out, because this ledger is a drill"
+    );
+    Ok(())
 }
 
 /// Fails with all of the problems, if there are any.
