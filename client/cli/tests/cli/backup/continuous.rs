@@ -78,7 +78,9 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
         metrics.contains("candor_backup_failing{step=\"generation\"} 1")
             && !metrics.contains("candor_anchor_sealed_entries 0")
     });
-    assert!(get("/health/backup").contains("generation failed: "));
+    let health = get("/health/backup");
+    assert!(health.contains("has not caught up"), "{health}");
+    assert!(health.contains("generation failed: "), "{health}");
     assert!(witness.accept().is_err());
     drop(waiting);
 

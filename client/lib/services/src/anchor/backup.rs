@@ -95,7 +95,9 @@ impl Backup {
     pub(super) fn problem(&self, with_causes: bool) -> Option<String> {
         let state = self.state.borrow();
         let mut problems = Vec::new();
-        if state.lag() > LAG_MAX.min(self.wait_max) {
+        if state.entries == 0 {
+            problems.push("the backup has not caught up since it started".to_owned());
+        } else if state.lag() > LAG_MAX.min(self.wait_max) {
             problems.push(format!("the backup is {} s behind", state.lag().as_secs()));
         }
 

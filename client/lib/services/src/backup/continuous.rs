@@ -47,7 +47,7 @@ pub(crate) enum Step {
 /// How far the backup is.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    /// The number of entries that it holds.
+    /// The number of entries that it holds; 0 until it has caught up for the first time.
     pub(crate) entries: u64,
     /// When it last held all that was sealed; before that, the start.
     current_at: Instant,
