@@ -164,10 +164,29 @@ pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result
         .range(..size)
         .copied()
         .collect();
+    let mut end = size;
     if let Some(&last) = firsts.last()
         && load_after(location, last, size).await?.is_some()
     {
         firsts.pop();
+        end = last;
+    }
+    if !firsts.is_empty() {
+        return Ok(firsts);
+    }
+
+    // Without new segments, the last one that a lock has kept stands for those before it.
+    let mut kept: Option<u64> = None;
+    let note_version = |name: String| {
+        kept = kept.max(tail_first(&name).filter(|first| *first < end));
+        true
+    };
+    // A bucket without versioning need not permit this.
+    drop(location.storage.visit_versioned(TAIL, note_version).await);
+    if let Some(last) = kept
+        && load_after(location, last, size).await?.is_none()
+    {
+        firsts.push(last);
     }
     Ok(firsts)
 }
