@@ -2,8 +2,9 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use candor_ledger::digest::sha3_256;
 use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 
@@ -103,6 +104,7 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
     drop(working);
 
     run(root, "backup verify copy --trust policy");
+    assert_a_forged_output_is_noticed(root);
     run(
         root,
         "backup restore --from copy --folder restored --trust policy",
@@ -111,6 +113,29 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
     erase(&cluster, 0);
     run(root, CREATE);
     assert!(!is_on_disk(&root.join("copy"), &output(0)));
+}
+
+/// Changes the output in its segment, along with the segment's own digest, and then undoes that.
+fn assert_a_forged_output_is_noticed(root: &Path) {
+    let text = output(0);
+    let find = |bytes: &[u8]| {
+        let mut parts = bytes.windows(text.len());
+        parts.position(|part| part == text.as_bytes())
+    };
+    let segments = files(&root.join("copy/tail"));
+    let has_output = |file: &&PathBuf| find(&fs::read(file).unwrap()).is_some();
+    let segment = segments.iter().find(has_output).unwrap();
+
+    let intact = fs::read(segment).unwrap();
+    let mut forged = intact.clone();
+    forged[find(&intact).unwrap()] ^= 1;
+    let (digest, body) = forged["candor-tail-1\n".len()..].split_at_mut(32);
+    digest.copy_from_slice(&sha3_256(body));
+    fs::write(segment, forged).unwrap();
+
+    let refusal = refused(root, "backup verify copy --trust policy");
+    assert!(refusal.contains("no entry refers to"), "{refusal}");
+    fs::write(segment, intact).unwrap();
 }
 
 async fn fetch(url: &str) -> Option<String> {

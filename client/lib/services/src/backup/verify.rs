@@ -1,10 +1,13 @@
 //! Verifies all of a backup: its files, its ledger, and each stored value against its entry.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, bail};
+use candor_ledger::entry::Entry;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
 
-use super::audit::{Audit, NotProved};
+use super::audit::{Audit, NotProved, references};
 use super::damage::{Contradiction, DamagedFile, DamagedManifests};
 use super::encoding::{Value, decode_references, decode_values};
 use super::location::{EntryReader, Location};
@@ -17,7 +20,7 @@ use super::{Progress, Summary, tail};
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Verified {
-    /// The newest generation, which includes the others. Its entries count those of the tail.
+    /// The newest generation, which includes the others. Its counts include the tail.
     pub backup: Summary,
     /// The number of outputs that match their entries.
     pub outputs: u64,
@@ -35,7 +38,7 @@ pub async fn verify(
 
     let verify = async {
         let mut verified = verify_files(location, &manifest, policy, progress).await?;
-        verified.backup.entries = verify_tail(location, &manifest, policy).await?;
+        verify_tail(location, &manifest, policy, &mut verified).await?;
         anyhow::Ok(verified)
     };
     let verified = Box::pin(verify).await;
@@ -119,16 +122,18 @@ pub(super) async fn verify_files(
     Ok(Verified { backup, outputs })
 }
 
-/// Audits the tail as a continuation of the newest generation. Returns where it ends.
+/// Audits the tail as a continuation of the newest generation, checks its values against its
+/// entries, and adds both to `verified`.
 async fn verify_tail(
     location: &Location,
     manifest: &Manifest,
     policy: &Policy,
-) -> anyhow::Result<u64> {
+    verified: &mut Verified,
+) -> anyhow::Result<()> {
     let size = manifest.size;
     let firsts = tail::after(&location.storage, size).await?;
     if firsts.is_empty() {
-        return Ok(size);
+        return Ok(());
     }
 
     let mut audit = Audit::resume(policy, location, manifest, &|_, _| {}).await?;
@@ -139,6 +144,9 @@ async fn verify_tail(
         }
     }
 
+    audit.list_erasures(size);
+    let mut found = BTreeSet::new();
+    let mut awaited = BTreeSet::new();
     for first in firsts {
         let Some(segment) = tail::load_after(location, first, audit.size()).await? else {
             continue;
@@ -148,9 +156,21 @@ async fn verify_tail(
             return Err(DamagedFile::missing(&location.storage, &name).into());
         };
 
+        if has_stray_value(&segment)? {
+            return Err(stray_value(location, &tail::name(first)).into());
+        }
+        let stored: BTreeSet<_> = segment.values.iter().map(|value| &value.name).collect();
+
         audit.end_at(segment.end().size);
         for line in segment.lines().skip(known.try_into()?) {
-            audit.push_entry(&line).await?;
+            for reference in audit.push_entry(&line).await? {
+                if stored.contains(&reference.name) {
+                    found.insert(reference.name);
+                } else {
+                    awaited.insert(reference.name);
+                }
+            }
+
             let size = audit.size();
             let mut checkpoints = segment.checkpoints.iter();
             if let Some(checkpoint) = checkpoints.find(|checkpoint| checkpoint.size == size) {
@@ -159,9 +179,34 @@ async fn verify_tail(
         }
     }
 
-    let end = audit.size();
-    audit.finish().await?;
-    Ok(end)
+    verified.backup.entries = audit.size();
+    let erased = audit.finish().await?.erased;
+    let missing = awaited.difference(&found);
+    let missing = missing.filter(|name| !erased.contains(*name));
+    verified.backup.missing_outputs += u64::try_from(missing.count())?;
+    verified.outputs += u64::try_from(found.difference(&erased).count())?;
+    Ok(())
+}
+
+/// A value is named by its digest, so one that was changed is one that no entry refers to.
+fn has_stray_value(segment: &tail::Segment) -> anyhow::Result<bool> {
+    let mut referred = BTreeSet::new();
+    for line in segment.lines() {
+        let entry = Entry::parse(&line)?;
+        referred.extend(
+            references(&entry)
+                .into_iter()
+                .map(|reference| reference.name),
+        );
+    }
+
+    let is_stray = |value: &Value| !referred.contains(&value.name);
+    Ok(segment.values.iter().any(is_stray))
+}
+
+fn stray_value(location: &Location, file: &str) -> Contradiction {
+    let file = location.storage.describe(file);
+    Contradiction(format!("{file} contains an output that no entry refers to"))
 }
 
 /// Reads the values of the first `size` entries, and passes each awaited one to `each`. Returns their
@@ -186,10 +231,7 @@ pub(super) async fn read_values(
                 Some(false) => (),
                 // A repaired file may span several generations.
                 None if stored.entries.end > size => (),
-                None => bail!(Contradiction(format!(
-                    "{} contains an output that no entry refers to",
-                    location.storage.describe(&stored.file.name)
-                ))),
+                None => bail!(stray_value(location, &stored.file.name)),
             }
         }
         each(&awaited)?;
