@@ -177,6 +177,8 @@ pub(crate) fn run(command: &Command, output: Output) -> anyhow::Result<ExitCode>
 async fn create(args: &CreateArgs, output: Output) -> anyhow::Result<ExitCode> {
     let create_if_missing = true;
     let location = Location::open(&args.location, args.archive.as_deref(), create_if_missing)?;
+    // A missing directory fails the trial, and must not keep the generation from being published.
+    let location = location.with_scratch(args.scratch.clone().filter(|path| path.is_dir()));
     let settings = args.connection.settings()?;
     let tls = args.connection.tls.files(Some(&args.connection.file()?))?;
     let options = Options {

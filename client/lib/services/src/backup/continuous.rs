@@ -97,7 +97,7 @@ pub(crate) fn start(settings: Settings) -> anyhow::Result<watch::Receiver<State>
     Config::read(&settings.client)?;
     let open = || Location::open(&settings.to, settings.archive.as_deref(), true);
     let for_tail = open()?;
-    let for_generations = open()?;
+    let for_generations = open()?.with_scratch(settings.options.scratch.clone());
 
     let (state, receiver) = watch::channel(State {
         entries: 0,
