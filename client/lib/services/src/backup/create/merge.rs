@@ -7,7 +7,7 @@ use super::archive::OBJECT_ENTRIES;
 use super::{FILE_BYTES, Run};
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::damage::catch_damage;
-use crate::backup::encoding::{decode_notes, decode_values};
+use crate::backup::encoding::{decode_notes, decode_references, decode_values};
 use crate::backup::manifest::{EntryFile, File, Tier};
 use crate::backup::published::ENTRIES;
 
@@ -28,6 +28,9 @@ impl Run<'_> {
         let mut merged = self.merge_entries().await;
         if merged.is_ok() {
             merged = self.merge_values().await;
+        }
+        if merged.is_ok() {
+            merged = self.merge_absent().await;
         }
         if merged.is_ok() {
             merged = self.merge_checkpoints().await;
@@ -97,6 +100,32 @@ impl Run<'_> {
 
             self.store_values(&span(&parts, &group), &values).await?;
             self.manifest.values.drain(group);
+        }
+        Ok(())
+    }
+
+    async fn merge_absent(&mut self) -> anyhow::Result<()> {
+        let lists = &mut self.manifest.absent;
+        lists.sort_by_key(|list| list.entries.start);
+        let parts = lists.iter().map(|list| Part {
+            entries: list.entries.clone(),
+            len: list.file.len,
+        });
+        let parts: Vec<_> = parts.collect();
+
+        for group in self.groups(&parts, u64::MAX) {
+            let mut absent = Vec::new();
+            // The nodes are asked again as soon as they would have been for any of the lists.
+            let mut checked = self.manifest.number;
+            for list in self.manifest.absent.get(group.clone()).unwrap_or_default() {
+                let contents = self.context.location.load(&list.file).await?;
+                absent.extend(decode_references(&contents)?);
+                checked = checked.min(list.file.checked);
+            }
+
+            self.store_absent(&span(&parts, &group), &absent, checked)
+                .await?;
+            self.manifest.absent.drain(group);
         }
         Ok(())
     }

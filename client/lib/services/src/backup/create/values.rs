@@ -210,7 +210,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn store_absent(
+    pub(super) async fn store_absent(
         &mut self,
         entries: &Range<u64>,
         absent: &[Reference],
