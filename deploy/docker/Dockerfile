@@ -9,7 +9,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
     cargo build --profile dist --locked --package candor --package candor-console \
     && deploy/docker/collect /tree target/dist/candor target/dist/candor-console
 
-# For compose.yaml alone: with a shell, so that scripts can initialize the cluster and schedule backups.
+# For compose.yaml alone: with a shell, so that scripts can initialize the cluster and configure the backup.
 FROM debian:bookworm-slim AS setup
 COPY --from=build /tree/usr/bin/candor /usr/bin/
 COPY --from=build /tree/etc/ssl /etc/ssl

@@ -1,5 +1,5 @@
-# Three nodes, a gateway, the console, the anchor and an hourly backup on one machine, under TLS, with Prometheus and
-# Grafana. From the top of the repository:
+# Three nodes, a gateway, the console, the anchor and a continuous backup on one machine, under TLS, with Prometheus
+# and Grafana. From the top of the repository:
 #   docker compose --file deploy/docker/compose.yaml up --build
 # README.md beside this file says how to use it.
 name: candor
@@ -110,7 +110,7 @@ services:
       BACKUP_REHEARSE_EVERY: 30d
     healthcheck:
       test: [CMD, backup, check]
-      interval: 1m
+      interval: 5s
       start_period: 1h
     volumes: ["backup:/data", "backup-credentials:/run/candor:ro"]
 

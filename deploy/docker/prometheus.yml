@@ -1,4 +1,4 @@
-# Scrapes the nodes, the gateway, the anchor and the console of compose.yaml.
+# Scrapes the nodes, the gateway, the anchor, the backup and the console of compose.yaml.
 global: {scrape_interval: 15s}
 rule_files: [/etc/prometheus/candor.rules.yml]
 scrape_configs:
@@ -19,7 +19,7 @@ scrape_configs:
     tls_config: {ca_file: /run/candor/ca.crt}
     authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
-      - targets: ["anchor:7390"]
+      - targets: ["anchor:7390", "backup:7393"]
   - job_name: candor-console
     scheme: https
     tls_config: {ca_file: /run/candor/ca.crt}

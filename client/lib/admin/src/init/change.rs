@@ -220,10 +220,7 @@ pub(super) fn new_plan(origin: String, tenant: String, platform: Platform) -> Pl
         origin,
         tenant,
         upstream: DEFAULT_UPSTREAM.to_owned(),
-        backup_mode: match platform {
-            Platform::Systemd | Platform::Kubernetes => BackupMode::Continuous,
-            Platform::Compose => BackupMode::Hourly,
-        },
+        backup_mode: BackupMode::Continuous,
         ..Plan::default()
     }
 }

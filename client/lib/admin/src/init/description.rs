@@ -273,7 +273,7 @@ impl General {
             applications: plan.applications.clone(),
             permanent_fields: plan.permanent_fields.clone(),
             upstream: Some(plan.upstream.clone()),
-            backup_mode: Some(plan.backup_mode),
+            backup_mode: (plan.platform != Platform::Compose).then_some(plan.backup_mode),
             backup_to: plan.backup_to.clone(),
             anchors_to: plan.anchors_to.clone(),
             feed_to: plan.feed_to.clone(),
@@ -316,7 +316,7 @@ impl General {
         ensure!(
             plan.platform != Platform::Compose
                 || (!has_destination
-                    && plan.backup_mode == BackupMode::Hourly
+                    && self.backup_mode.is_none()
                     && plan.upstream == DEFAULT_UPSTREAM),
             "under Compose, set the provider, the backup and the buckets in the files beside compose.yaml"
         );

@@ -182,9 +182,12 @@ impl Plan {
     /// Whether the role's process accepts connections, and so needs a certificate.
     pub(super) fn listens(&self, role: Role) -> bool {
         match role {
-            Role::Backup => {
-                self.backup_mode == BackupMode::Continuous && self.platform == Platform::Systemd
-            }
+            Role::Backup => match self.platform {
+                Platform::Systemd => self.backup_mode == BackupMode::Continuous,
+                // compose.yaml has only the continuous one.
+                Platform::Compose => true,
+                Platform::Kubernetes => false,
+            },
             _ => role.accepts_connections(),
         }
     }
