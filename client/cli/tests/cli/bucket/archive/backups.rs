@@ -51,6 +51,13 @@ async fn an_erasure_removes_every_version_or_fails_the_run_while_a_lock_forbids_
 
     expect_copies(1);
 
+    // A segment that a lock had kept, from an anchor that has stopped since.
+    minio.python(&format!(
+        "segment = dict(Bucket='versioned', Key='backup/tail/000000000000')\n\
+         s3.put_object(Body=b'{SECRET}', **segment)\ns3.delete_object(**segment)"
+    ));
+    expect_copies(2);
+
     let subject = client.fingerprint(&cached).unwrap();
     let erase = format!("erase {subject} --reason gdpr-17 --approver dpo");
     s3.expect(root, 0, &erase);
