@@ -273,12 +273,16 @@ impl<'b> Selection<'b> {
         self.cases.iter().flat_map(Case::models).collect()
     }
 
+    /// Returns false only for a report on a period with events that it may have left out.
+    pub(crate) fn adds_up(&self) -> bool {
+        self.totals.as_ref().is_none_or(EventTotals::adds_up)
+    }
+
     /// Returns the worst answer of all cases.
     pub(crate) fn governed(&self) -> Rating {
         let mut worst = self.cases.iter().filter_map(Case::governed).max();
         // Nothing is known about the cases that were left out.
-        let has_strays = self.totals.as_ref().is_some_and(|totals| !totals.adds_up());
-        if self.bundle.withheld.older_cases > 0 || has_strays {
+        if self.bundle.withheld.older_cases > 0 || !self.adds_up() {
             worst = worst.max(Some(Rating::NotEvidenced));
         }
         if worst == Some(Rating::Yes) && self.cases.iter().any(|case| case.rests_on_retraction) {

@@ -50,9 +50,9 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "3f50cace8ad3"),
     ("records/src/view.rs", "e07946ac221c"),
-    ("report/src/cases.rs", "73abab7f9eb4"),
+    ("report/src/cases.rs", "545721876390"),
     ("report/src/judge.rs", "2ccd7bf7486b"),
-    ("report/src/page", "5e16527d806a"),
+    ("report/src/page", "3e2348f3d993"),
 ];
 
 fn path(relative: &str) -> PathBuf {

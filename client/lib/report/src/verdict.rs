@@ -220,6 +220,15 @@ impl Verification {
         let current = rejudged.as_ref().unwrap_or(selection);
 
         self.statements = statements(selection, current, &self.report.tests);
+
+        // The statements are about exact names, which the index proves. The test claims more.
+        let complete = &mut self.report.tests.complete;
+        if complete.verdict == Verdict::Proved && !selection.adds_up() {
+            let reason = "the period does not add up, so further cases may belong in this report";
+            complete.verdict = Verdict::NotProved;
+            complete.reasons.insert(0, reason.to_owned());
+        }
+
         self.not_proved = not_proved(selection, expected, self.coverage.as_ref());
         self.cases = summaries(selection, current);
         self.governed = Some(tally(current));
@@ -385,8 +394,7 @@ fn compare_with_request(
         findings.push(Finding::new(fault, "not-complete", "scope", problem));
     }
 
-    let totals = selection.totals.as_ref();
-    if expected.require_complete && totals.is_some_and(|totals| !totals.adds_up()) {
+    if expected.require_complete && !selection.adds_up() {
         let problem = "you require that no entry is missing, but the period has events that may \
              belong in this report";
         let fault = Fault::PolicyNotMet;
@@ -600,9 +608,14 @@ fn statements(
         _ => Judgement::new(Verdict::NotProved, "see the findings"),
     };
 
+    let scope = if selection.adds_up() {
+        "in this scope"
+    } else {
+        "under this scope's exact names"
+    };
     let mut statements = vec![
         (
-            format!("tenant {tenant} has exactly {count} in this scope, as recorded up to {as_of}"),
+            format!("tenant {tenant} has exactly {count} {scope}, as recorded up to {as_of}"),
             verdict(&tests.complete, &tests.complete.reasons.join("; ")),
         ),
         (

@@ -456,6 +456,13 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         command = format!("{command} --subject={}", quoted(&scope.to_subject()));
     }
 
+    let meaning = if selection.adds_up() {
+        "no case is missing, and that neither the records nor these pages were changed. It does \
+         not mean that all was well"
+    } else {
+        "neither the records nor these pages were changed. It does not mean that all was well, or \
+         that every case is here"
+    };
     section(page, "How to check this file", |page| {
         page.line(format_args!(
             "<ol>
@@ -465,8 +472,7 @@ Candor, the software that keeps the log.</li>
 <li>Open <code>candor-verify.html</code> in a browser and drop both files on it, or run:
 <p class=\"command\"><code>{}</code></p></li>
 </ol>
-<p>The answer &quot;proved&quot; means that no case is missing, and that neither the records nor \
-these pages were changed. It does not mean that all was well. Parts marked &quot;Not verified&quot; \
+<p>The answer &quot;proved&quot; means that {meaning}. Parts marked &quot;Not verified&quot; \
 are the operator's own statements.</p>",
             Text(&command)
         ));

@@ -354,15 +354,20 @@ fn write_annex_table(page: &mut Html, table: &Table) {
 }
 
 pub(super) fn write_verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
-    page.line(
+    let completeness = if selection.adds_up() {
+        "the list of cases is complete, and that "
+    } else {
+        ""
+    };
+    page.line(format_args!(
         "<section>\n<h2>Verify this report</h2>
 <p>Anyone can write a page like this one, so reading it proves nothing. Get the ledger's trust \
 policy and a verifier from a source that you trust. Then drop this file on \
 <code>candor-verify.html</code>, or run <code>candor-audit verify FILE --trust POLICY</code>. \
 Use the file as you received it: a printout or a copy saved by a browser cannot be verified.</p>
-<p>The verdict &quot;proved&quot; means that the list of cases is complete, and that this page \
+<p>The verdict &quot;proved&quot; means that {completeness}this page \
 follows from ledger entries that nobody has changed. It does not cover:</p>\n<ul>",
-    );
+    ));
     for limit in limits(selection) {
         page.text("li", &limit);
     }

@@ -11,7 +11,7 @@ use candor_ledger::index::{Builder, Event, Leaf, Name, RUN_SCHEMA, Selector};
 use candor_ledger::rules::roles::{self, Roles};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
-use candor_ledger::verify::Outcome;
+use candor_ledger::verify::{Outcome, Verdict};
 use candor_records::findings::{Cause, Step};
 use candor_records::json::to_canonical;
 use candor_records::mandate::Rating;
@@ -358,6 +358,27 @@ fn every_kind_of_stray_is_counted_and_has_a_finding_that_only_another_actor_clos
     ledger.decide("again", &json!({"category": "Loan"}));
     ledger.finish();
     assert_eq!(totals(&ledger.report(&scope, &[])).unplaced, 1);
+}
+
+#[test]
+fn only_a_period_that_adds_up_is_called_complete() {
+    let mut ledger = Ledger::new();
+    for (category, adds_up) in [("loan", true), ("Loan", false)] {
+        ledger.decide(
+            &format!("adds-up-{adds_up}"),
+            &json!({"category": category}),
+        );
+        ledger.finish();
+        let bundle = ledger.report(&loans(), &[]);
+
+        let page = bundle.render().unwrap();
+        for claim in ["no case is missing", "the list of cases is complete"] {
+            assert_eq!(page.contains(claim), adds_up, "{claim}");
+        }
+        let report = ledger.verify(&bundle).report;
+        assert_eq!(report.outcome, Outcome::Proved);
+        assert_eq!(report.tests.complete.verdict == Verdict::Proved, adds_up);
+    }
 }
 
 #[test]
