@@ -3,19 +3,18 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::canonical::Value;
+use candor_ledger::entry::Model;
 use candor_records::schema::field;
 use candor_records::view::{Record, value_text};
 
 use super::words::{ITEMS_MAX, NAME_CHARS_MAX, counted, join_first, number, truncate};
 use crate::cases::{Case, Selection};
 
-/// Compares the model's results with the true ones, and adds its latest evaluation.
+/// Compares the model's results with the true ones, and adds its latest evaluations.
 pub(super) fn describe(selection: &Selection<'_>, cases: &[&Case<'_>]) -> String {
-    let mut text = describe_outcomes(cases);
-    if let Some(evaluation) = describe_evaluation(selection) {
-        text = format!("{text}\n{evaluation}");
-    }
-    text
+    let mut lines = vec![describe_outcomes(cases)];
+    lines.extend(describe_evaluations(selection));
+    lines.join("\n")
 }
 
 fn describe_outcomes(cases: &[&Case<'_>]) -> String {
@@ -52,16 +51,47 @@ fn describe_outcomes(cases: &[&Case<'_>]) -> String {
     )
 }
 
-fn describe_evaluation(selection: &Selection<'_>) -> Option<String> {
-    let events = selection.lifecycles.iter().flat_map(|(model, entries)| {
-        let records = entries.iter().filter_map(|entry| Record::of(entry));
-        records.filter_map(move |record| {
-            let items = record.get(field::EVALUATIONS)?;
-            (!items.is_empty()).then_some((model, record, items))
-        })
-    });
-    let (model, record, items) = events.max_by_key(|(_, record, _)| record.entry.seq)?;
+/// Quotes the latest independent evaluation, and then any later one as a statement. That one may
+/// admit a failure, so it is not left out.
+fn describe_evaluations(selection: &Selection<'_>) -> Vec<String> {
+    let mut evaluations = Vec::new();
+    for (model, entries) in &selection.lifecycles {
+        for record in entries.iter().filter_map(|entry| Record::of(entry)) {
+            let text = describe_results(selection, model, record);
+            evaluations.extend(text.map(|text| (record, text)));
+        }
+    }
+    evaluations.sort_by_key(|(record, _)| record.entry.seq);
 
+    let approvals = selection.approvals(selection.bundle.revision());
+    let cases = selection.cases.iter();
+    let deciders: BTreeSet<_> = cases.flat_map(|case| case.folded.deciders()).collect();
+    let deciders = Vec::from_iter(deciders);
+    let independent = evaluations
+        .iter()
+        .rfind(|(record, _)| approvals.is_independent_evaluation(*record, &deciders));
+
+    let mut lines = Vec::new();
+    if let Some((_, text)) = independent {
+        lines.push(format!("The latest independent evaluation, {text}"));
+    }
+    if let Some((record, text)) = evaluations.last()
+        && !approvals.is_independent_evaluation(*record, &deciders)
+    {
+        lines.push(format!(
+            "Only as stated, because it is not independent: the latest evaluation, {text}"
+        ));
+    }
+    lines
+}
+
+/// Returns the end of a sentence about an evaluation, if the record has results.
+fn describe_results(
+    selection: &Selection<'_>,
+    model: &Model,
+    record: Record<'_>,
+) -> Option<String> {
+    let items = record.get(field::EVALUATIONS)?;
     let short = |text: &str| truncate(&selection.bundle.display_name(text), NAME_CHARS_MAX);
     let describe = |item: &Value| {
         let item = item.as_object()?;
@@ -74,7 +104,7 @@ fn describe_evaluation(selection: &Selection<'_>) -> Option<String> {
     let results: Vec<_> = items.iter().filter_map(describe).collect();
     (!results.is_empty()).then(|| {
         format!(
-            "The latest evaluation, of {} version {} by {}, states: {}.",
+            "of {} version {} by {}, states: {}.",
             short(&model.name),
             short(&model.version),
             short(&record.entry.actor),

@@ -382,6 +382,26 @@ fn only_a_period_that_adds_up_is_called_complete() {
 }
 
 #[test]
+fn the_deciders_evaluation_is_only_as_stated_and_hides_no_independent_one() {
+    let mut ledger = Ledger::new();
+    ledger.decide("good", &json!({}));
+    for (actor, value) in [("risk", 70), ("app", 99)] {
+        let results = json!([{"metric": "auc", "value": value, "passed": true}]);
+        let evaluation = json!({"event": "evaluation_completed", "evaluations": results});
+        ledger.add(actor, "model:scorer/1", "model", &evaluation);
+    }
+    ledger.finish();
+
+    let page = ledger.report(&loans(), &[]).render().unwrap();
+    for sentence in [
+        "The latest independent evaluation, of scorer version 1 by risk, states: auc 70.",
+        "not independent: the latest evaluation, of scorer version 1 by app, states: auc 99.",
+    ] {
+        assert!(page.contains(sentence), "{sentence}");
+    }
+}
+
+#[test]
 fn every_record_of_a_period_is_in_exactly_one_count() {
     // xorshift64, with a fixed seed.
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;

@@ -181,6 +181,13 @@ impl Approvals {
         self.standing(author, Role::Resolve, deciders) == Standing::Independent
     }
 
+    /// Returns whether an evaluation is more than a statement, for cases with these
+    /// [deciders](Case::deciders).
+    #[doc(hidden)]
+    pub fn is_independent_evaluation(&self, evaluation: Record<'_>, deciders: &[&str]) -> bool {
+        self.standing(Author::of(evaluation), Role::Evaluate, deciders) == Standing::Independent
+    }
+
     /// Returns whether an entitled actor who made none of a case's decisions wrote a record.
     pub(in crate::mandate) fn is_independent_of_case(
         &self,
