@@ -381,10 +381,12 @@ impl Monitor {
             .and_then(|snapshot| measures::drift(&snapshot, &Selection::default()));
         self.report("drift", drift.map(|results| self.raise_or_clear(results)));
 
-        let strays = replica
+        let found = replica
             .snapshot()
-            .and_then(|snapshot| strays::test(&snapshot));
-        self.report("strays", strays.map(|results| self.raise_or_clear(results)));
+            .and_then(|snapshot| strays::Strays::find(&snapshot));
+        let result = found.map(|found| found.raise(&mut self.store()));
+        self.report("strays", result);
+        self.commit();
     }
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.

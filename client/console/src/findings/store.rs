@@ -118,6 +118,12 @@ pub(crate) struct FindingStore {
     /// The cases that share a finding, by ID.
     #[serde(default)]
     pub(super) members: BTreeMap<String, Member>,
+    /// The [writers](candor_report::strays::Labels::writers), who close no finding on strays.
+    #[serde(default)]
+    pub(super) writers: BTreeSet<String>,
+    /// The findings on strays that a report can cite, but that are not raised, by ID.
+    #[serde(skip)]
+    pub(super) unlisted: BTreeMap<String, StoredFinding>,
     /// False in the file of a release in which every case had a finding of its own.
     #[serde(default)]
     knows_causes: bool,
@@ -202,6 +208,11 @@ impl Facts {
         format!("f{}", short_digest(&[&[kind.name()], names].concat()))
     }
 
+    /// Returns whether it is on [strays](candor_report::strays). Missing records have no entry.
+    pub(crate) fn is_on_strays(&self) -> bool {
+        self.kind == Kind::Gap && self.entry.is_some()
+    }
+
     /// Returns the ID of its case, or of the oldest if it has several.
     pub(crate) fn first_case(&self) -> Option<&str> {
         let shared = self.shared.as_ref().map(|cases| cases.first.as_str());
@@ -273,8 +284,14 @@ impl FindingStore {
         let finding = self
             .findings
             .values()
-            .find(|finding| finding.facts.id == id)?;
-        Some(self.status(finding))
+            .find(|finding| finding.facts.id == id);
+        Some(self.status(finding.or_else(|| self.unlisted.get(id))?))
+    }
+
+    /// Returns whether a finding that concerns no case was raised.
+    pub(super) fn is_raised(&self, facts: &Facts) -> bool {
+        let key = finding_key(facts.kind, &facts.id);
+        self.findings.contains_key(&key)
     }
 
     pub(crate) fn find_by_case(&self, kind: Kind, case: &str) -> Option<FindingStatus<'_>> {
@@ -284,13 +301,20 @@ impl FindingStore {
 
     /// Returns whether an actor's resolution or accepted risk in the entry `at` closes a finding.
     pub(crate) fn may_close(&self, actor: &str, at: Seq, facts: &Facts) -> bool {
-        let deciders: Vec<_> = facts.deciders.iter().map(String::as_str).collect();
+        let deciders = if facts.is_on_strays() {
+            &self.writers
+        } else {
+            &facts.deciders
+        };
+        let deciders: Vec<_> = deciders.iter().map(String::as_str).collect();
         self.is_resolver(actor) && self.approvals.may_resolve_for(actor, at, &deciders)
     }
 
     /// Fails if a step of this actor would not close a finding.
     pub(crate) fn require_may_close(&self, actor: &str, facts: &Facts) -> anyhow::Result<()> {
-        let reason = if facts.deciders.contains(actor) {
+        let reason = if facts.is_on_strays() && self.writers.contains(actor) {
+            "has recorded decisions or calls, and cannot close a finding on what reports may miss"
+        } else if facts.deciders.contains(actor) {
             "made a decision that was found, and cannot close its finding"
         } else {
             "is not one of those who may resolve findings"
@@ -307,19 +331,23 @@ impl FindingStore {
         self.resolvers.is_empty() || self.resolvers.iter().any(|resolver| resolver == actor)
     }
 
-    fn status<'b>(&'b self, finding: &'b StoredFinding) -> FindingStatus<'b> {
-        let steps = self
-            .steps
-            .get(&finding.facts.id)
-            .map_or(&[][..], Vec::as_slice);
-        let valid_steps = steps.iter().filter(|step| {
-            !step.action.closes() || self.may_close(&step.actor, step.seq, &finding.facts)
-        });
+    fn steps_of(&self, facts: &Facts) -> &[Step] {
+        self.steps.get(&facts.id).map_or(&[][..], Vec::as_slice)
+    }
 
+    /// Applies the steps that count, whether or not the finding was raised.
+    pub(super) fn lifecycle(&self, facts: &Facts) -> FindingState<'_> {
+        let steps = self.steps_of(facts).iter();
+        let valid_steps = steps
+            .filter(|step| !step.action.closes() || self.may_close(&step.actor, step.seq, facts));
+        FindingState::of(valid_steps, &facts.basis)
+    }
+
+    fn status<'b>(&'b self, finding: &'b StoredFinding) -> FindingStatus<'b> {
         FindingStatus {
             finding,
-            steps,
-            lifecycle: FindingState::of(valid_steps, &finding.facts.basis),
+            steps: self.steps_of(&finding.facts),
+            lifecycle: self.lifecycle(&finding.facts),
             awaits_first_approval: self.has_no_approval && finding.facts.shared.is_some(),
         }
     }
@@ -331,19 +359,8 @@ impl FindingStore {
             None => finding_key(facts.kind, facts.case.as_deref().unwrap_or(&facts.id)),
         };
         let Some(existing) = self.findings.get_mut(&key) else {
-            let announcement = Announcement {
-                number: next_number(&mut self.last_number),
-                basis: facts.basis.clone(),
-                after: None,
-                is_first: true,
-            };
-            let finding = StoredFinding {
-                facts,
-                found: now().0,
-                cleared: None,
-                position,
-                announcement,
-            };
+            let number = next_number(&mut self.last_number);
+            let finding = StoredFinding::new(facts, position, number);
             self.findings.insert(key, finding);
             self.is_changed = true;
             return;
@@ -442,6 +459,23 @@ fn next_number(last: &mut u64) -> u64 {
 }
 
 impl StoredFinding {
+    /// `number` is that of its first announcement.
+    pub(super) fn new(facts: Facts, position: Option<u64>, number: u64) -> Self {
+        let announcement = Announcement {
+            number,
+            basis: facts.basis.clone(),
+            after: None,
+            is_first: true,
+        };
+        Self {
+            facts,
+            found: now().0,
+            cleared: None,
+            position,
+            announcement,
+        }
+    }
+
     fn announce(&mut self, number: u64, basis: &str, after: Option<u64>) {
         self.announcement = Announcement {
             number,

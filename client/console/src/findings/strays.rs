@@ -1,7 +1,7 @@
 //! Raises a finding for each cause of [strays](candor_report::strays): the records that a report on
 //! a period may miss. Closing it tells every report that they belong to no case of its scope.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use candor_ledger::entry::Entry;
@@ -9,37 +9,84 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::findings::{Cause, Kind, Step};
 use candor_report::strays::{LabelSum, Labels, Reason, StrayCause, stray_causes};
+use candor_runtime::now;
 use tokio::task::block_in_place;
 
-use super::measures::{TestOutcome, TestResult, quote};
-use super::store::Facts;
+use super::measures::quote;
+use super::store::{Facts, FindingStore, StoredFinding};
 use crate::counts::pluralize;
 use crate::governance::Models;
 use crate::replica::Snapshot;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 
-/// A program that misspells a name anew in each call would otherwise raise findings without end.
-const CAUSES_MAX: usize = 1_000;
+/// The number of open findings that are raised. A program that misspells a name anew in each call
+/// would otherwise raise them without end.
+const OPEN_MAX: usize = if cfg!(test) { 3 } else { 1_000 };
 
-/// Returns a failed test for each cause.
-pub(super) fn test(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
-    let models = Models::load(snapshot)?;
-    let sums = block_in_place(|| sum_labels(snapshot))?;
-    let mut causes = Vec::from_iter(stray_causes(&sums, &models.versions()));
+/// Changes with the stored form of [`Labels`].
+const LABELS_VERSION: u32 = 2;
 
-    // Before the first approval no name is the right one, and no report can be green.
-    if !models.has_approval() {
-        causes.retain(|(_, cause)| matches!(cause.reason, Reason::Rejected | Reason::UnknownKind));
+/// The strays of a tenant.
+pub(super) struct Strays {
+    /// Each cause, the oldest first, and whether it needs attention even if no report cites it.
+    pub(super) causes: Vec<(Facts, bool)>,
+    writers: BTreeSet<String>,
+}
+
+impl Strays {
+    pub(super) fn find(snapshot: &Snapshot) -> anyhow::Result<Self> {
+        let models = Models::load(snapshot)?;
+        let sums = block_in_place(|| sum_labels(snapshot))?;
+        let mut causes = Vec::from_iter(stray_causes(&sums, &models.versions()));
+        causes.sort_by_key(|(_, cause)| cause.sum.first.0);
+
+        // Before the first approval no name is the right one, and imported history is always late.
+        let has_approval = models.has_approval();
+        let has_timely = sums.keys().any(Labels::is_timely_event);
+        let causes = causes.into_iter().map(|(id, cause)| {
+            let needs_attention = match cause.reason {
+                Reason::Rejected | Reason::UnknownKind => true,
+                Reason::Late => has_approval && has_timely,
+                _ => has_approval,
+            };
+            (facts(id, cause), needs_attention)
+        });
+        Ok(Self {
+            causes: causes.collect(),
+            writers: sums.keys().flat_map(Labels::writers).collect(),
+        })
     }
-    causes.sort_by_key(|(_, cause)| cause.sum.first.0);
-    causes.truncate(CAUSES_MAX);
 
-    let results = causes.into_iter().map(|(id, cause)| TestResult {
-        facts: facts(id, cause),
-        outcome: TestOutcome::Failed,
-    });
-    Ok(results.collect())
+    /// Raises the causes that need attention, as far as there is room. A report can cite the others
+    /// too, so they can be opened and closed by their ID.
+    pub(super) fn raise(self, store: &mut FindingStore) {
+        store.is_changed |= store.writers != self.writers;
+        store.writers = self.writers;
+
+        let earlier = std::mem::take(&mut store.unlisted);
+        let mut open = 0;
+        for (facts, needs_attention) in self.causes {
+            let is_closed = store.lifecycle(&facts).closed_by.is_some();
+            if is_closed || store.is_raised(&facts) || (needs_attention && open < OPEN_MAX) {
+                open += usize::from(!is_closed);
+                store.raise(facts, None);
+                continue;
+            }
+
+            let id = facts.id.clone();
+            let found = earlier.get(&id).map_or(now().0, |finding| finding.found);
+            let mut finding = StoredFinding::new(facts, None, found);
+            finding.found = found;
+            store.unlisted.insert(id, finding);
+        }
+    }
+}
+
+/// Returns the [writers](Labels::writers) of all of the tenant's records.
+pub(crate) fn writers(snapshot: &Snapshot) -> anyhow::Result<BTreeSet<String>> {
+    let sums = sum_labels(snapshot)?;
+    Ok(sums.keys().flat_map(Labels::writers).collect())
 }
 
 fn facts(id: String, cause: StrayCause) -> Facts {
@@ -60,7 +107,6 @@ fn facts(id: String, cause: StrayCause) -> Facts {
     Facts {
         id,
         details,
-        deciders: [cause.actor.clone()].into(),
         entry: Some((*first, cause.actor)),
         basis: Cause::basis(Seq(cause.sum.newest)),
         ..Facts::new(Kind::Gap, &[], summary)
@@ -70,7 +116,7 @@ fn facts(id: String, cause: StrayCause) -> Facts {
 fn sum_labels(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<Labels, LabelSum>> {
     let mut all = BTreeMap::new();
     for part in snapshot.parts() {
-        let sums: BTreeMap<Labels, LabelSum> = part.derive("labels", &(), || {
+        let sums: BTreeMap<Labels, LabelSum> = part.derive("labels", &LABELS_VERSION, || {
             let mut sums = BTreeMap::new();
             each_possible_event(part, &(Micros(0)..=Micros::MAX), |entry| {
                 if let Some(labels) = Labels::of(entry) {

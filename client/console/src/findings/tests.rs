@@ -8,12 +8,13 @@ use std::time::Duration;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode};
 use candor_ledger::ids::Seq;
-use candor_records::findings::{Cause, Kind};
+use candor_records::findings::{Cause, DECISION, Kind};
 use serde_json::{Value, json};
 
 use super::delivery::WebhookSender;
 use super::message::Message;
 use super::settings::AlertSettings;
+use super::strays::Strays;
 use super::{Facts, Monitor, cases, causes, collect_measurements, record_failure};
 use crate::monitoring::Selection;
 use crate::replica::Replica;
@@ -566,6 +567,71 @@ fn a_field_that_a_program_omits_is_one_finding_and_a_missed_deadline_is_not() {
         close_shared(&ledger, &facts);
         update(&ledger, &monitor).await;
         assert_contains(&shared(&monitor).concat(), "resolved");
+    });
+}
+
+/// Returns every cause of strays, raised or not, with the subject of its steps as its case.
+async fn stray_causes(ledger: &Ledger) -> Vec<Facts> {
+    let snapshot = ledger.replica().await.snapshot().unwrap();
+    let causes = Strays::find(&snapshot).unwrap().causes.into_iter();
+    let with_subject = causes.map(|(facts, _)| Facts {
+        case: Some(DECISION.to_owned()),
+        ..facts
+    });
+    with_subject.collect()
+}
+
+fn gaps(monitor: &Monitor) -> Vec<String> {
+    let mut lines = listed(monitor);
+    lines.retain(|line| line.starts_with("gap"));
+    lines
+}
+
+#[test]
+fn no_writer_closes_a_finding_on_strays_and_closing_one_makes_room_for_the_next() {
+    with_ledger(async |ledger| {
+        approve(&ledger);
+        decide(&ledger, &json!([{"id": "good"}]));
+        for kind in ["mortgage", "lease", "overdraft", "pension"] {
+            let stray = json!([{"id": kind, "kind": kind, "by": "shipper"}]);
+            decide(&ledger, &stray);
+        }
+        let monitor = restart(&ledger).await;
+        let oldest = stray_causes(&ledger).await.remove(0);
+
+        for writer in ["shipper", "service"] {
+            let refusal = error_text(monitor.store().require_may_close(writer, &oldest));
+            assert_contains(&refusal, "has recorded decisions");
+            close(&ledger, &oldest, "resolve", writer);
+        }
+        update(&ledger, &monitor).await;
+        assert_eq!(gaps(&monitor), ["gap - open"; 3]);
+
+        close(&ledger, &oldest, "resolve", "officer");
+        update(&ledger, &monitor).await;
+        let expected = ["gap - open", "gap - open", "gap - open", "gap - resolved"];
+        assert_eq!(gaps(&monitor), expected);
+    });
+}
+
+#[test]
+fn strays_of_an_unapproved_history_are_not_raised_but_can_be_closed() {
+    with_ledger(async |ledger| {
+        let history = json!([
+            {"id": "a", "occurred": "2024-01-01"},
+            {"id": "b", "occurred": "2024-02-01", "model": "M"},
+        ]);
+        decide(&ledger, &history);
+        let monitor = restart(&ledger).await;
+        assert_eq!(gaps(&monitor), [""; 0]);
+
+        // One cause is the delay, and one the spelling.
+        for facts in stray_causes(&ledger).await {
+            assert!(monitor.store().find(&facts.id).unwrap().is_open());
+            close(&ledger, &facts, "resolve", "officer");
+        }
+        update(&ledger, &monitor).await;
+        assert_eq!(gaps(&monitor), ["gap - resolved"; 2]);
     });
 }
 

@@ -48,9 +48,12 @@ impl PeriodEvents<'_> {
             strays::steps(snapshot)
         })?;
         steps.retain(|step| step.seq <= last);
+        if !steps.is_empty() {
+            counter.add_writers(block_in_place(|| strays::writers(snapshot))?);
+        }
         self.add_newer_entries(&mut counter, last).await?;
 
-        let (mut counts, suspects) = counter.finish(&steps, self.judge.models.approvals.roles());
+        let (mut counts, suspects) = counter.finish(&steps, &self.judge.models.approvals);
         counts.breaches = self.count_breaches(suspects).await?;
 
         // Nothing occurs after it was recorded, so pruned entries matter only to an earlier period.

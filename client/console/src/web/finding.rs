@@ -175,7 +175,7 @@ fn cause_link(facts: &Facts) -> (String, &'static str) {
         (None, _) if facts.shared.is_some() => (model_url(facts), "Open the model"),
         (None, Kind::Drift) => (url("/drift", &model), "See what moved"),
         (None, Kind::Fairness) => (url("/fairness", &[("finding", &facts.id)]), "See the rates"),
-        (None, Kind::Gap) if facts.entry.is_some() => ("/reports".to_owned(), "Make a report"),
+        (None, Kind::Gap) if facts.is_on_strays() => ("/reports".to_owned(), "Make a report"),
         (None, Kind::Gap) => ("/queries/completeness".to_owned(), "See the sources"),
         (None, Kind::CheckFailed) => ("/integrity".to_owned(), "See the checks"),
         (None, Kind::RetentionFailed) => ("/retention".to_owned(), "See the runs"),

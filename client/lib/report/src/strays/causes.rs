@@ -76,12 +76,10 @@ pub fn stray_causes(
     registered: &BTreeSet<(&str, &str)>,
 ) -> BTreeMap<String, StrayCause> {
     let usual = UsualNames::new(sums, registered);
-    // If all events are imported history, no report on the time of their import exists.
-    let has_timely = sums.keys().any(|labels| labels.is_event && !labels.is_late);
 
     let mut causes = BTreeMap::<_, StrayCause>::new();
     for (labels, sum) in sums {
-        let is_late = labels.is_event && labels.is_late && has_timely;
+        let is_late = labels.is_event && labels.is_late;
         let late = is_late.then_some(Reason::Late);
         for reason in usual.reason(labels).into_iter().chain(late) {
             causes

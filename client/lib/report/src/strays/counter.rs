@@ -6,10 +6,9 @@ use std::ops::RangeInclusive;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
-use candor_ledger::rules::roles::{Role, Roles};
 use candor_ledger::time::Micros;
 use candor_records::findings::{Cause, FindingState, Step};
-use candor_records::schema::field;
+use candor_records::mandate::Approvals;
 use candor_records::view::Record;
 
 use super::counts::{Count, EventCounts, Resolution, StrayGroup};
@@ -29,7 +28,7 @@ pub struct EventCounter<'a> {
     candidates: BTreeMap<Labels, Vec<Candidate>>,
     /// The keys of the models whose calls state a category.
     categorised_calls: BTreeSet<String>,
-    /// Those who recorded an event, or for whom a gateway did.
+    /// The tenant's [writers](Labels::writers), at any time.
     writers: BTreeSet<String>,
 }
 
@@ -59,15 +58,14 @@ impl<'a> EventCounter<'a> {
         let Some((record, labels)) = Record::of(entry).zip(Labels::of(entry)) else {
             return;
         };
+        self.writers.extend(labels.writers());
+
         let event = Event::of(entry);
         let time = event.map_or_else(|| record.occurred(), |event| event.time);
         if !self.period.contains(&time) && !self.period.contains(&entry.time) {
             return;
         }
 
-        self.writers.insert(entry.actor.clone());
-        let caller = record.get(field::GATEWAY_CALLER);
-        self.writers.extend(caller.map(str::to_owned));
         self.categorised_calls.extend(labels.categorised_call());
 
         let case = match &entry.subject {
@@ -90,15 +88,18 @@ impl<'a> EventCounter<'a> {
         });
     }
 
+    /// Adds the [writers](Labels::writers) of the records that [`Self::add`] does not get.
+    pub fn add_writers(&mut self, writers: BTreeSet<String>) {
+        self.writers.extend(writers);
+    }
+
     /// Returns the counts, and the cases to judge for [`EventCounts::breaches`]. `steps` are those
     /// of all findings, in the ledger's order.
-    pub fn finish(self, steps: &[Step], roles: &Roles) -> (EventCounts, BTreeSet<String>) {
+    pub fn finish(self, steps: &[Step], approvals: &Approvals) -> (EventCounts, BTreeSet<String>) {
+        let writers: Vec<_> = self.writers.iter().map(String::as_str).collect();
         let mut valid_steps = BTreeMap::<_, Vec<_>>::new();
         for step in steps {
-            // Whoever made the period's decisions cannot declare that a report has them all.
-            let is_entitled = roles.permits(&step.actor, Role::Resolve, step.seq)
-                && !self.writers.contains(&step.actor);
-            if is_entitled || !step.action.closes() {
+            if !step.action.closes() || approvals.may_resolve_for(&step.actor, step.seq, &writers) {
                 valid_steps.entry(&step.finding).or_default().push(step);
             }
         }

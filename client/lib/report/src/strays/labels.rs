@@ -56,6 +56,8 @@ pub enum Reason {
 pub struct Labels {
     pub(super) kind: String,
     pub(super) actor: String,
+    /// The actor for whom a gateway recorded it.
+    caller: Option<String>,
     pub(super) model: Option<String>,
     pub(super) version: Option<String>,
     pub(super) category: Option<String>,
@@ -103,6 +105,7 @@ impl Labels {
         Some(Self {
             kind: record.body.kind.clone(),
             actor: entry.actor.clone(),
+            caller: record.get(field::GATEWAY_CALLER).map(str::to_owned),
             model: text(field::MODEL.raw()),
             version: text(field::MODEL_VERSION.raw()),
             category: text(field::CATEGORY.raw()),
@@ -111,6 +114,17 @@ impl Labels {
             is_late: record.is_late(),
             has_other_type: values.any(|value| value.as_str().is_none()),
         })
+    }
+
+    /// Returns whether it is an event that was recorded within a day of the time that it states.
+    pub fn is_timely_event(&self) -> bool {
+        self.is_event && !self.is_late
+    }
+
+    /// Returns the actors behind the record. They can close no finding on strays, whatever its
+    /// records and period: whoever makes decisions cannot declare that a report has them all.
+    pub fn writers(&self) -> impl Iterator<Item = String> {
+        std::iter::once(self.actor.clone()).chain(self.caller.clone())
     }
 
     /// Compares the names with a scope's. Most calls have no category, since their decision has

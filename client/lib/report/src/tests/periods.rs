@@ -8,13 +8,13 @@ use candor_ledger::entry::{Body, Entry, RecordAdd, Seal, Subject, reserved};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{Builder, Event, Leaf, Name, RUN_SCHEMA, Selector};
-use candor_ledger::rules::roles::{self, Roles};
+use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::{Outcome, Verdict};
 use candor_records::findings::{Cause, Step};
 use candor_records::json::to_canonical;
-use candor_records::mandate::Rating;
+use candor_records::mandate::{Approvals, Rating};
 use candor_records::zone::Zone;
 use candor_storage::index::Temporary;
 use candor_test_support::indexed::{self, Indexed};
@@ -194,7 +194,9 @@ impl Ledger {
         let mut counter = EventCounter::new(scope, &ids).unwrap();
         self.entries().for_each(|entry| counter.add(entry));
         let steps: Vec<_> = self.entries().filter_map(Step::of).collect();
-        let (counts, _) = counter.finish(&steps, &Roles::of(self.entries()));
+        let mut approvals = Approvals::default();
+        self.entries().for_each(|entry| approvals.add(entry));
+        let (counts, _) = counter.finish(&steps, &approvals);
         bundle.unverified.events = Some(counts);
         bundle
     }
@@ -310,7 +312,7 @@ fn every_kind_of_stray_is_counted_and_has_a_finding_that_only_another_actor_clos
         ledger.decide(&format!("odd-{number}"), &changes);
         let mut counter = EventCounter::new(&scope, &[]).unwrap();
         counter.add(ledger.entries().last().unwrap());
-        let (counts, _) = counter.finish(&[], &Roles::default());
+        let (counts, _) = counter.finish(&[], &Approvals::default());
 
         let group = counts.strays.first();
         assert_eq!(group.map(|group| group.reason), expected, "{changes}");
@@ -358,6 +360,30 @@ fn every_kind_of_stray_is_counted_and_has_a_finding_that_only_another_actor_clos
     ledger.decide("again", &json!({"category": "Loan"}));
     ledger.finish();
     assert_eq!(totals(&ledger.report(&scope, &[])).unplaced, 1);
+}
+
+#[test]
+fn a_writer_of_another_period_closes_no_finding_on_strays() {
+    let mut ledger = Ledger::new();
+    ledger.add(
+        "batch",
+        "decision:old",
+        "decision",
+        &json!({"model": "other"}),
+    );
+    ledger.indexed.sample.move_clock(7 * 86_400);
+    ledger.decide("good", &json!({}));
+    ledger.decide("odd", &json!({"category": "Loan"}));
+
+    let mut scope = loans();
+    scope.since = Some("2025-05-20".to_owned());
+    for (actor, unplaced) in [("batch", 1), ("dpo", 0)] {
+        for (finding, cause) in ledger.causes() {
+            ledger.close(actor, &finding, &cause);
+        }
+        ledger.finish();
+        assert_eq!(totals(&ledger.report(&scope, &[])).unplaced, unplaced);
+    }
 }
 
 #[test]
