@@ -123,6 +123,14 @@ fn compare_series(
     let mut names = Interner::default();
     let mut by_series = BTreeMap::<_, SeriesSamples>::new();
     for part in snapshot.parts() {
+        // Other segments only tell whether decisions or calls have a field.
+        if !filter.may_accept(part) {
+            for (series, is_call) in stored::kinds(part, models, snapshot.first)? {
+                by_series.entry(series).or_default().kinds.insert(is_call);
+            }
+            continue;
+        }
+
         for (series, uses) in stored::uses(part, models, snapshot.first)? {
             let observed = by_series.entry(series.clone()).or_default();
             for (observation, count) in uses {

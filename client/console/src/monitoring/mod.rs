@@ -67,7 +67,8 @@ pub(crate) fn prepare(
     models: &Models,
     snapshot: &Snapshot,
 ) -> anyhow::Result<()> {
-    stored::uses(segment, models, snapshot.first).map(drop)
+    stored::uses(segment, models, snapshot.first)?;
+    stored::kinds(segment, models, snapshot.first).map(drop)
 }
 
 impl Selection {

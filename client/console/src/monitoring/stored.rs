@@ -2,7 +2,7 @@
 //!
 //! It has only permanent fields, and never a protected attribute.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
@@ -37,11 +37,35 @@ pub(super) struct Observation {
     pub(super) bin: Option<usize>,
 }
 
+/// Returns what a segment's observations depend on, besides its entries.
+fn basis(segment: &Segment, first: Seq) -> impl Serialize {
+    // A record's mandate is an earlier entry, so only pruning changes it.
+    (env!("CARGO_PKG_VERSION"), first.0, &segment.copies)
+}
+
+/// Returns the series in which a segment has a value, each with whether a call has it or a
+/// decision. Unlike [`uses`], this does not grow with the segment's records.
+pub(super) fn kinds(
+    segment: &Segment,
+    models: &Models,
+    first: Seq,
+) -> anyhow::Result<BTreeSet<(SeriesKey, bool)>> {
+    segment.derive("use-kinds", &basis(segment, first), || {
+        let mut kinds = BTreeSet::new();
+        for (series, counts) in uses(segment, models, first)? {
+            for (observation, _) in counts {
+                if observation.has_value {
+                    kinds.insert((series.clone(), observation.is_call));
+                }
+            }
+        }
+        Ok(kinds)
+    })
+}
+
 /// Returns a segment's decisions and calls. `first` is the replica's first entry.
 pub(super) fn uses(segment: &Segment, models: &Models, first: Seq) -> anyhow::Result<Observations> {
-    // A record's mandate is an earlier entry, so only pruning changes it.
-    let basis = (env!("CARGO_PKG_VERSION"), first.0, &segment.copies);
-    segment.derive("uses", &basis, || {
+    segment.derive("uses", &basis(segment, first), || {
         let mut uses: BTreeMap<SeriesKey, BTreeMap<Observation, u32>> = BTreeMap::new();
         let kinds: &[_] = if models.approvals.has_mandate() {
             &[RecordKind::Decision.name(), RecordKind::Inference.name()]

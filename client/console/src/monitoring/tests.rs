@@ -289,3 +289,31 @@ fn a_perfect_model_is_accurate_however_its_labels_are_spelled() {
         assert_eq!(rows(&shares.unwrap(), "share"), ["0.5", "0.5"]);
     });
 }
+
+#[test]
+fn a_segment_outside_the_period_still_tells_that_a_field_is_one_of_decisions() {
+    with_ledger(async |ledger| {
+        let bins = json!([{"field": "prediction", "labels": ["yes", "no"], "counts": [70, 30]}]);
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "event": "deployment_approved",
+            "mandate": {"reference": {"data": "sha256:00", "bins": bins}},
+        }));
+        ledger.advance(Duration::from_mins(1));
+        ledger.add(json!({"id": "a", "model": "m", "model_version": "1", "prediction": "yes"}));
+        ledger.fill_segment();
+        ledger.advance(Duration::from_hours(24 * 62));
+        ledger.add(json!({"id": "b", "kind": "inference", "model": "m", "model_version": "1"}));
+
+        // The call does not count as a record that lacks the field.
+        let snapshot = ledger.replica().await.snapshot().unwrap();
+        for (since, expected) in [("2025-05-01", 1), ("2025-07-01", 0)] {
+            let selection = Selection {
+                model: "m".to_owned(),
+                since: since.to_owned(),
+                ..Selection::default()
+            };
+            let found = drift::compare(&snapshot, &selection).unwrap();
+            assert_eq!(found.len(), expected, "{since}");
+        }
+    });
+}
