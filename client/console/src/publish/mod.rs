@@ -161,7 +161,7 @@ impl Publisher {
             let path = publication.store.path(Table::Entries, &name);
             publication.next.files.insert(name);
             if !self.uncommitted.contains(&path) {
-                let file = FileWriter::new(Table::Entries, &publication.next, "")?;
+                let file = publication.writer(Table::Entries, "")?;
                 let bytes = block_in_place(|| file.with_entries(snapshot, &run.seqs))?;
                 publication.store.put(&path, bytes).await?;
                 self.uncommitted.insert(path);
@@ -185,7 +185,7 @@ impl Publisher {
         }
 
         let name = publication.next.add_file(Table::Recent, open.block);
-        let file = FileWriter::new(Table::Recent, &publication.next, &name)?;
+        let file = publication.writer(Table::Recent, &name)?;
         let bytes = block_in_place(|| file.with_entries(snapshot, &open.seqs))?;
         let path = publication.store.path(Table::Recent, &name);
         publication.store.put(&path, bytes).await
@@ -266,10 +266,14 @@ impl Publication<'_> {
         }
 
         let name = self.next.add_file(table, block);
-        let mut file = FileWriter::new(table, &self.next, &name)?;
+        let mut file = self.writer(table, &name)?;
         block_in_place(|| file.write(rows))?;
         let path = self.store.path(table, &name);
         self.store.put(&path, file.finish()?).await
+    }
+
+    fn writer(&self, table: Table, name: &str) -> anyhow::Result<FileWriter> {
+        FileWriter::new(table, [&self.next.origin, &self.next.tenant, name])
     }
 }
 

@@ -58,7 +58,7 @@ impl LedgerStore {
                 Table::Entries => self.path(table, &format!("day=1970-01-01/{SCHEMA_FILE}")),
                 _ => self.path(table, SCHEMA_FILE),
             };
-            let bytes = FileWriter::new(table, &Manifest::default(), "")?.finish()?;
+            let bytes = FileWriter::new(table, [""; 3])?.finish()?;
             self.put(&path, bytes).await?;
         }
         Ok(())

@@ -22,7 +22,6 @@ use parquet::arrow::ArrowWriter;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
 
-use super::manifest::Manifest;
 use crate::governance::{RequiredReview, ResultChange, StoredReview, UnapprovedUse, VerdictChange};
 use crate::replica::{Snapshot, rows};
 
@@ -105,17 +104,14 @@ impl Table {
 }
 
 impl FileWriter {
-    pub(super) fn new(table: Table, ledger: &Manifest, name: &str) -> anyhow::Result<Self> {
+    /// Starts a file whose rows have these values of `origin`, `tenant` and `file`.
+    pub(super) fn new(table: Table, labels: [&str; 3]) -> anyhow::Result<Self> {
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?))
             .build();
         Ok(Self {
             parquet: ArrowWriter::try_new(Vec::new(), table.schema()?, Some(properties))?,
-            labels: [
-                ledger.origin.clone(),
-                ledger.tenant.clone(),
-                name.to_owned(),
-            ],
+            labels: labels.map(str::to_owned),
         })
     }
 
