@@ -40,6 +40,8 @@ async fn one_changed_byte_of_any_kind_heals_on_a_follower_and_on_the_leader_unde
     rewrites(&cluster).await;
     log_groups(&cluster).await;
     let served = load.finish().await.unwrap().len();
+    // The last checkpoint of the load may be seconds away, and would overwrite a marker.
+    cluster.settle().await.unwrap();
     rewritten_from_memory(&cluster).await;
     println!("{served} rounds of requests served meanwhile");
     for node in cluster.nodes() {

@@ -11,7 +11,8 @@ const COMMANDS: u64 = 1_500;
 fn open_large<D: Disk>(disk: &D, engine: impl Engine, commands: u64) -> Node<D> {
     let limits = MemoryLimits {
         checked_entries_max: 0,
-        ..MemoryLimits::of(16 << 20)
+        // The write buffer has room for the entries of two runs, which wait there to be indexed.
+        ..MemoryLimits::of(64 << 20)
     };
     Node::open_with(disk, Box::new(engine), commands, limits)
 }
