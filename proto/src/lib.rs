@@ -107,9 +107,9 @@ mod tests {
                 "candor.cluster.v1.ClusterService",
                 "candor.cluster.v1.KeyService",
                 "candor.raft.v1.PeerService",
-                "candor.record.v1.ErasureService",
                 "candor.record.v1.RecordService",
                 "candor.record.v1.SearchService",
+                "candor.record.v1.ErasureService",
                 "candor.record.v1.TenantService",
             ]
         );

@@ -226,7 +226,7 @@ fn backdating_is_a_finding_only_if_a_slow_anchor_cannot_explain_it() {
 
         let text = files.run(INPUTS[0], &policy, &[]);
         assert!(
-            text.contains("first outside time is 30 days later"),
+            text.contains("earliest outside time supplied is 30 days later"),
             "{text}"
         );
 
