@@ -32,7 +32,8 @@ pub(crate) struct Manifest {
     pub(crate) merged: u64,
     /// The result of [`super::sample_pseudonyms`]. It is empty if the console could not compute it.
     pub(crate) pseudonyms: Vec<String>,
-    /// The files of all tables except `entries`, each named `TABLE-BLOCK-VERSION-RANDOM`.
+    /// The files of all tables, each named `TABLE-BLOCK-VERSION-RANDOM`, or `entries-day=DAY/BLOCK`
+    /// if merged.
     pub(super) files: BTreeSet<String>,
     /// A digest of what each block's files were made from.
     pub(super) bases: BTreeMap<String, String>,
