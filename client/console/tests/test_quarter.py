@@ -56,6 +56,18 @@ category = "loan"
 class Quarter(Tenant):
     """Nobody who works here has a token file, and only the webhook's secrets are on a server."""
 
+    @classmethod
+    def issue(cls, actor: str, rights: str) -> list[str]:
+        """Adds a tenant key, which changes what the consoles' own records store."""
+        key = cls.folder / "tenant.key"
+        if not key.exists():
+            options = ["--purpose=tenant", "--tenant", cls.tenant, "--out", str(key)]
+            run(CANDOR, "keys", "generate", *options)
+        options = super().issue(actor, rights)
+        config = Path(options[1])
+        config.write_text(f'tenant_key_file = "{key}"\n{config.read_text()}')
+        return options
+
     def start_provider(self) -> None:
         self.port, port = free_port(), free_port()
         self.url = f"http://127.0.0.1:{self.port}"

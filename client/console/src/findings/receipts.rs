@@ -8,6 +8,8 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use candor_client::{ChangeOptions, Client, NewRecord};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
@@ -67,6 +69,7 @@ struct Receipt {
     holds: bool,
     /// In microseconds. It keeps a copy of an old receipt from taking the turn.
     written: u64,
+    /// In base64. A client with a tenant key would take hex for a digest, and replace it.
     signature: String,
 }
 
@@ -162,7 +165,8 @@ impl Receipt {
     }
 
     fn is_signed_with(&self, key: &[u8]) -> bool {
-        hex::decode(&self.signature).is_ok_and(|tag| self.mac(key).verify_slice(&tag).is_ok())
+        let tag = STANDARD.decode(&self.signature);
+        tag.is_ok_and(|tag| self.mac(key).verify_slice(&tag).is_ok())
     }
 }
 
@@ -299,7 +303,7 @@ impl Receipts {
             signature: String::new(),
         };
         let key = self.keys.first().context("the webhook has no secret")?;
-        receipt.signature = hex::encode(receipt.mac(key).finalize().into_bytes());
+        receipt.signature = STANDARD.encode(receipt.mac(key).finalize().into_bytes());
 
         // A subject for each day, because the console reads all of a subject when it changes.
         let day = Zone::default().day(now());
