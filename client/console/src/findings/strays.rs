@@ -96,8 +96,10 @@ fn facts(id: String, cause: StrayCause) -> Facts {
         pluralize(cause.sum.count, "record"),
         cause.reason.in_words()
     );
+    // Pages put the whole in double quotation marks.
+    let names = cause.names.replace('"', "'");
     let details = vec![
-        format!("they have in common: {}", quote(&cause.names)),
+        format!("they have in common: {}", quote(&names)),
         format!("the oldest is entry {first}, about {}", quote(subject)),
         "correct their source, and record again what belongs in a report. Closing this finding \
          states that the rest belongs in none"
