@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
 use crate::replica::Snapshot;
-use crate::replica::snapshot::{next_batch, parse_entries};
 
 mod models;
 mod results;
@@ -124,18 +123,13 @@ impl Judge {
         let mut cases = Vec::from_iter(cases);
         cases.sort_unstable();
 
-        let mut remaining = cases.as_slice();
-        while !remaining.is_empty() {
-            let (batch, seqs) = next_batch(&mut remaining);
-            let lines = block_in_place(|| snapshot.lines_at(seqs))?;
-            for (id, seqs) in batch {
-                let entries = parse_entries(seqs, &lines)?;
-                if let Some(judgement) = self.judge_case(&Case::new(&entries), self.as_of) {
-                    visit(id, &Vec::from_iter(&entries), judgement);
-                }
-                // Other tasks may be waiting for this thread.
-                tokio::task::consume_budget().await;
+        for case in snapshot.read_cases(&cases) {
+            let (id, entries) = case?;
+            if let Some(judgement) = self.judge_case(&Case::new(&entries), self.as_of) {
+                visit(id, &Vec::from_iter(&entries), judgement);
             }
+            // Other tasks may be waiting for this thread.
+            tokio::task::consume_budget().await;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
 use super::segment::Segment;
-use super::snapshot::{Cases, Selection, Snapshot, next_batch, parse_entries};
+use super::snapshot::{Cases, Selection, Snapshot};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 
 /// The kinds of the records that can make a copy of themselves or of another.
@@ -171,24 +171,19 @@ fn changes_by(
 
     let first_added = from.max(part.seqs.start);
     let mut changes = Vec::new();
-    let mut remaining = cases.as_slice();
-    while !remaining.is_empty() {
-        let (batch, seqs) = next_batch(&mut remaining);
-        let lines = snapshot.lines_at(seqs)?;
-        for (id, seqs) in batch {
-            let entries = parse_entries(seqs, &lines)?;
-            let records = || entries.iter().filter_map(Record::of);
-            let (mut finder, earlier) = known.remove(id).unwrap_or_default();
-            records().for_each(|record| finder.push(record));
+    for case in snapshot.read_cases(&cases) {
+        let (id, entries) = case?;
+        let records = || entries.iter().filter_map(Record::of);
+        let (mut finder, earlier) = known.remove(id).unwrap_or_default();
+        records().for_each(|record| finder.push(record));
 
-            let added = records().filter(|record| record.entry.seq.0 >= first_added);
-            let affected = added.flat_map(|record| finder.affected_by(record));
-            changes.extend(affected.map(|(seq, is_copy)| (seq.0, is_copy)));
+        let added = records().filter(|record| record.entry.seq.0 >= first_added);
+        let affected = added.flat_map(|record| finder.affected_by(record));
+        changes.extend(affected.map(|(seq, is_copy)| (seq.0, is_copy)));
 
-            let len = earlier + seqs.len();
-            if len >= LONG_CASE_ENTRIES {
-                long_cases.keep(id.clone(), finder, len);
-            }
+        let len = earlier + entries.len();
+        if len >= LONG_CASE_ENTRIES {
+            long_cases.keep(id.to_owned(), finder, len);
         }
     }
     Ok(changes)

@@ -10,6 +10,7 @@ use candor_ledger::entry::{Entry, tenant};
 use candor_ledger::ids::Seq;
 use candor_ledger::recovery::Recovery;
 use candor_records::settings::Settings;
+use tokio::task::block_in_place;
 
 use super::derived::Derived;
 use super::filter::{Filter, KeyColumn};
@@ -135,6 +136,26 @@ impl Snapshot {
         Ok(cases)
     }
 
+    /// Reads the entries of each case in turn, with one batch of them in memory.
+    pub(crate) fn read_cases<'c>(
+        &'c self,
+        mut cases: &'c [(String, Vec<u64>)],
+    ) -> impl Iterator<Item = anyhow::Result<(&'c str, Vec<Entry>)>> {
+        let mut lines = HashMap::new();
+        std::iter::from_fn(move || {
+            let ((id, seqs), rest) = cases.split_first()?;
+            let unread = std::mem::replace(&mut cases, rest);
+            let mut read = || {
+                if seqs.first().is_some_and(|seq| !lines.contains_key(seq)) {
+                    lines.clear();
+                    lines = block_in_place(|| self.lines_at(first_batch(unread)))?;
+                }
+                Ok((id.as_str(), parse_entries(seqs, &lines)?))
+            };
+            Some(read())
+        })
+    }
+
     /// Returns the lines of these entries, by sequence number.
     pub(crate) fn lines_at(&self, mut seqs: Vec<u64>) -> anyhow::Result<HashMap<u64, String>> {
         seqs.sort_unstable();
@@ -186,24 +207,16 @@ impl Selection {
     }
 }
 
-/// Splits off the first cases that together have about [`BATCH_ENTRIES`] entries, and returns them
-/// with the sequence numbers of those entries.
-pub(crate) fn next_batch<'c>(
-    cases: &mut &'c [(String, Vec<u64>)],
-) -> (&'c [(String, Vec<u64>)], Vec<u64>) {
-    let mut seqs = Vec::new();
-    let mut len = 0;
-    for (_, case_seqs) in *cases {
-        seqs.extend(case_seqs);
-        len += 1;
-        if seqs.len() >= BATCH_ENTRIES {
+/// Returns the entries of the first cases that together have about [`BATCH_ENTRIES`].
+fn first_batch(cases: &[(String, Vec<u64>)]) -> Vec<u64> {
+    let mut batch = Vec::new();
+    for (_, seqs) in cases {
+        batch.extend(seqs);
+        if batch.len() >= BATCH_ENTRIES {
             break;
         }
     }
-
-    let (batch, rest) = cases.split_at(len);
-    *cases = rest;
-    (batch, seqs)
+    batch
 }
 
 /// Parses a case's entries, in the ledger's order.

@@ -17,7 +17,7 @@ use tokio::task::block_in_place;
 use super::due::{DueCases, DuePages};
 use super::{Rules, record_removal};
 use crate::counts::pluralize;
-use crate::replica::snapshot::{Selection, next_batch, parse_entries};
+use crate::replica::snapshot::Selection;
 use crate::replica::{Replica, Snapshot};
 use crate::sql::Tables;
 
@@ -230,15 +230,10 @@ fn plan_batch(snapshot: &Snapshot, batch: &DueCases) -> anyhow::Result<Vec<Plan>
     cases.sort_unstable();
 
     let mut plans = Vec::new();
-    let mut remaining = cases.as_slice();
-    while !remaining.is_empty() {
-        let (loaded, seqs) = next_batch(&mut remaining);
-        let lines = snapshot.lines_at(seqs)?;
-        for (subject, seqs) in loaded {
-            let due = batch.get(subject).context("a case is not in its batch")?;
-            let entries = parse_entries(seqs, &lines)?;
-            plans.extend(plan_case(&trail_of(subject, entries)?, due));
-        }
+    for case in snapshot.read_cases(&cases) {
+        let (subject, entries) = case?;
+        let due = batch.get(subject).context("a case is not in its batch")?;
+        plans.extend(plan_case(&trail_of(subject, entries)?, due));
     }
     Ok(plans)
 }

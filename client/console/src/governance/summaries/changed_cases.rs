@@ -16,7 +16,7 @@ use super::{SegmentHeader, VerdictRow, Verdicts};
 use crate::governance::{GOVERNED, Judge};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
-use crate::replica::snapshot::{next_batch, parse_entries};
+use crate::replica::snapshot::parse_entries;
 
 /// The position of the last scan. It is stored as JSON.
 #[derive(Clone, Default, Deserialize, Serialize)]
@@ -188,16 +188,11 @@ impl Judge {
         let mut cases = Vec::from_iter(snapshot.cases(ids, u64::MAX)?);
         cases.sort_unstable_by(|(_, left), (_, right)| right.last().cmp(&left.last()));
 
-        let mut remaining = cases.as_slice();
-        while !remaining.is_empty() {
-            let (batch, seqs) = next_batch(&mut remaining);
-            let lines = snapshot.lines_at(seqs)?;
-            for (id, seqs) in batch {
-                let entries = parse_entries(seqs, &lines)?;
-                let case = Case::new(&entries);
-                let judgement = self.judge_case(&case, self.as_of).unwrap_or_default();
-                visit(id, &case, &judgement);
-            }
+        for case in snapshot.read_cases(&cases) {
+            let (id, entries) = case?;
+            let case = Case::new(&entries);
+            let judgement = self.judge_case(&case, self.as_of).unwrap_or_default();
+            visit(id, &case, &judgement);
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::governance::results::{CaseResults, ResultChange};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
-use crate::replica::snapshot::{Cases, Selection, next_batch, parse_entries};
+use crate::replica::snapshot::{Cases, Selection, parse_entries};
 
 /// Updating a case's findings reads all of it. While its answers stay the same, that waits for up to
 /// twice this many microseconds for each of its records.
@@ -192,32 +192,27 @@ impl Update<'_> {
     fn judge_whole(&mut self, cases: Cases) -> anyhow::Result<()> {
         let approvals = &self.judge.models.approvals;
         let cases = Vec::from_iter(cases);
-        let mut remaining = cases.as_slice();
-        while !remaining.is_empty() {
-            let (batch, seqs) = next_batch(&mut remaining);
-            let lines = self.snapshot.lines_at(seqs)?;
-            for (id, seqs) in batch {
-                let entries = parse_entries(seqs, &lines)?;
-                let covered = seqs.partition_point(|seq| *seq < self.header.end);
-                let (earlier, added) = entries.split_at(covered);
+        for case in self.snapshot.read_cases(&cases) {
+            let (id, entries) = case?;
+            let covered = entries.partition_point(|entry| entry.seq.0 < self.header.end);
+            let (earlier, added) = entries.split_at(covered);
 
-                // Retract the answers that the case had before these entries.
-                let mut case = Case::new(earlier);
-                let (_, earlier_results) = self.add_case(&case, true);
+            // Retract the answers that the case had before these entries.
+            let mut case = Case::new(earlier);
+            let (_, earlier_results) = self.add_case(&case, true);
 
-                for entry in added {
-                    case.push(entry);
-                }
-                let (answers, results) = self.add_case(&case, false);
-                self.changes
-                    .extend(results.changes_since(earlier_results, id));
+            for entry in added {
+                case.push(entry);
+            }
+            let (answers, results) = self.add_case(&case, false);
+            self.changes
+                .extend(results.changes_since(earlier_results, id));
 
-                if seqs.len() >= LONG_CASE_ENTRIES
-                    && let Some(growing) = GrowingCase::new(&case, approvals)
-                {
-                    let case = LongCase { growing, answers };
-                    self.long_cases.keep(id.clone(), case, seqs.len());
-                }
+            if entries.len() >= LONG_CASE_ENTRIES
+                && let Some(growing) = GrowingCase::new(&case, approvals)
+            {
+                let case = LongCase { growing, answers };
+                self.long_cases.keep(id.to_owned(), case, entries.len());
             }
         }
         Ok(())
