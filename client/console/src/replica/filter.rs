@@ -3,8 +3,6 @@
 //! A filter is a sorted list of short hashes. A Bloom filter would be smaller, but judging a segment
 //! looks up thousands of cases at once, and one of them would match nearly every such filter.
 
-use std::cmp::Ordering;
-
 use candor_ledger::digest::sha256_parts;
 use serde::{Deserialize, Serialize};
 
@@ -47,7 +45,15 @@ impl Filter {
                 .fold(0, |hash, byte| hash << 8 | u64::from(*byte))
         };
 
-        let mut hashes: Vec<_> = values.into_iter().map(hash).collect();
+        Self::from_hashes(values.into_iter().map(hash).collect())
+    }
+
+    /// Returns a filter of the values of all of these.
+    pub(crate) fn union(filters: Vec<Self>) -> Self {
+        Self::from_hashes(filters.into_iter().flat_map(|filter| filter.0).collect())
+    }
+
+    fn from_hashes(mut hashes: Vec<u64>) -> Self {
         hashes.sort_unstable();
         hashes.dedup();
         Self(hashes)
@@ -60,15 +66,9 @@ impl Filter {
 
     /// Returns whether the two may have a value in common.
     pub(crate) fn intersects(&self, other: &Self) -> bool {
-        let mut left = 0;
-        let mut right = 0;
-        while let Some((left_hash, right_hash)) = self.0.get(left).zip(other.0.get(right)) {
-            match left_hash.cmp(right_hash) {
-                Ordering::Equal => return true,
-                Ordering::Less => left += 1,
-                Ordering::Greater => right += 1,
-            }
-        }
-        false
+        let mut both = [&self.0, &other.0];
+        both.sort_by_key(|hashes| hashes.len());
+        let [few, many] = both;
+        few.iter().any(|hash| many.binary_search(hash).is_ok())
     }
 }

@@ -11,7 +11,7 @@ use candor_ledger::time::Micros;
 use datafusion::arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use tokio::task::block_in_place;
 
-use super::marks::{Mark, Marks, subjects_with_contents};
+use super::examined::{Contents, ExaminedSegments, subjects_with_contents};
 use super::{Rules, erased_sql, periods};
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::segment::Segment;
@@ -29,7 +29,7 @@ pub(super) struct DuePages<'d> {
     rules: &'d Rules,
     tables: &'d Tables,
     by: Micros,
-    marks: Marks,
+    examined: ExaminedSegments,
     /// The segments that are still to be examined.
     pending: VecDeque<Arc<Segment>>,
     /// The subjects of earlier pages that have later records, each with its last.
@@ -42,27 +42,14 @@ impl<'d> DuePages<'d> {
     /// Starts the list of the records that are due by a time.
     pub(super) fn new(rules: &'d Rules, tables: &'d Tables, by: Micros) -> anyhow::Result<Self> {
         let snapshot = &tables.snapshot;
-        let mut marks = Marks::load(snapshot);
-        block_in_place(|| marks.update(rules, snapshot))?;
-
-        let mut pending = VecDeque::new();
-        for part in snapshot.parts() {
-            let is_pending = match marks.get(part) {
-                Some(Mark::Erased) => false,
-                Some(Mark::NotDueBefore(time)) => time <= by.0,
-                None => periods::may_be_due(&rules.rule, &part.outline, by.0)?,
-            };
-            if is_pending {
-                pending.push_back(Arc::clone(part));
-            }
-        }
-
+        let mut examined = block_in_place(|| ExaminedSegments::load(snapshot))?;
+        let pending = block_in_place(|| examined.possibly_due(rules, snapshot, by))?;
         Ok(Self {
             rules,
             tables,
             by,
-            marks,
-            pending,
+            examined,
+            pending: pending.into(),
             listed: HashMap::new(),
             earliest: BTreeMap::new(),
         })
@@ -85,8 +72,8 @@ impl<'d> DuePages<'d> {
             self.listed.retain(|_, last| *last >= end);
             for part in &parts {
                 let earliest = self.earliest.remove(&part.seqs.start);
-                self.marks
-                    .set(part, earliest.map_or(Mark::Erased, Mark::NotDueBefore));
+                let contents = earliest.map_or(Contents::Erased, Contents::NotDueBefore);
+                self.examined.set(part, contents);
             }
 
             if !due.is_empty() {
@@ -94,7 +81,7 @@ impl<'d> DuePages<'d> {
             }
         }
 
-        self.marks.save(&self.tables.snapshot);
+        self.examined.save(&self.tables.snapshot);
         Ok(None)
     }
 

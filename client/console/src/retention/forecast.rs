@@ -3,8 +3,9 @@
 use candor_ledger::time::Micros;
 use candor_runtime::now;
 use datafusion::arrow::array::RecordBatch;
+use tokio::task::block_in_place;
 
-use super::marks::Marks;
+use super::examined::ExaminedSegments;
 use super::{DAY_MICROS, Rules, erased_sql, periods};
 use crate::sql::{Tables, number};
 
@@ -44,7 +45,12 @@ pub(crate) struct DueCounts {
 
 /// Counts the records with unerased contents that no rule matches.
 async fn count_unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> {
-    let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
+    if rules.rule.iter().any(|rule| rule.condition.is_none()) {
+        return Ok(0);
+    }
+
+    let snapshot = &tables.snapshot;
+    let scope = block_in_place(|| ExaminedSegments::load(snapshot))?.unerased(snapshot);
     let sql = format!(
         "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({}) AS e ON e.content = r.content
          WHERE e.content IS NULL AND r.rule IS NULL",
@@ -67,17 +73,18 @@ impl Forecast {
 
         let now = now();
         let by = Micros(now.0 + LOOKAHEAD_DAYS * DAY_MICROS);
+        let overdue_by = Micros(now.0.saturating_sub(OVERDUE_DAYS * DAY_MICROS));
+        let columns = format!(
+            "r.rule, r.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
+             r.until <= CAST('{overdue_by}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held"
+        );
         let sql = format!(
             "SELECT rule, COUNT(CASE WHEN is_due AND NOT is_held THEN 1 END) AS due,
                COUNT(CASE WHEN is_overdue AND NOT is_held THEN 1 END) AS overdue,
                COUNT(CASE WHEN is_due AND is_held THEN 1 END) AS held,
                COUNT(CASE WHEN NOT is_due THEN 1 END) AS soon
              FROM ({}) AS due GROUP BY rule",
-            rules.due_sql(tables, &format!(
-                "r.rule, r.until <= CAST('{now}' AS TIMESTAMPTZ) AS is_due,
-                 r.until <= CAST('{}' AS TIMESTAMPTZ) AS is_overdue, h.subject IS NOT NULL AS is_held",
-                Micros(now.0.saturating_sub(OVERDUE_DAYS * DAY_MICROS))
-            ))?
+            block_in_place(|| rules.due_sql(&tables.snapshot, by, &columns))?
         );
 
         let add = |[rule, due, overdue, held, soon]: [Option<&str>; 5]| {
@@ -91,8 +98,7 @@ impl Forecast {
             forecast.add(rule.unwrap_or_default(), counts);
             Ok(())
         };
-        let params = vec![("by".to_owned(), by.to_string())];
-        tables.each_row(&sql, params, add).await?;
+        tables.each_row(&sql, Vec::new(), add).await?;
 
         forecast.unmatched = count_unmatched(rules, tables).await?;
         if !forecast.by_rule.is_empty() {

@@ -12,10 +12,11 @@ use candor_ledger::time::Micros;
 use candor_runtime::now;
 use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
 
 mod due;
+mod examined;
 pub(crate) mod forecast;
-mod marks;
 mod periods;
 mod run;
 pub(crate) mod schedule;
@@ -23,9 +24,10 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-use crate::replica::{CheckResult, Replica};
-use crate::sql::{Tables, number};
-use marks::Marks;
+use crate::replica::filter::{Filter, KeyColumn};
+use crate::replica::{CheckResult, Replica, Snapshot};
+use crate::sql::{Tables, number, seq_condition};
+use examined::{ExaminedSegments, contents_filter};
 
 /// The name of the rules file in the console's directory.
 pub(crate) const FILE: &str = "retention.toml";
@@ -190,14 +192,21 @@ impl Rules {
 
         let columns = "r.until, r.rule, r.decision, r.kind, LEAST(r.occurred, r.time) AS occurred, r.time, \
             CASE WHEN h.subject IS NOT NULL THEN COALESCE(as_typed(h.approver), h.actor) END AS held_by";
-        let sql = format!("{} ORDER BY r.until, r.seq", self.due_sql(tables, columns)?);
-        let params = vec![("by".to_owned(), by.to_string())];
-        tables.query_composed(&sql, params, max_rows).await
+        let due = block_in_place(|| self.due_sql(&tables.snapshot, by, columns))?;
+        let sql = format!("{due} ORDER BY r.until, r.seq");
+        tables.query_composed(&sql, Vec::new(), max_rows).await
     }
 
-    /// Returns a query for the records that are due by the time `$by`. It needs at least one rule.
-    fn due_sql(&self, tables: &Tables, columns: &str) -> anyhow::Result<String> {
-        let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
+    /// Returns a query for the records that are due by a time. It needs at least one rule, and
+    /// reads only the segments that may have such a record, and the rest of their cases.
+    fn due_sql(&self, snapshot: &Snapshot, by: Micros, columns: &str) -> anyhow::Result<String> {
+        let parts = ExaminedSegments::load(snapshot)?.possibly_due(self, snapshot, by)?;
+        let filters = parts.iter().map(|part| contents_filter(part));
+        let subjects = Filter::union(filters.collect::<anyhow::Result<_>>()?);
+        let cases = snapshot.parts_with(KeyColumn::Subject, &subjects, u64::MAX)?;
+
+        let records = seq_condition(parts.iter().map(|part| part.seqs.clone()));
+        let cases = seq_condition(cases.iter().map(|part| part.seqs.clone()));
         Ok(format!(
             "SELECT {columns} FROM ({}) AS r
              LEFT JOIN ({}) AS e ON e.content = r.content
@@ -205,9 +214,9 @@ impl Rules {
                SELECT subject, action, approver, actor, ROW_NUMBER() OVER (PARTITION BY subject ORDER BY seq DESC) AS place
                FROM holds
              ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
-             WHERE e.content IS NULL AND r.until <= CAST($by AS TIMESTAMPTZ)",
-            periods::sql(&self.rule, &scope.records, "TRUE")?,
-            erased_sql(&scope.erasures)
+             WHERE e.content IS NULL AND r.until <= CAST('{by}' AS TIMESTAMPTZ)",
+            periods::sql(&self.rule, &records, &cases)?,
+            erased_sql(&cases)
         ))
     }
 
@@ -236,7 +245,7 @@ impl Rules {
         }
 
         let params = vec![("before".to_owned(), before.to_string())];
-        let sql = first_needed_entry_sql(tables);
+        let sql = first_needed_entry_sql(&tables.snapshot)?;
         let mut end = number(&tables.query(&sql, params, None).await?, "seq")?.unwrap_or(0);
 
         // Keep the lifecycle records of every model that a remaining decision uses, and all later
@@ -270,9 +279,9 @@ impl Rules {
 
 /// Selects the first entry that is too recent to prune, or whose case has unerased contents. Rules
 /// match on the entire case.
-fn first_needed_entry_sql(tables: &Tables) -> String {
-    let scope = Marks::load(&tables.snapshot).unerased(&tables.snapshot);
-    format!(
+fn first_needed_entry_sql(snapshot: &Snapshot) -> anyhow::Result<String> {
+    let scope = block_in_place(|| ExaminedSegments::load(snapshot))?.unerased(snapshot);
+    Ok(format!(
         "SELECT MIN(seq) AS seq FROM (
            SELECT COALESCE(MAX(seq) + 1, 0) AS seq FROM entries WHERE time <= CAST($before AS TIMESTAMPTZ)
            UNION ALL
@@ -284,7 +293,7 @@ fn first_needed_entry_sql(tables: &Tables) -> String {
          ) AS needed",
         scope.records,
         erased_sql(&scope.erasures)
-    )
+    ))
 }
 
 /// Selects the digests that the entries which meet a condition have erased.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
+use candor_test_support::mock::{self, lock};
 use serde_json::json;
 
 use super::due::DuePages;
@@ -209,13 +210,17 @@ fn a_scheduled_run_is_repeated_hourly_until_it_succeeds() {
     }
 }
 
-/// Returns the due records of each page, as the letters of their cases.
+/// Returns the due records of each page, as the letters of their cases. `retention due` must agree.
 async fn pages(ledger: &Ledger, by: &str) -> anyhow::Result<Vec<String>> {
     let tables = tables(&ledger.replica().await).await;
     let rules = Rules::read(ledger.folder())?;
+    let due = rules.due(&tables, time(by), None).await?;
+    let mut listed = rows(&due, "decision");
+    listed.sort();
+
     let mut pages = DuePages::new(&rules, &tables, time(by))?;
 
-    let mut found = Vec::new();
+    let mut found = Vec::<String>::new();
     while let Some(page) = pages.next().await? {
         let cases = page.iter().map(|(subject, records)| {
             subject
@@ -224,6 +229,7 @@ async fn pages(ledger: &Ledger, by: &str) -> anyhow::Result<Vec<String>> {
         });
         found.push(cases.collect());
     }
+    assert_eq!(listed.concat(), found.concat());
     Ok(found)
 }
 
@@ -267,6 +273,24 @@ fn a_run_lists_each_case_once_and_reads_no_segment_that_has_nothing_due() {
         assert!(pages(&ledger, "2025-05-25").await.unwrap().is_empty());
         ledger.add(json!({"id": "k", "kind": "tool", "purpose": "trial"}));
         assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["k"]);
+    });
+}
+
+#[test]
+fn contents_whose_erasure_a_restore_has_lost_are_due_again() {
+    with_ledger(async |mut ledger| {
+        ledger.write(FILE, "[[rule]]\nname = 'r'\ndays = 10");
+        ledger.add(json!({"id": "a", "content": "a"}));
+        ledger.fill_segment();
+        let backup = lock(&ledger.cluster).fork();
+        ledger.erase("a", "a");
+        assert!(pages(&ledger, "2025-05-25").await.unwrap().is_empty());
+
+        ledger.cluster = backup.shared();
+        let endpoint = mock::serve(&ledger.cluster).await;
+        ledger.client = mock::client(&[&ledger.cluster], &[endpoint]);
+        ledger.fill_segment();
+        assert_eq!(pages(&ledger, "2025-05-25").await.unwrap(), ["a"]);
     });
 }
 
