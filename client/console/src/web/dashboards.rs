@@ -75,8 +75,10 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
     };
 
     let frame = Frame::current();
+    // The queue of reviews covers all time.
+    let period = (!dashboard.has_reviews).then(|| frame.range.period());
     let view = console
-        .filtered_view(PageFilter::from_frame(&frame))
+        .filtered_view_of(PageFilter::from_frame(&frame), period)
         .await?;
     let tables: Vec<_> = dashboard
         .queries

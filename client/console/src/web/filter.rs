@@ -66,21 +66,22 @@ impl PageFilter {
         self.pairs().map(owned).into()
     }
 
-    /// Selects the matching records. A review names no model, so it goes with its decision.
-    pub(super) fn scope(&self) -> Option<Scope> {
+    /// Selects the matching records among those that meet `within`. A review names no model, so it
+    /// goes with its decision.
+    pub(super) fn scope(&self, within: String) -> Option<Scope> {
         if self.is_empty() {
             return None;
         }
 
         let condition = format!(
-            "seq IN (SELECT seq FROM ledger WHERE {CONDITION} UNION ALL
-               SELECT seq FROM ledger WHERE kind = 'review' AND decision IN
-                 (SELECT decision FROM ledger WHERE kind = 'decision' AND {CONDITION}))"
+            "seq IN (SELECT seq FROM ledger WHERE {within} AND {CONDITION} UNION ALL
+               SELECT seq FROM ledger WHERE {within} AND kind = 'review' AND decision IN
+                 (SELECT decision FROM ledger WHERE {within} AND kind = 'decision' AND {CONDITION}))"
         );
         Some(Scope {
             condition,
             params: self.params(),
-            within: None,
+            within: Some(within),
         })
     }
 

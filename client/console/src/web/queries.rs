@@ -20,6 +20,7 @@ use crate::reports::table::Table;
 use crate::sql::output::{self, csv};
 use crate::sql::persons::pseudonyms;
 use crate::sql::saved::{self, Parameter, ParameterError, SavedQuery};
+use crate::sql::seq_condition;
 use crate::sql::window::Source;
 
 /// The ID of the table on a query's page.
@@ -120,8 +121,9 @@ pub(super) async fn run_saved(
 
     let view = console.filtered_view(filter).await?;
     if !frame.param("format").is_empty() {
-        let source = Source::Sql(query.sql, query.bind(&user.client, &params).await?);
-        let rows = view.matching(source, RESULT).await?;
+        let params = query.bind(&user.client, &params).await?;
+        let sql = view.narrowed(&query, &params).await?;
+        let rows = view.matching(Source::Sql(&sql, params), RESULT).await?;
         if frame.param("format") == "excel" {
             return Ok(spreadsheet(&rows, &name)?);
         }
@@ -137,10 +139,12 @@ pub(super) async fn run_saved(
         .map(|parameter| Field::new(parameter, &frame))
         .collect();
     let result = async {
+        let params = query.bind(&user.client, &params).await?;
+        let sql = view.narrowed(&query, &params).await?;
         let listing = Listing {
             id: RESULT,
             title: "Result",
-            source: Source::Sql(query.sql, query.bind(&user.client, &params).await?),
+            source: Source::Sql(&sql, params),
             rows: ROWS_FULL_PAGE,
             empty: empty_text(&name),
         };
@@ -241,6 +245,21 @@ impl QueryPage {
     }
 }
 
+/// For a saved query that joins stored results to `entries`, selects the entries that it joins.
+fn joined_entries(name: &str) -> Option<&'static str> {
+    Some(match name {
+        "overrides" => {
+            "WITH listed AS (
+               SELECT seq, decision_seq FROM case_reviews WHERE is_override
+                 AND occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)
+             ) SELECT seq FROM listed UNION ALL SELECT decision_seq FROM listed"
+        }
+        "waiting-for-review" => "SELECT seq FROM required_reviews WHERE is_waiting",
+        "without-approval" => "SELECT seq FROM unapproved_uses",
+        _ => return None,
+    })
+}
+
 /// Explains why a saved query may have no rows.
 fn empty_text(name: &str) -> &'static str {
     match name {
@@ -299,6 +318,38 @@ pub(super) fn spreadsheet(rows: &[RecordBatch], name: &str) -> anyhow::Result<Re
 }
 
 impl View {
+    /// Returns a saved query's SQL. If stored results have its rows, it reads only their segments.
+    async fn narrowed(
+        &self,
+        query: &SavedQuery,
+        params: &[(String, String)],
+    ) -> anyhow::Result<String> {
+        let Some((joined, segment)) =
+            joined_entries(query.name).zip(self.snapshot.segments.first())
+        else {
+            return Ok(query.sql.to_owned());
+        };
+
+        let size = segment.seqs.end - segment.seqs.start;
+        let sql = format!(
+            "SELECT DISTINCT CAST(seq AS BIGINT) / {size} AS number FROM ({joined}) AS joined
+             WHERE seq IS NOT NULL ORDER BY number"
+        );
+        let mut seqs = Vec::new();
+        let add = |[number]: [Option<&str>; 1]| {
+            let first = number.unwrap_or_default().parse::<u64>()? * size;
+            seqs.push(first..first + size);
+            Ok(())
+        };
+        self.tables.each_row(&sql, params.to_vec(), add).await?;
+
+        let within = seq_condition(seqs);
+        Ok(format!(
+            "WITH entries AS (SELECT * FROM entries WHERE {within})\n{}",
+            query.sql
+        ))
+    }
+
     /// Returns the URL of a saved query's rows, filtered and sorted like those of a table.
     fn csv_url(&self, name: &str, table: &str, params: Vec<(&str, &str)>) -> String {
         let frame = Frame::current();
@@ -328,10 +379,11 @@ impl View {
         } else {
             query.all_time()?
         };
+        let sql = self.narrowed(&query, &params).await?;
         let table = self.list(Listing {
             id: name,
             title: query.title(),
-            source: Source::Sql(query.sql, params),
+            source: Source::Sql(&sql, params),
             rows: ROWS_COMPACT,
             empty: empty_text(name),
         });

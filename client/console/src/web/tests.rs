@@ -243,3 +243,58 @@ fn a_list_reads_only_the_segments_of_its_page() {
         check(&pages).await;
     });
 }
+
+#[test]
+fn a_dashboard_reads_only_the_segments_of_its_rows() {
+    with_ledger(async |ledger| {
+        let add_segment = |records| {
+            let common = json!({"model": "m", "model_version": "1", "environment": "live"});
+            ledger.add_all(&common, &records);
+            ledger.fill_segment();
+            ledger.advance(Duration::from_hours(24));
+        };
+        add_segment(json!([{"id": "stopped", "model_version": "joined-version"}]));
+        add_segment(json!([{"id": "waiting", "review_required": true}]));
+        add_segment(
+            json!([{"id": "other"}, {"id": "old", "kind": "inference", "status": "error"}]),
+        );
+        add_segment(json!([
+            {"id": "stopped", "kind": "review", "by": "anna", "action": "stop"},
+            {"id": "recent", "kind": "inference", "status": "error"},
+        ]));
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let check = async || {
+            for (path, expected) in [
+                ("/dashboards/reviews", ">waiting<"),
+                ("/dashboards/reviews", ">joined-version<"),
+                ("/queries/overrides?format=csv", "joined-version"),
+                (
+                    "/queries/overrides?range=2020-01-01..2020-12-31",
+                    "No decision was",
+                ),
+                (
+                    "/dashboards/calls?environment=live&range=2025-05-17..",
+                    ">recent<",
+                ),
+            ] {
+                user.get(path).await.expect(200, expected);
+            }
+        };
+        check().await;
+        for (path, expected) in [
+            ("/dashboards/reviews?environment=live", ">joined-version<"),
+            ("/dashboards/calls?environment=live", ">old<"),
+            (
+                "/dashboards/calls?environment=live&range=2020-01-01..2020-12-31",
+                "No model calls",
+            ),
+        ] {
+            user.get(path).await.expect(200, expected);
+        }
+
+        // Reading it would fail.
+        ledger.damage_segment(128);
+        check().await;
+    });
+}

@@ -4,7 +4,8 @@ use super::Console;
 use super::filter::PageFilter;
 use super::prices::Prices;
 use crate::replica::Snapshot;
-use crate::sql::Tables;
+use crate::replica::outline::Span;
+use crate::sql::{Tables, seq_condition};
 
 /// The tables of the console's tenant at one snapshot.
 pub(super) struct View {
@@ -23,9 +24,28 @@ impl Console {
     }
 
     pub(super) async fn filtered_view(&self, filter: PageFilter) -> anyhow::Result<View> {
+        self.filtered_view_of(filter, None).await
+    }
+
+    /// With a period, the filter skips the segments outside it. Only query that period then, and
+    /// no reviews, whose decisions may be earlier.
+    pub(super) async fn filtered_view_of(
+        &self,
+        filter: PageFilter,
+        period: Option<Span>,
+    ) -> anyhow::Result<View> {
         let snapshot = self.replica.snapshot()?;
+        let mut within = "TRUE".to_owned();
+        if let Some(period) = period {
+            let parts = snapshot.parts().filter(|part| {
+                let occurred = part.outline.occurred;
+                occurred.is_some_and(|span| span.overlaps(period))
+            });
+            within = seq_condition(parts.map(|part| part.seqs.clone()));
+        }
+
         let tenant = Some(self.replica.client.tenant());
-        let tables = self.engine.tables(&snapshot, tenant, filter.scope());
+        let tables = self.engine.tables(&snapshot, tenant, filter.scope(within));
         Ok(View {
             tables: tables.await?,
             snapshot,
