@@ -111,7 +111,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
 
     // As in the text, a report that is not proved gives no answer.
     let is_proved = report.outcome == Outcome::Proved;
-    let rating = verified.rating.filter(|_| is_proved);
+    let rating = if is_proved { verified.rating } else { None };
 
     json!({
         "report": "candor.audit.report.v1",
