@@ -300,6 +300,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn versions_are_sought_under_the_escaped_prefix_that_holds_the_blobs() {
+        let text = "AccountName=acme;AccountKey=a2V5a2U=;BlobEndpoint=https://127.0.0.1:1/acme";
+        let builder = with_connection_string(MicrosoftAzureBuilder::new(), text).unwrap();
+        let builder = builder.with_container_name("store");
+        let store = builder.clone().build().unwrap();
+
+        for (given, stored) in [
+            ("", ""),
+            ("backup", "backup/"),
+            ("ledger #1//50%/", "ledger %231/50%25/"),
+        ] {
+            let container = Container::new(&builder, &store, given).unwrap();
+            assert_eq!(container.prefix, stored);
+            assert_eq!(container.url.path(), "/acme/store");
+        }
+    }
+
+    #[test]
     fn a_connection_string_names_the_account_its_key_and_its_cloud() {
         let text = "DefaultEndpointsProtocol=https;AccountName=acme;AccountKey=a2V5a2U=;\
                     EndpointSuffix=core.chinacloudapi.cn";

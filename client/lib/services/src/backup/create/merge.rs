@@ -205,7 +205,63 @@ fn groups(parts: &[Part], may_span: impl Fn(&Range<u64>) -> bool) -> Vec<Range<u
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use candor_client::Source;
+    use candor_ledger::policy::Policy;
+    use candor_ledger::time::Micros;
+
+    use super::super::{CALL_TIMEOUT, Cluster, Context, Options};
     use super::*;
+    use crate::backup::encoding::Reference;
+    use crate::backup::{Generation, Location, Retention};
+
+    #[tokio::test]
+    async fn merged_lists_keep_every_absent_value_and_are_due_with_the_oldest() {
+        let folder = tempfile::tempdir().unwrap();
+        let policy = include_str!("../../../../report/reports/policy");
+        let options = Options {
+            retention: Retention::DEFAULT,
+            verify_every: None,
+            rehearse_every: None,
+            scratch: None,
+            accept_retained: false,
+        };
+        let context = Context {
+            // Merging asks no node.
+            cluster: &Cluster(Source::new("http://127.0.0.1:1", None, CALL_TIMEOUT).unwrap()),
+            location: &Location::open(folder.path().to_str().unwrap(), None, false).unwrap(),
+            policy: &Policy::parse(policy).unwrap(),
+            options: &options,
+            progress: &|_, _| {},
+            started: Micros(0),
+        };
+        let mut run = Run::start(context).await.unwrap();
+        run.manifest.number = 20;
+        run.manifest.generations = vec![Generation::after(&[], 8, Micros(0))];
+
+        // The last list is beyond the end of the generation.
+        for seed in (0..9_u8).rev() {
+            let seq = u64::from(seed);
+            let absent = [Reference {
+                name: ("acme".to_owned(), [seed; 32]),
+                len: seq,
+            }];
+            let entries = seq..seq + 1;
+            run.store_absent(&entries, &absent, 12 - seq).await.unwrap();
+        }
+        run.merge_files().await.unwrap();
+
+        let mut lists = Vec::new();
+        let mut lengths = Vec::new();
+        for list in &run.manifest.absent {
+            lists.push((list.entries.clone(), list.count, list.file.checked));
+            let contents = context.location.load(&list.file).await.unwrap();
+            let absent = decode_references(&contents).unwrap();
+            lengths.extend(absent.iter().map(|reference| reference.len));
+        }
+        assert_eq!(lists, [(8..9, 1, 4), (0..8, 8, 5)]);
+        assert_eq!(lengths, [8, 0, 1, 2, 3, 4, 5, 6, 7]);
+    }
 
     #[test]
     fn the_number_of_files_follows_the_bytes_and_not_the_runs() {
