@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::erased::{erase, is_on_disk};
-use super::fatal_bucket::kill_at;
+use super::fatal_bucket::{kill_at, refused_with_versions};
 use super::{fields, files, output, refused, run, start, write};
 use crate::common::candor;
 
@@ -119,6 +119,28 @@ async fn a_run_that_is_killed_at_any_write_leaves_a_backup_that_the_next_complet
             }
             check_next_run(root, 6, &format!("from {from}, step {step}"));
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_is_not_called_done_in_a_bucket_that_does_not_show_its_versions() {
+    let cluster = cluster_after_two_runs().await;
+    let root = cluster.root();
+    let denied = "<Error><Code>AccessDenied</Code></Error>";
+    let empty = "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>";
+    for (listing, expected) in [
+        ((403, denied), "old versions in `s3://bucket/copy/tail`"),
+        ((200, empty), "lists none of this file"),
+    ] {
+        reset(root, "before");
+        let mut command = candor(root);
+        command.args("backup create s3://bucket/copy --config backup.toml".split(' '));
+        let errors = refused_with_versions(listing, command, root);
+        assert!(errors.contains("is published, but"), "{errors}");
+        assert!(errors.contains(expected), "{errors}");
+
+        // Once deleted, the file would have a version that no later run finds.
+        assert!(is_on_disk(&root.join("copy"), &output(0)), "{errors}");
     }
 }
 

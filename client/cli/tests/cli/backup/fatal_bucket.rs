@@ -1,18 +1,65 @@
-//! An S3 server over a directory, which kills its client at a chosen write.
+//! An S3 server over a directory, which kills its client at a chosen write, or hides its versions.
 
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use crate::common::KillOnDrop;
 
 /// Runs a command with `root` as `s3://bucket`, and kills it once it has changed the bucket `step`
 /// times. Returns whether it got that far.
-pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
+pub(super) fn kill_at(step: usize, command: Command, root: &Path) -> bool {
+    let (listener, mut child) = start(command);
+    let mut changes = 0;
+    while let Some(stream) = accept(&listener, &mut child.0) {
+        let request = Request::read(&stream);
+        let (status, body) = request.apply(root);
+        changes += usize::from(request.method != "GET");
+        if changes == step {
+            drop(child);
+            return true;
+        }
+        respond(&stream, status, "", &body);
+    }
+
+    assert!(child.0.wait().unwrap().success());
+    false
+}
+
+/// Runs a command that must fail, with `root` as a bucket that gives every upload a version, and
+/// has one answer to every request for the list of them. Returns the command's errors.
+pub(super) fn refused_with_versions(
+    listing: (u16, &str),
+    mut command: Command,
+    root: &Path,
+) -> String {
+    const NO_LOCK: &str = "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>";
+
+    let errors = root.join("errors.log");
+    command.stderr(fs::File::create(&errors).unwrap());
+    let (listener, mut child) = start(command);
+    while let Some(stream) = accept(&listener, &mut child.0) {
+        let request = Request::read(&stream);
+        let (status, body) = if request.target.contains("versions") {
+            (listing.0, listing.1.as_bytes().to_vec())
+        } else if request.target.contains("object-lock") {
+            (404, NO_LOCK.as_bytes().to_vec())
+        } else {
+            request.apply(root)
+        };
+        respond(&stream, status, "x-amz-version-id: 1\r\n", &body);
+    }
+
+    let errors = fs::read_to_string(errors).unwrap();
+    assert!(!child.0.wait().unwrap().success(), "{errors}");
+    errors
+}
+
+fn start(mut command: Command) -> (TcpListener, KillOnDrop) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -23,36 +70,28 @@ pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
         ("AWS_ALLOW_HTTP", "true"),
         ("AWS_DISABLE_BULK_DELETE", "true"),
     ]);
+    (listener, KillOnDrop(command.spawn().unwrap()))
+}
 
-    let mut child = KillOnDrop(command.spawn().unwrap());
-    let mut changes = 0;
-    loop {
-        if let Some(status) = child.0.try_wait().unwrap() {
-            assert!(status.success());
-            return false;
-        }
-
-        let mut stream = match listener.accept() {
+/// Returns the next connection, or `None` once the client has exited.
+fn accept(listener: &TcpListener, client: &mut Child) -> Option<TcpStream> {
+    while client.try_wait().unwrap().is_none() {
+        match listener.accept() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
                 std::thread::sleep(Duration::from_millis(1));
-                continue;
             }
-            accepted => accepted.unwrap().0,
-        };
-        let request = Request::read(&stream);
-        let (status, body) = request.apply(root);
-        changes += usize::from(request.method != "GET");
-        if changes == step {
-            drop(child);
-            return true;
+            accepted => return Some(accepted.unwrap().0),
         }
-
-        let head = format!(
-            "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n",
-            body.len()
-        );
-        stream.write_all(&[head.as_bytes(), &body].concat()).ok();
     }
+    None
+}
+
+fn respond(mut stream: &TcpStream, status: u16, headers: &str, body: &[u8]) {
+    let head = format!(
+        "HTTP/1.1 {status} -\r\nconnection: close\r\netag: \"1\"\r\n{headers}content-length: {}\r\n\r\n",
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), body].concat()).ok();
 }
 
 struct Request {

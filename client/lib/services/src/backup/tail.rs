@@ -40,6 +40,14 @@ pub(super) struct Segment {
     pub(super) audit: Vec<u8>,
 }
 
+/// The segments that a generation supersedes.
+pub(super) struct Superseded {
+    /// Where they start, in ascending order.
+    pub(super) firsts: Vec<u64>,
+    /// Why it is unknown whether a lock has kept deleted ones.
+    pub(super) unknown: Option<anyhow::Error>,
+}
+
 impl Segment {
     pub(super) async fn load(location: &Location, first: u64) -> anyhow::Result<Self> {
         let decode = |bytes| Self::decode(&bytes).filter(|segment| segment.first == first);
@@ -157,8 +165,9 @@ pub(super) async fn load_after(
     }
 }
 
-/// Returns where the segments start that a generation of `size` entries supersedes.
-pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result<Vec<u64>> {
+/// Finds the segments that a generation of `size` entries supersedes. Call it after a write, whose
+/// response shows whether the bucket has versions.
+pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result<Superseded> {
     let mut firsts: Vec<_> = list(&location.storage)
         .await?
         .range(..size)
@@ -172,7 +181,10 @@ pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result
         end = last;
     }
     if !firsts.is_empty() {
-        return Ok(firsts);
+        return Ok(Superseded {
+            firsts,
+            unknown: None,
+        });
     }
 
     // Without new segments, the last one that a lock has kept stands for those before it.
@@ -181,14 +193,16 @@ pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result
         kept = kept.max(tail_first(&name).filter(|first| *first < end));
         true
     };
-    // A bucket without versioning need not permit this.
-    drop(location.storage.visit_versioned(TAIL, note_version).await);
+    let listed = location.storage.visit_versioned(TAIL, note_version).await;
     if let Some(last) = kept
         && load_after(location, last, size).await?.is_none()
     {
         firsts.push(last);
     }
-    Ok(firsts)
+
+    // A bucket without versioning need not permit the list.
+    let unknown = listed.err().filter(|_| location.storage.has_versions());
+    Ok(Superseded { firsts, unknown })
 }
 
 /// Removes segments with their versions, and those that a lock has kept since an earlier run.

@@ -23,7 +23,7 @@ use super::damage::{DamagedFile, catch_damage};
 use super::location::Location;
 use super::manifest::{File, Manifest};
 use super::published::{
-    ManifestState, OVERTAKEN, UNFINISHED, publish, remove_unlisted, run_number, tail_first,
+    ManifestState, OVERTAKEN, TAIL, UNFINISHED, publish, remove_unlisted, run_number, tail_first,
 };
 use super::{Generation, Progress, Retention, Summary};
 use crate::clock::{now, require_past};
@@ -268,11 +268,15 @@ impl<'a> Run<'a> {
         // The last segment stands for all, because its lock ends last.
         let superseded = super::tail::superseded(context.location, generation.entries).await?;
         if !audited.erased.is_empty() {
-            let last = superseded.last().copied();
+            let last = superseded.firsts.last().copied();
             self.replaced.extend(last.map(super::tail::name));
+            if let Some(error) = superseded.unknown {
+                let tail = context.location.storage.describe(TAIL);
+                self.report_retained(&format!("old versions in {tail}"), &format!("{error:#}"));
+            }
         }
         self.forget_removed_values().await?;
-        self.publish(&superseded).await?;
+        self.publish(&superseded.firsts).await?;
         if let Err(error) = self.extend_locks().await {
             self.warnings.push(format!(
                 "the locks of old files are not extended: {error:#}"
@@ -335,8 +339,13 @@ impl<'a> Run<'a> {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
+        self.report_retained(&format!("{file}{more}"), reason);
+        Ok(())
+    }
+
+    fn report_retained(&mut self, place: &str, reason: &str) {
         let problem = format!(
-            "erased contents may remain in {file}{more}: {reason}. Each run tries again \
+            "erased contents may remain in {place}: {reason}. Each run tries again \
              (docs/operate/backup.md, Erasure)"
         );
         if self.context.options.accept_retained {
@@ -344,7 +353,6 @@ impl<'a> Run<'a> {
         } else {
             self.failures.push(problem);
         }
-        Ok(())
     }
 
     /// Drops the obsolete files of the published manifest that are gone with all their versions.
