@@ -64,11 +64,7 @@ async fn a_witness_waits_for_the_backup_until_that_has_stalled_for_too_long() {
         fs::write(root.join("anchor.toml"), config).unwrap();
         spawn(candor(root), "anchor --config anchor.toml")
     };
-    let get = |path: &str| {
-        let url = format!("http://127.0.0.1:{port}{path}");
-        let get = async { fetch(&url).await.unwrap_or_default() };
-        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(get))
-    };
+    let get = |path: &str| page(port, path);
 
     // A file in the place of a folder fails every step.
     fs::create_dir(root.join("copy")).unwrap();
@@ -136,6 +132,13 @@ fn assert_a_forged_output_is_noticed(root: &Path) {
     let refusal = refused(root, "backup verify copy --trust policy");
     assert!(refusal.contains("no entry refers to"), "{refusal}");
     fs::write(segment, intact).unwrap();
+}
+
+/// Returns a page of the anchor, or nothing if that does not answer.
+fn page(port: u16, path: &str) -> String {
+    let url = format!("http://127.0.0.1:{port}{path}");
+    let get = async { fetch(&url).await.unwrap_or_default() };
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(get))
 }
 
 async fn fetch(url: &str) -> Option<String> {
@@ -210,6 +213,10 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     let before = files(&root.join("copy"));
     assert!(refused(root, CREATE).contains("is a drill"));
     assert_eq!(files(&root.join("copy")), before);
+
+    // Nor may it repair a backup that no longer shows where it ends.
+    fs::remove_dir_all(root.join("copy/checkpoints")).unwrap();
+    assert!(refused(root, CREATE).contains("is a drill"));
     run(root, "backup create drill --config backup.toml");
 
     // The anchor needs no backup to notice the drill.
@@ -221,6 +228,67 @@ async fn a_feed_continues_a_backup_lost_contents_say_so_and_a_drill_cannot_write
     write(&client_of(&cluster, node), 0..1).await;
     cluster.stop_all().await.unwrap();
     audit_ledger(root, "node-2", "policy");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsal_without_the_flag_is_refused_or_noticed_by_the_real_backup() {
+    const DIVERGED: &str = "does not continue the backup";
+
+    let mut cluster = start_for_anchor().await;
+    let root = &cluster.root().to_owned();
+    add(root, "early");
+    run(root, CREATE);
+
+    let node = cluster.create_node().unwrap();
+    let restore = "backup restore --from copy --trust policy --node-config node-2.toml";
+    run(root, restore);
+    cluster.start(node).await.unwrap();
+    ready(root, node).await;
+    fs::copy(root.join("policy"), root.join("rehearsed")).unwrap();
+    let at = cluster.client_address(node);
+    let recover = "--token-file operator.token recover --trust rehearsed";
+    run(root, &format!("cluster --node {at} {recover}"));
+    let config = format!(
+        "endpoints = [\"http://{at}\"]\ntenant = \"ops\"\ntoken_file = \"backup.token\"\n\
+         policy_file = \"rehearsed\"\n"
+    );
+    fs::write(root.join("rehearsal.toml"), config).unwrap();
+
+    // Its fourth manifest will follow the three of the real backup.
+    for _ in 0..4 {
+        run(root, "backup create fork --config rehearsal.toml");
+    }
+
+    let port = free_ports(1) + 1;
+    let config = format!(
+        "client = \"backup.toml\"\nstate = \"anchor\"\nlisten = \"127.0.0.1:{port}\"\n\
+         [backup]\nto = \"copy\"\ninterval = \"200ms\"\n"
+    );
+    fs::write(root.join("anchor.toml"), config).unwrap();
+    let _anchor = spawn(candor(root), "anchor --config anchor.toml");
+    until(root, "backup list copy", "restored on trial: 2");
+    add(root, "late");
+    wait_for("the tail", || page(port, "/health/backup") == "ok\n");
+    run(root, "backup create later --config backup.toml");
+
+    // A backup that has anything since the restore refuses the rehearsal.
+    let before = files(&root.join("later"));
+    let refusal = refused(root, "backup create later --config rehearsal.toml");
+    assert!(refusal.contains(DIVERGED), "{refusal}");
+    assert_eq!(files(&root.join("later")), before);
+
+    // Had the rehearsal come first, its generation would appear under the running anchor.
+    for folder in ["checkpoints", "manifests"] {
+        for file in files(&root.join("fork").join(folder)) {
+            let name = file.strip_prefix(root.join("fork")).unwrap();
+            fs::rename(&file, root.join("copy").join(name)).unwrap();
+        }
+    }
+    add(root, "last");
+    wait_for("the alarm", || {
+        page(port, "/health/backup").contains(DIVERGED)
+    });
+    assert!(refused(root, CREATE).contains(DIVERGED));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -245,7 +245,7 @@ pub(super) fn manifest_name(number: u64) -> String {
 }
 
 /// Returns the highest number of a manifest, at least `known`.
-async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
+pub(super) async fn highest_from(storage: &Storage, mut known: u64) -> anyhow::Result<u64> {
     if let Some(names) = storage.list(MANIFESTS).await? {
         let number = |name: &String| run_number(name).filter(|run| manifest_name(*run) == *name);
         return Ok(names.keys().filter_map(number).fold(known, u64::max));

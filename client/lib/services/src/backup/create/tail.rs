@@ -15,7 +15,8 @@ use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::continuity::{OtherHistory, require_continued};
 use crate::backup::encoding::push_line;
 use crate::backup::location::Location;
-use crate::backup::published::ManifestState;
+use crate::backup::manifest::Manifest;
+use crate::backup::published::{ManifestState, highest_from};
 use crate::backup::tail::{self, Segment};
 use crate::clock::now;
 
@@ -39,6 +40,8 @@ pub(in crate::backup) struct TailWriter<'a> {
     location: &'a Location,
     cluster: Cluster,
     policy: Policy,
+    /// The number of the newest manifest that the cluster is known to continue.
+    manifest_number: u64,
     end: ParsedCheckpoint,
     /// The state of the audit at `end`.
     audit: Vec<u8>,
@@ -56,9 +59,7 @@ impl<'a> TailWriter<'a> {
     ) -> anyhow::Result<Self> {
         let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
         let policy = Policy::parse(&settings.policy)?.without_witnessed();
-        let manifest = ManifestState::find(&location.storage).await?.manifest;
-        let manifest = manifest.ok_or(NeedsGeneration("the backup is empty"))?;
-        require_continued(&cluster.0, location, &manifest).await?;
+        let (manifest_number, manifest) = continued_manifest(&cluster, location).await?;
 
         let (end, audit) = if let Some(segment) = tail::newest(location, manifest.size).await? {
             (Some(segment.end().clone()), Some(segment.audit))
@@ -78,6 +79,7 @@ impl<'a> TailWriter<'a> {
             location,
             cluster,
             policy,
+            manifest_number,
             end,
             audit,
             stale_at,
@@ -103,6 +105,7 @@ impl<'a> TailWriter<'a> {
         let newest = ParsedCheckpoint::parse(newest)?;
         let is_behind = newest.size < self.end.size;
         if newest.size > self.end.size {
+            self.check_new_generation().await?;
             self.copy(newest).await?;
             self.progressed = Instant::now();
         } else if !is_behind && newest.chain != self.end.chain {
@@ -125,6 +128,17 @@ impl<'a> TailWriter<'a> {
     pub(in crate::backup) async fn report(&self, mut status: Status) -> Option<String> {
         status.created = Some(now());
         self.cluster.report(status).await
+    }
+
+    /// A restored copy of the cluster may have published a generation. That takes no segment's name,
+    /// but a restore would no longer reach the segments of this cluster.
+    async fn check_new_generation(&mut self) -> anyhow::Result<()> {
+        let known = self.manifest_number;
+        if highest_from(&self.location.storage, known).await? > known {
+            let (number, _) = continued_manifest(&self.cluster, self.location).await?;
+            self.manifest_number = number;
+        }
+        Ok(())
     }
 
     /// Audits the entries up to a checkpoint, and stores them with their values as one segment.
@@ -182,4 +196,17 @@ impl<'a> TailWriter<'a> {
         self.stale_at = stale_at;
         Ok(())
     }
+}
+
+/// Returns the highest number of a manifest and the newest intact one, if the cluster continues it.
+async fn continued_manifest(
+    cluster: &Cluster,
+    location: &Location,
+) -> anyhow::Result<(u64, Manifest)> {
+    let published = ManifestState::find(&location.storage).await?;
+    let manifest = published
+        .manifest
+        .ok_or(NeedsGeneration("the backup is empty"))?;
+    require_continued(&cluster.0, location, &manifest).await?;
+    Ok((published.number, manifest))
 }
