@@ -4,21 +4,24 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::anyhow;
+use candor_admin::Cluster;
+use candor_admin::cluster::CALL_TIMEOUT;
 use candor_admin::init::{
     self, Change, ChartChanges, Host, HostChanges, Options, Report, Role, names,
 };
+use candor_client::access::messages::TokenStatus;
 use candor_gateway::Settings;
 use candor_local::serve::Handover;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
 use crate::common::output::{Lines, Output};
-use crate::common::session::block_on;
+use crate::common::session::{block_on, read_text};
 
 /// Write the certificates, keys, tokens, configurations and units of a deployment.
 ///
 /// Each host gets a directory with only the secrets that it needs, and a script that installs and
-/// starts its services. Nothing is sent over the network.
+/// starts its services. Only `--rotate-tokens` connects to the cluster.
 ///
 /// `operator/deployment.toml` there describes the hosts and their settings. Edit it, or pass what
 /// changes as flags. A run never loses a secret, or an edit of a host's files.
@@ -47,6 +50,10 @@ pub(crate) struct Arguments {
     /// Replace all tokens that `candor init` has issued, in three steps. Install the hosts after each.
     #[arg(long, value_name = "STEP", value_enum)]
     rotate_tokens: Option<Step>,
+    /// Replace revoked and expired tokens too, so that their holders get access again. The cluster is
+    /// then not asked.
+    #[arg(long, requires = "rotate_tokens")]
+    replace_revoked: bool,
     /// File with the provider's API key, for the gateways. Without one, callers bring their own.
     #[arg(long, value_name = "FILE")]
     upstream_key_file: Option<PathBuf>,
@@ -237,6 +244,8 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         renew: arguments.renew,
         rotate_ca: arguments.rotate_ca.map(Into::into),
         rotate_tokens: arguments.rotate_tokens.map(Into::into),
+        replace_revoked: arguments.replace_revoked,
+        list_active_tokens,
         check_gateway,
         upstream_key_file: arguments.upstream_key_file,
         change: arguments.change.into(),
@@ -247,6 +256,21 @@ pub(crate) fn run(arguments: Arguments, output: Output) -> anyhow::Result<ExitCo
         }
         output.print(report_json(report), || report_text(report, &options.folder))
     })
+}
+
+fn list_active_tokens(config: &Path) -> anyhow::Result<Vec<String>> {
+    let connection = candor_client::Connection::read(config)?;
+    let operator_token = read_text(&config.with_file_name("operator.token"))?;
+    let cluster = Cluster {
+        nodes: connection.endpoints,
+        token: operator_token.trim().to_owned(),
+        tls: connection.tls,
+        timeout: CALL_TIMEOUT,
+    };
+
+    let mut tokens = block_on(async { Ok(cluster.admin_client().await?.admin().tokens().await?) })?;
+    tokens.retain(|token| token.status() == TokenStatus::Active);
+    Ok(tokens.into_iter().map(|token| token.id).collect())
 }
 
 fn check_gateway(text: &str) -> anyhow::Result<()> {

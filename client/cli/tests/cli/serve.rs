@@ -301,15 +301,40 @@ async fn a_ledger_grows_to_three_nodes_loses_the_first_and_verifies_its_first_ev
         succeed(folder, &format!("verify first.json --trust {policy}"));
     }
 
-    let count = |grant: &str| {
-        let tokens = fs::read_to_string(folder.join("deployment/operator/tokens")).unwrap();
-        tokens.matches(grant).count()
+    assert_a_rotation_ends_inherited_tokens_and_revives_no_revoked_one(folder);
+}
+
+#[cfg(target_os = "linux")]
+fn assert_a_rotation_ends_inherited_tokens_and_revives_no_revoked_one(folder: &Path) {
+    let read = |name: &str| fs::read_to_string(folder.join("deployment").join(name)).unwrap();
+    let count = |grant: &str| read("operator/tokens").matches(grant).count();
+    let revoke = |file: &str| {
+        let config = "--config deployment/operator/client.toml";
+        succeed(
+            folder,
+            &format!("cluster revoke-token --token deployment/{file} {config}"),
+        );
     };
     let admins = [" default administrator ", " ops operator "];
     assert_eq!(admins.map(count), [1, 2]);
+
+    // One is revoked before the rotation, and one after it has got its successor.
+    let revoked = ["applications/app.token", "tenant/token"];
+    let before = revoked.map(read);
+    revoke(revoked[0]);
     let started = succeed(folder, "init --rotate-tokens start");
     assert!(started.contains("no successors: owner, "), "{started}");
+    assert!(
+        started.contains("app.token` gets no successor"),
+        "{started}"
+    );
+    let withdrawn = read("next-tokens/tenant/token");
+    revoke(revoked[1]);
     succeed(folder, "init --rotate-tokens switch");
     succeed(folder, "init --rotate-tokens finish");
+
     assert_eq!(admins.map(count), [0, 1]);
+    assert_eq!(revoked.map(read), before);
+    let line = candor_node::principal::token_line(withdrawn.trim(), "", "", &[]);
+    assert_eq!(count(line.trim()), 0);
 }

@@ -41,10 +41,27 @@ fn each_step_of_a_rotation_works_with_the_one_before_and_the_last_ends_the_old_c
     assert_eq!(accepted(&first, &first), all);
     deployment.refuses("init --rotate-ca finish", "`--rotate-ca start`");
 
+    // Nobody knows what is revoked unless the cluster can be asked.
+    shell(
+        deployment.0.path(),
+        "mv deployment/operator/operator.token safe",
+    );
+    deployment.refuses("init --rotate-tokens start", "`--replace-revoked`");
+    shell(
+        deployment.0.path(),
+        "mv safe deployment/operator/operator.token",
+    );
+
     let mut before = first.clone();
     for step in ["start", "start", "switch", "switch", "finish"] {
-        let text = deployment.run(&format!("init --rotate-ca {step} --rotate-tokens {step}"));
-        assert_eq!(text.contains("revoked by command"), step == "start");
+        let consent = if step == "start" {
+            " --replace-revoked"
+        } else {
+            ""
+        };
+        deployment.run(&format!(
+            "init --rotate-ca {step} --rotate-tokens {step}{consent}"
+        ));
         let after = deployment.files();
         for (users, checkers) in [(&before, &after), (&after, &before), (&after, &after)] {
             assert_eq!(accepted(users, checkers), all, "{step}");

@@ -9,6 +9,7 @@ use super::tree::FileTree;
 use crate::service_list::{self, Service};
 
 pub(super) const POLICY: &str = "operator/policy";
+pub(super) const OPERATOR_CLIENT: &str = "operator/client.toml";
 /// The files with which an anchor makes the backup.
 pub(super) const BACKUP_CLIENT: &str = "backup-client.toml";
 pub(super) const BACKUP_TOKEN: &str = "backup.token";
@@ -57,7 +58,7 @@ pub(super) fn write_for_people(
     }
 
     let operator = client(plan, OPERATORS, "operator.token", "checkpoint.note");
-    tree.put("operator/client.toml", operator)?;
+    tree.put(OPERATOR_CLIENT, operator)?;
     let services = service_list::to_text(services)?;
     tree.put(&format!("operator/{}", service_list::FILE), services)?;
 

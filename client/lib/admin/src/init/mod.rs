@@ -25,6 +25,7 @@ pub use self::plan::{Host, Plan, Platform, Role};
 pub use self::render::CheckGateway;
 use self::render::{FILES, Renderer};
 pub use self::report::{Report, quoted};
+pub use self::tokens::ListActiveTokens;
 use self::tree::FileTree;
 pub use self::tree::Step;
 
@@ -54,6 +55,9 @@ pub struct Options {
     pub renew: bool,
     pub rotate_ca: Option<Step>,
     pub rotate_tokens: Option<Step>,
+    /// Whether the rotation also replaces the tokens that the cluster does not accept.
+    pub replace_revoked: bool,
+    pub list_active_tokens: ListActiveTokens,
     /// The file with the provider's API key, for the gateways.
     pub upstream_key_file: Option<PathBuf>,
     /// The ledger that the deployment continues, in place of a new one.
@@ -105,6 +109,25 @@ impl Options {
             plan,
             description,
         })
+    }
+
+    /// Asks the cluster which tokens it accepts, if this run could otherwise undo a revocation.
+    fn active_token_ids(&self, tree: &FileTree<'_>) -> anyhow::Result<Option<Vec<String>>> {
+        let creates_access = match (tree.written.token_rotation, self.rotate_tokens) {
+            (_, Some(Step::Start)) => true,
+            // A token may have been revoked since the start.
+            (Some(Step::Start), Some(Step::Switch)) => !tree.written.replaces_revoked,
+            _ => false,
+        };
+        if self.replace_revoked || !creates_access {
+            return Ok(None);
+        }
+
+        let ids = (self.list_active_tokens)(&tree.path(configs::OPERATOR_CLIENT));
+        ids.map(Some).context(
+            "cannot ask the cluster which tokens are revoked (to replace those too, which gives \
+             their holders access again, pass `--replace-revoked`)",
+        )
     }
 
     fn invalid_description(&self) -> String {
@@ -173,13 +196,20 @@ pub fn run<T>(
         ledger.copy_files(&mut tree)?;
     }
     let policy = configs::read_policy(&tree, &plans.plan)?;
+    let active_ids = options.active_token_ids(&tree)?;
     prepare(options, &mut tree, &mut plans)?;
 
     // From here on, a run without arguments finishes an interrupted one.
     let plan = &mut plans.plan;
     plan.save(&tree)?;
     let renderer = options.renderer(plan, &plans.description, tree.has(UPSTREAM_KEY)?);
-    let write_result = write_deployment(options, &mut tree, &renderer, policy.as_deref());
+    let write_result = write_deployment(
+        options,
+        &mut tree,
+        &renderer,
+        policy.as_deref(),
+        active_ids.as_deref(),
+    );
     plan.save(&tree)?;
     write_result?;
 
@@ -269,11 +299,12 @@ fn write_deployment(
     tree: &mut FileTree<'_>,
     renderer: &Renderer<'_>,
     policy: Option<&str>,
+    active_token_ids: Option<&[String]>,
 ) -> anyhow::Result<()> {
     let plan = renderer.plan;
     tokens::issue(tree, plan)?;
     if let Some(step) = due_step(tree.written.token_rotation, options.rotate_tokens) {
-        tokens::rotate(tree, step)?;
+        tokens::rotate(tree, step, active_token_ids)?;
     }
 
     if let Some(step) = due_step(tree.written.ca_rotation, options.rotate_ca) {

@@ -16,6 +16,9 @@ use super::tree::{FileTree, Step};
 pub(super) const NEXT_TOKENS: &str = "next-tokens";
 const UNTIL: &str = "until=";
 
+/// Returns the IDs of the tokens that a cluster accepts, given its operator's client configuration.
+pub type ListActiveTokens = fn(&Path) -> anyhow::Result<Vec<String>>;
+
 /// A token that the deployment needs.
 struct TokenFile<'a> {
     path: String,
@@ -151,10 +154,22 @@ pub(super) fn inherit(tree: &mut FileTree<'_>, token: &str) {
     tree.written.outgoing_tokens.insert(hash_of(token));
 }
 
-/// Takes a step of the rotation. Each can be repeated.
-pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> {
+/// Takes a step of the rotation. Each can be repeated. With `active_ids`, no other token is replaced.
+pub(super) fn rotate(
+    tree: &mut FileTree<'_>,
+    step: Step,
+    active_ids: Option<&[String]>,
+) -> anyhow::Result<()> {
     for (path, hashes) in tree.written.tokens.clone() {
         let next = format!("{NEXT_TOKENS}/{path}");
+        if let Some(ids) = active_ids
+            && let Some(present) = present_hash(tree, &next, &hashes)?
+            && !ids.iter().any(|id| present.starts_with(id.as_str()))
+        {
+            withhold_next(tree, &path, &next, hashes, &present)?;
+            continue;
+        }
+
         match step {
             Step::Start => create_next(tree, &path, &next, hashes)?,
             Step::Switch if tree.has(&next)? => {
@@ -172,16 +187,54 @@ pub(super) fn rotate(tree: &mut FileTree<'_>, step: Step) -> anyhow::Result<()> 
         Step::Start => {
             tree.written.originals.insert(NEXT_TOKENS.to_owned());
             warn_of_inherited(tree)?;
-            tree.warnings.push(format!(
-                "a token that was revoked by command gets a successor too, because `candor init` \
-                 does not read the ledger: before you install the hosts, compare `{NEXT_TOKENS}` \
-                 with `candor token list --all`, and take such holders out of the deployment"
-            ));
+            tree.written.replaces_revoked = active_ids.is_none();
         }
         Step::Switch => tree.retire(NEXT_TOKENS)?,
         Step::Finish => end_outgoing(tree)?,
     }
     tree.written.token_rotation = Some(step);
+    Ok(())
+}
+
+/// Returns the hash of the newest of these tokens that the token file has, apart from the successor.
+fn present_hash(
+    tree: &FileTree<'_>,
+    next: &str,
+    hashes: &BTreeSet<String>,
+) -> anyhow::Result<Option<String>> {
+    let mut candidates = hashes.clone();
+    if tree.has(next)? {
+        candidates.remove(&hash_of(tree.text(next)?.trim()));
+    }
+
+    let text = tree.text(TOKENS)?;
+    let mut listed = text.lines().map(hash_in);
+    let present = listed.rfind(|hash| candidates.contains(*hash));
+    Ok(present.map(str::to_owned))
+}
+
+/// Leaves a token without a successor, and withdraws one that it already has.
+fn withhold_next(
+    tree: &mut FileTree<'_>,
+    path: &str,
+    next: &str,
+    hashes: BTreeSet<String>,
+    present: &str,
+) -> anyhow::Result<()> {
+    if tree.has(next)? {
+        let successor = hash_of(tree.text(next)?.trim());
+        remove_lines(tree, &BTreeSet::from([successor]))?;
+        tree.retire(next)?;
+    }
+
+    // The holder's earlier tokens end. This one keeps its line, from which a later rotation can
+    // take the rights.
+    tree.written.outgoing_tokens.extend(hashes);
+    tree.written.outgoing_tokens.remove(present);
+    tree.warnings.push(format!(
+        "`{path}` gets no successor, because its token is revoked, expired or not installed: to \
+         give it one, start a rotation with `--replace-revoked`"
+    ));
     Ok(())
 }
 

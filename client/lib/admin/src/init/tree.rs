@@ -45,6 +45,9 @@ pub(super) struct Manifest {
     /// The hashes of the tokens that this rotation ends, or else the next.
     #[serde(default)]
     pub(super) outgoing_tokens: BTreeSet<String>,
+    /// Whether the rotation was started with `--replace-revoked`.
+    #[serde(default)]
+    pub(super) replaces_revoked: bool,
 }
 
 /// A step of a rotation. The hosts get the files of each before the next.
