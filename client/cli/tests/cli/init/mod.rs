@@ -265,6 +265,19 @@ fn invalid_input_or_a_missing_key_changes_nothing() {
 }
 
 #[test]
+fn a_truncated_key_is_refused_and_reaches_no_host() {
+    let deployment = Deployment::new();
+    for name in ["offline/log.key", "tenant/tenant.key"] {
+        let whole = deployment.read(name);
+        for length in [0, 4, whole.len() - 10] {
+            deployment.write(name, whole.get(..length).unwrap());
+            deployment.refuses("init", &format!("{name}` is truncated"));
+        }
+        deployment.write(name, &whole);
+    }
+}
+
+#[test]
 fn the_next_run_finishes_an_interrupted_one_and_reports_its_changes() {
     let deployment = Deployment(tempfile::tempdir().unwrap());
     let mut secrets = BTreeMap::new();

@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use candor_client::{KeyRing, TenantKey};
 use candor_ledger::signature::SigningKeys;
 use rcgen::KeyPair;
+use zeroize::Zeroizing;
 
 use super::plan::Plan;
 use super::tree::FileTree;
@@ -22,6 +23,9 @@ pub(super) const UPSTREAM_KEY: &str = "offline/upstream.key";
 pub(super) const TENANT_KEY: &str = "tenant/tenant.key";
 pub(super) const TOKENS: &str = "operator/tokens";
 pub(super) const METRICS_TOKEN: &str = "monitoring/prometheus.token";
+
+/// How every key file begins that is neither wrapped nor encrypted.
+const PLAIN_KEY_START: &[u8] = b"candor-";
 
 /// Creates the keys from which all else derives. Those that exist are used as they are.
 pub(super) fn create_keys(
@@ -79,9 +83,16 @@ pub(super) fn create_keys(
     Ok(())
 }
 
-/// Refuses the keys of another ledger or tenant. Keys that a KMS has wrapped cannot be checked.
+/// Refuses damaged keys, and those of another ledger or tenant. Keys that a KMS has wrapped cannot be
+/// checked.
 fn check_keys(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
-    let text = |name: &str| tree.text(name).unwrap_or_default();
+    let damaged = |name: &str| {
+        let path = tree.path(name);
+        format!(
+            "`{}` is truncated or damaged: restore it from your copy",
+            path.display()
+        )
+    };
     let check = |name: &str, found: &str, wanted: &str| {
         let path = tree.path(name);
         ensure!(
@@ -92,21 +103,35 @@ fn check_keys(tree: &FileTree<'_>, plan: &Plan) -> anyhow::Result<()> {
         Ok(())
     };
 
-    if let Ok(keys) = SigningKeys::parse_secret_text(&text(LOG_KEY)) {
+    if let Some(text) = read_if_plain(tree, LOG_KEY)? {
+        let keys = SigningKeys::parse_secret_text(&text).with_context(|| damaged(LOG_KEY))?;
         check(LOG_KEY, keys.key_set().origin(), &plan.origin)?;
     }
     for tenant in plan.tenants() {
         let file = tenant.key_file();
-        if let Ok(ring) = KeyRing::parse_secret_text(&text(&file)) {
+        if let Some(text) = read_if_plain(tree, &file)? {
+            let ring = KeyRing::parse_secret_text(&text).with_context(|| damaged(&file))?;
             check(&file, ring.tenant(), tenant.name)?;
         }
     }
     Ok(())
 }
 
+/// Reads a key file that starts like a plain one, however little of it is left.
+fn read_if_plain(tree: &FileTree<'_>, name: &str) -> anyhow::Result<Option<Zeroizing<String>>> {
+    if !tree.has(name)? {
+        return Ok(None);
+    }
+
+    let bytes = tree.bytes(name)?;
+    let start = bytes.trim_ascii();
+    let is_plain = start.starts_with(PLAIN_KEY_START) || PLAIN_KEY_START.starts_with(start);
+    is_plain.then(|| tree.text(name)).transpose()
+}
+
 /// Copies the provider's API key into the deployment, and retires a different earlier one.
 fn store_upstream_key(tree: &mut FileTree<'_>, path: &Path) -> anyhow::Result<()> {
-    let key = zeroize::Zeroizing::new(read_text(path)?);
+    let key = Zeroizing::new(read_text(path)?);
     ensure!(!key.trim().is_empty(), "`{}` is empty", path.display());
     if tree.has(UPSTREAM_KEY)? && tree.text(UPSTREAM_KEY)? == key {
         return Ok(());
