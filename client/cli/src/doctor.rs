@@ -172,10 +172,17 @@ fn report_text(report: &Report) -> String {
         .findings()
         .iter()
         .any(|finding| finding.check == Check::Services && finding.status == Status::Skipped);
+    // A check that `--skip` left out has no action.
+    let has_unprobed_bucket = report.findings().iter().any(|finding| {
+        finding.check == Check::Backup
+            && finding.status == Status::Skipped
+            && finding.action.is_some()
+    });
     let verdict = match report.status() {
         Status::Skipped => "Nothing was checked",
         // "Healthy" means that calls are recorded, which only the services can tell.
         Status::Ok if has_skipped_service => "No fault found, but not every service was checked",
+        Status::Ok if has_unprobed_bucket => "No fault found, but the bucket was not probed",
         Status::Ok => "Healthy",
         Status::Warning => "Needs attention",
         Status::Unknown => "Not fully checked",

@@ -1,4 +1,5 @@
-//! An S3 server over a directory, which kills its client at a chosen write, or hides its versions.
+//! An S3 server over a directory, which kills its client at a chosen write, hides its versions, or
+//! denies all writes.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,7 +13,8 @@ use crate::common::KillOnDrop;
 
 /// Runs a command with `root` as `s3://bucket`, and kills it once it has changed the bucket `step`
 /// times. Returns whether it got that far.
-pub(super) fn kill_at(step: usize, command: Command, root: &Path) -> bool {
+pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
+    command.stdout(Stdio::null());
     let (listener, mut child) = start(command);
     let mut changes = 0;
     while let Some(stream) = accept(&listener, &mut child.0) {
@@ -40,6 +42,7 @@ pub(super) fn refused_with_versions(
     const NO_LOCK: &str = "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>";
 
     let errors = root.join("errors.log");
+    command.stdout(Stdio::null());
     command.stderr(fs::File::create(&errors).unwrap());
     let (listener, mut child) = start(command);
     while let Some(stream) = accept(&listener, &mut child.0) {
@@ -59,11 +62,32 @@ pub(super) fn refused_with_versions(
     errors
 }
 
+/// Runs a command with `root` as a bucket that it may only read. Returns its exit status and output.
+#[cfg(all(feature = "s3", feature = "server"))]
+pub(crate) fn run_read_only(mut command: Command, root: &Path) -> (Option<i32>, String) {
+    let path = root.join("read-only.log");
+    let log = fs::File::create(&path).unwrap();
+    command.stdout(log.try_clone().unwrap()).stderr(log);
+    let (listener, mut child) = start(command);
+    while let Some(stream) = accept(&listener, &mut child.0) {
+        let request = Request::read(&stream);
+        let (status, body) = if request.method == "GET" {
+            request.apply(root)
+        } else {
+            (403, Vec::new())
+        };
+        respond(&stream, status, "", &body);
+    }
+
+    let status = child.0.wait().unwrap();
+    (status.code(), fs::read_to_string(path).unwrap())
+}
+
 fn start(mut command: Command) -> (TcpListener, KillOnDrop) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    command.env_clear().stdout(Stdio::null()).envs([
+    command.env_clear().envs([
         ("AWS_ACCESS_KEY_ID", "test"),
         ("AWS_SECRET_ACCESS_KEY", "test"),
         ("AWS_ENDPOINT_URL", &endpoint),

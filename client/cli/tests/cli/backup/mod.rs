@@ -16,7 +16,7 @@ use candor_node::principal::Right;
 mod continuous;
 mod damage;
 mod erased;
-mod fatal_bucket;
+pub(crate) mod fatal_bucket;
 mod replaced;
 
 const HOUR: Duration = Duration::from_hours(1);

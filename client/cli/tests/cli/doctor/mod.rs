@@ -74,6 +74,63 @@ fn start(folder: &Path, base: u16) -> KillOnDrop {
     dev
 }
 
+/// Presents the directory `backup` as a bucket whose credentials are denied writing.
+#[cfg(feature = "s3")]
+fn assert_a_read_only_bucket_is_checked_but_not_called_healthy(folder: &Path) {
+    let attempt = |words: &str| {
+        let mut command = candor(folder);
+        command.args(words.split(' '));
+        crate::backup::fatal_bucket::run_read_only(command, folder)
+    };
+
+    let words = format!("doctor {USUAL} --anchors anchors --backup s3://bucket/backup");
+    let deadline = Instant::now() + TIMEOUT;
+    let text = loop {
+        let (code, text) = attempt(&words);
+        if code == Some(0) {
+            break text;
+        }
+        assert!(Instant::now() < deadline, "{text}");
+        sleep(Duration::from_millis(500));
+    };
+    for expected in [
+        "No fault found, but the bucket was not probed",
+        "`s3://bucket/backup` was updated",
+        "run `candor backup probe s3://bucket/backup`",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+
+    let (code, text) = attempt("backup probe s3://bucket/backup");
+    assert!(code == Some(1) && text.contains("cannot write"), "{text}");
+}
+
+/// Backs up by hand, first without a rehearsal, and writes a daily anchor.
+fn back_up_and_anchor(folder: &Path) {
+    run(
+        folder,
+        "candor record add a --config client.toml --field model=m --field prediction=p
+        candor keys token --file tokens --tenant ops --actor backup --rights backup --out backup.token
+        sed s/service-a.token/backup.token/ client.toml > backup.toml
+        # The nodes reload the token file within seconds.
+        for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
+        false",
+    );
+    expect(
+        folder,
+        &format!("{USUAL} --backup backup"),
+        4,
+        &["warning backup `backup` was never restored on trial"],
+    );
+    run(
+        folder,
+        "candor backup create ../backup --config backup.toml --verify-every 7d --rehearse-every 30d
+        printf '%s\n' 'client = \"anchor-client.toml\"' 'state = \"daily\"' '[daily]' \
+            'to = \"../anchors\"' > daily.toml
+        candor anchor --config daily.toml --once",
+    );
+}
+
 #[test]
 fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     let temp_dir = tempfile::tempdir().unwrap();
@@ -85,27 +142,7 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     };
     expect("", 3, &["unknown backup no backup has reported"]);
 
-    run(
-        folder,
-        "candor record add a --config client.toml --field model=m --field prediction=p
-        candor keys token --file tokens --tenant ops --actor backup --rights backup --out backup.token
-        sed s/service-a.token/backup.token/ client.toml > backup.toml
-        # The nodes reload the token file within seconds.
-        for _ in $(seq 100); do candor backup create ../backup --config backup.toml && exit; sleep 1; done
-        false",
-    );
-    expect(
-        "--backup backup",
-        4,
-        &["warning backup `backup` was never restored on trial"],
-    );
-    run(
-        folder,
-        "candor backup create ../backup --config backup.toml --verify-every 7d --rehearse-every 30d
-        printf '%s\n' 'client = \"anchor-client.toml\"' 'state = \"daily\"' '[daily]' \
-            'to = \"../anchors\"' > daily.toml
-        candor anchor --config daily.toml --once",
-    );
+    back_up_and_anchor(folder);
 
     // An installation of an earlier release has no list of its services.
     expect("--anchors anchors", 0, &[]);
@@ -114,6 +151,8 @@ fn a_sound_installation_is_healthy_and_each_fault_is_named() {
     let list = format!("[[service]]\nrole = 'watcher'\nhost = 'here'\nurl = '{watcher}'\n");
     fs::write(folder.join(".candor-dev/services.toml"), list).unwrap();
     expect("--anchors anchors", 0, &[]);
+    #[cfg(feature = "s3")]
+    assert_a_read_only_bucket_is_checked_but_not_called_healthy(folder);
     expect(
         "--backup-within 1s",
         1,
