@@ -24,6 +24,7 @@ ENTRYPOINT ["setup"]
 FROM scratch
 COPY --from=build /tree /
 COPY --from=build --chown=10001:10001 /tree/data /data
+COPY --from=build --chown=10001:10001 /tree/data /backup
 USER 10001:10001
 ENV PATH=/usr/bin
 # Node, gateway, console, anchor and index.

@@ -89,30 +89,35 @@ services:
     volumes: ["console:/data", "console-credentials:/run/candor:ro"]
   anchor:
     <<: *client
-    command: [anchor, --config, /etc/candor/anchor.toml]
+    # It also makes the backup, so that witnesses get only what that holds.
+    command:
+      - anchor
+      - --config=/etc/candor/anchor.toml
+      - --default-backup-to=/backup/backup
+      - --default-backup-client=/run/candor-backup/client.toml
     healthcheck:
       test: [CMD, candor, health, --url, "https://localhost:7390/livez", --ca, /run/candor/ca.crt]
       interval: 5s
       start_period: 1m
     ports: ["127.0.0.1:7392:7392"]
-    volumes: ["anchor:/data", "anchor-credentials:/run/candor:ro", "./anchor.toml:/etc/candor/anchor.toml:ro"]
+    volumes:
+      - anchor:/data
+      - anchor-credentials:/run/candor:ro
+      - ./anchor.toml:/etc/candor/anchor.toml:ro
+      - backup:/backup
+      - backup-credentials:/run/candor-backup:ro
+  # Shows the health of the anchor's backup. With `BACKUP_TO`, it makes a second one.
   backup:
     <<: *client
     image: candor-setup:0.2.0
     build: {<<: *build, target: setup}
     entrypoint: [backup]
     command: [run]
-    environment:
-      <<: *client-environment
-      BACKUP_TO: /data/backup
-      BACKUP_MINUTES: 60
-      BACKUP_VERIFY_EVERY: 7d
-      BACKUP_REHEARSE_EVERY: 30d
     healthcheck:
       test: [CMD, backup, check]
       interval: 5s
       start_period: 1h
-    volumes: ["backup:/data", "backup-credentials:/run/candor:ro"]
+    volumes: ["backup:/data", "backup-credentials:/run/candor:ro", "prometheus-credentials:/credentials/prometheus"]
 
   # Keys, tokens and certificates, before the nodes start.
   secrets:

@@ -19,7 +19,10 @@ scrape_configs:
     tls_config: {ca_file: /run/candor/ca.crt}
     authorization: {credentials_file: /run/candor/prometheus.token}
     static_configs:
-      - targets: ["anchor:7390", "backup:7393"]
+      - targets: ["anchor:7390"]
+    # The service `backup` writes this file while it makes a second backup.
+    file_sd_configs:
+      - files: [/run/candor/second-backup.yml]
   - job_name: candor-console
     scheme: https
     tls_config: {ca_file: /run/candor/ca.crt}

@@ -35,6 +35,17 @@ pub(crate) struct Arguments {
     /// Run each task once and exit, with status 1 if any failed.
     #[arg(long)]
     once: bool,
+    /// For compose.yaml, whose users keep their `anchor.toml`: where to back up if that does not say.
+    #[arg(
+        long,
+        hide = true,
+        requires = "default_backup_client",
+        conflicts_with = "once"
+    )]
+    default_backup_to: Option<String>,
+    /// The client configuration for that backup.
+    #[arg(long, hide = true, requires = "default_backup_to")]
+    default_backup_client: Option<PathBuf>,
 }
 
 #[derive(Subcommand)]
@@ -90,7 +101,16 @@ fn serve(args: &Arguments) -> anyhow::Result<()> {
     start_log();
     block_on(async {
         let stop = candor_runtime::stop_signal()?;
-        anchor::run_file(&args.config, args.once, stop).await
+        match args
+            .default_backup_to
+            .clone()
+            .zip(args.default_backup_client.clone())
+        {
+            Some((to, client)) => {
+                anchor::run_file_with_default_backup(&args.config, to, client, stop).await
+            }
+            None => anchor::run_file(&args.config, args.once, stop).await,
+        }
     })
 }
 

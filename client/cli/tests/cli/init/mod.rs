@@ -265,6 +265,23 @@ fn invalid_input_or_a_missing_key_changes_nothing() {
 }
 
 #[test]
+fn under_compose_the_backup_is_prepared_to_run_in_the_anchor() {
+    let deployment = Deployment(tempfile::tempdir().unwrap());
+    let hosts = "--anchor anchor --backup backup n1";
+    deployment.run(&format!(
+        "init --platform compose --origin log.example/a --tenant acme {hosts}"
+    ));
+
+    let services = deployment.read("operator/services.toml");
+    assert!(
+        services.contains("https://anchor:7390/health/backup"),
+        "{services}"
+    );
+    let client = deployment.read("hosts/backup/backup/client.toml");
+    assert!(client.contains("/data/backup-checkpoint.note"), "{client}");
+}
+
+#[test]
 fn a_truncated_key_is_refused_and_reaches_no_host() {
     let deployment = Deployment::new();
     for name in ["offline/log.key", "tenant/tenant.key"] {

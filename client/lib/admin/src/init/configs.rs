@@ -87,12 +87,8 @@ pub(super) fn services(plan: &Plan, has_trail: bool) -> Vec<Service> {
                 Role::Console => service.url = url(CONSOLE_PORT, "/readyz"),
                 Role::Anchor if !is_chart => service.url = url(ANCHOR_PORT, "/livez"),
                 Role::Backup if plan.listens(role) => {
-                    let port = if plan.anchor_backs_up(host) {
-                        ANCHOR_PORT
-                    } else {
-                        BACKUP_PORT
-                    };
-                    service.url = url(port, "/health/backup");
+                    let address = backup_address(plan, host);
+                    service.url = Some(format!("https://{address}/health/backup"));
                     service.token_file = Some(format!("../{METRICS_TOKEN}").into());
                 }
                 Role::Backup if plan.backup_mode == BackupMode::Continuous => {}
@@ -104,6 +100,16 @@ pub(super) fn services(plan: &Plan, has_trail: bool) -> Vec<Service> {
         }
     }
     services
+}
+
+/// Returns the address of the process that makes a host's continuous backup.
+fn backup_address(plan: &Plan, host: &Host) -> String {
+    match plan.hosts_with(Role::Anchor).next() {
+        // compose.yaml mounts the backup's files in the anchor's container.
+        Some(anchor) if plan.platform == Platform::Compose => anchor.address(ANCHOR_PORT),
+        _ if plan.anchor_backs_up(host) => host.address(ANCHOR_PORT),
+        _ => host.address(BACKUP_PORT),
+    }
 }
 
 /// Returns a `client.toml`. Only the clients of the deployment's tenants have a key.

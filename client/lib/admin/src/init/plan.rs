@@ -171,7 +171,8 @@ impl Plan {
             .filter(|(host, role)| *role != Role::Backup || !self.anchor_backs_up(host))
     }
 
-    /// Whether the host's anchor also makes the backup. The chart arranges that itself.
+    /// Whether the host's anchor also makes the backup. The chart and compose.yaml arrange that
+    /// themselves.
     pub(super) fn anchor_backs_up(&self, host: &Host) -> bool {
         self.backup_mode == BackupMode::Continuous
             && self.platform == Platform::Systemd

@@ -19,6 +19,7 @@ use super::{overlay, toml_text};
 pub(super) const FILES: &str = "files";
 /// The variables of a unit. The operator's lines follow the generated ones.
 pub(super) const ENVIRONMENT: &str = "environment";
+const BACKUP_CHECKPOINT: &str = "backup-checkpoint.note";
 
 /// The files in a role's directory that a run provides, apart from its configuration and its units.
 const PROVIDED: [&str; 12] = [
@@ -150,13 +151,12 @@ impl<'a> Renderer<'a> {
             });
         };
         if let Some(grant) = role.grant(plan, host) {
-            add_client(
-                "client.toml",
-                role,
-                grant.tenant,
-                "token",
-                "checkpoint.note",
-            );
+            // Under Compose, the backup shares the anchor's `/data`.
+            let checkpoint = match (plan.platform, role) {
+                (Platform::Compose, Role::Backup) => BACKUP_CHECKPOINT,
+                _ => "checkpoint.note",
+            };
+            add_client("client.toml", role, grant.tenant, "token", checkpoint);
         }
         if role == Role::Anchor && plan.anchor_backs_up(host) {
             add_client(
@@ -164,7 +164,7 @@ impl<'a> Renderer<'a> {
                 Role::Backup,
                 OPERATORS,
                 BACKUP_TOKEN,
-                "backup-checkpoint.note",
+                BACKUP_CHECKPOINT,
             );
         }
         configs

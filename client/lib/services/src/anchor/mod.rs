@@ -29,7 +29,7 @@ mod timestamps;
 mod witness;
 
 pub use config::EXAMPLE;
-pub use service::{run_file, run_file_with_backup};
+pub use service::{run_file, run_file_with_backup, run_file_with_default_backup};
 
 /// Checks the text of a configuration, without opening the files that it names.
 #[doc(hidden)]

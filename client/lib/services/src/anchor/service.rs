@@ -47,6 +47,23 @@ pub async fn run_file_with_backup(
     run(config, false, stop).await
 }
 
+/// Like [`run_file_with_backup`], but a `to` or `client` in the file's `[backup]` takes precedence.
+#[doc(hidden)]
+pub async fn run_file_with_default_backup(
+    path: &Path,
+    to: String,
+    client: PathBuf,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let mut config = Config::read(path)?;
+    let backup = config.backup.get_or_insert_default();
+    if backup.to.is_empty() {
+        backup.to = to;
+    }
+    backup.client.get_or_insert(client);
+    run(config, false, stop).await
+}
+
 async fn run(config: Config, once: bool, stop: impl Future<Output = ()>) -> anyhow::Result<()> {
     let client = Client::from_config(&config.client)?;
     ensure!(
