@@ -63,7 +63,7 @@ pub(crate) struct Latencies(HashMap<u64, u64>);
 
 /// Returns a segment's stored totals.
 pub(crate) fn stored(segment: &Segment) -> anyhow::Result<Vec<Total>> {
-    segment.derive("totals", &segment.copies, || {
+    segment.derive("totals", &segment.copies.as_slice(), || {
         let rows = segment.read(&["occurred", "time"])?;
         let mut times: Vec<_> = (0..rows.len()).filter_map(rows.occurred()).collect();
         times.sort_unstable();

@@ -209,10 +209,10 @@ impl Publisher {
             rest = later;
 
             let end = later.first().map_or(u64::MAX, |part| part.seqs.start);
-            let retracted = within(&snapshot.retracted, first.seqs.start, end);
-            let copies = within(&snapshot.copies, first.seqs.start, end);
-            if !publication.reuse(&[Table::Marks], block, &(retracted, copies))? {
-                let rows = tables::marks(retracted, copies)?;
+            let retracted = snapshot.retracted.in_parts(first.seqs.start..end);
+            let copies = snapshot.copies.in_parts(first.seqs.start..end);
+            if !publication.reuse(&[Table::Marks], block, &(&retracted, &copies))? {
+                let rows = tables::marks(&retracted, &copies)?;
                 publication.add(Table::Marks, block, &rows).await?;
             }
 
@@ -281,10 +281,4 @@ impl Publication<'_> {
 /// and spellings, and so finds any person there.
 pub(crate) async fn sample_pseudonyms(client: &Client) -> anyhow::Result<Vec<String>> {
     Ok(client.pseudonyms("Candor Sample").await?)
-}
-
-/// Returns the part of an ordered list from `start` up to but not including `end`.
-fn within(seqs: &[u64], start: u64, end: u64) -> &[u64] {
-    let position = |bound| seqs.partition_point(|seq| *seq < bound);
-    seqs.get(position(start)..position(end)).unwrap_or_default()
 }

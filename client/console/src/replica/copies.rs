@@ -1,6 +1,6 @@
 //! Follows the records that repeat another observer's call, and marks their segments.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
@@ -10,6 +10,7 @@ use candor_records::schema::RecordKind;
 use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
+use super::marks::Marks;
 use super::segment::Segment;
 use super::snapshot::{Cases, Selection, Snapshot};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
@@ -24,8 +25,7 @@ const KINDS: [&str; 3] = [
 /// The copies among the entries up to some point.
 #[derive(Default)]
 pub(super) struct Copies {
-    /// In order.
-    seqs: Arc<[u64]>,
+    seqs: Arc<Marks>,
     /// The first entry that was not examined.
     next: u64,
     /// Whether anything but the proxy has observed a call. Until then, no case needs to be read.
@@ -39,7 +39,7 @@ impl Copies {
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) -> anyhow::Result<()> {
         // After a failure they would be ahead of `next`.
         let mut long_cases = std::mem::take(&mut self.long_cases);
-        let mut changes = Vec::new();
+        let mut changes = BTreeMap::<u64, bool>::new();
         for part in snapshot.parts().filter(|part| part.seqs.end > self.next) {
             if !part.outline.may_have_kind(&KINDS) {
                 continue;
@@ -61,18 +61,9 @@ impl Copies {
             }
         }
 
-        let is_outdated =
-            |(seq, is_copy): &(u64, bool)| self.seqs.binary_search(seq).is_ok() != *is_copy;
-        if changes.iter().any(is_outdated) {
-            let mut seqs: BTreeSet<_> = self.seqs.iter().copied().collect();
-            for (seq, is_copy) in changes {
-                if is_copy {
-                    seqs.insert(seq);
-                } else {
-                    seqs.remove(&seq);
-                }
-            }
-            self.seqs = seqs.into_iter().collect();
+        if !changes.is_empty() {
+            let parts = snapshot.parts().map(|part| part.seqs.clone());
+            Arc::make_mut(&mut self.seqs).change(parts, &changes);
         }
 
         self.next = snapshot.tail.seqs.end;
@@ -88,15 +79,11 @@ impl Copies {
     }
 
     fn mark(&self, part: &Arc<Segment>) -> Arc<Segment> {
-        let position = |seq| self.seqs.partition_point(|other| *other < seq);
-        let copies = self
-            .seqs
-            .get(position(part.seqs.start)..position(part.seqs.end))
-            .unwrap_or_default();
-        if copies == part.copies {
-            return Arc::clone(part);
+        match self.seqs.of_part(part.seqs.start) {
+            Some(copies) if Arc::ptr_eq(copies, &part.copies) => Arc::clone(part),
+            None if part.copies.is_empty() => Arc::clone(part),
+            copies => Arc::new(part.with_copies(copies.cloned().unwrap_or_default())),
         }
-        Arc::new(part.with_copies(copies))
     }
 }
 

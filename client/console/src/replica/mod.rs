@@ -25,6 +25,7 @@ mod files;
 pub(crate) mod filter;
 pub(crate) mod key_index;
 mod lifecycles;
+pub(crate) mod marks;
 pub(crate) mod outline;
 pub(crate) mod partitions;
 mod recovery;

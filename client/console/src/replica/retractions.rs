@@ -5,6 +5,7 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_records::retraction::{KIND, Retraction};
 
+use super::marks::Marks;
 use super::segment::Segment;
 use super::snapshot::Snapshot;
 
@@ -14,8 +15,7 @@ const BATCH_ENTRIES: usize = 50_000;
 /// The retracted records that the entries up to some point name.
 #[derive(Default)]
 pub(super) struct Retractions {
-    /// In order.
-    seqs: Arc<[u64]>,
+    seqs: Arc<Marks>,
     /// The first entry that was not examined.
     next: u64,
 }
@@ -34,10 +34,9 @@ impl Retractions {
         }
 
         if !retracted.is_empty() {
-            retracted.extend(&*self.seqs);
-            retracted.sort_unstable();
-            retracted.dedup();
-            self.seqs = retracted.into();
+            let parts = snapshot.parts().map(|part| part.seqs.clone());
+            let changes = retracted.into_iter().map(|seq| (seq, true)).collect();
+            Arc::make_mut(&mut self.seqs).change(parts, &changes);
         }
 
         self.next = snapshot.tail.seqs.end;
@@ -55,17 +54,13 @@ impl Retractions {
 
     /// Returns the part with its retracted records marked.
     fn mark_retracted(&self, part: &Arc<Segment>) -> anyhow::Result<Arc<Segment>> {
-        let position = |seq| self.seqs.partition_point(|other| *other < seq);
-        let retracted = self
-            .seqs
-            .get(position(part.seqs.start)..position(part.seqs.end))
-            .unwrap_or_default();
-
-        // Nothing undoes a retraction, so the lists only grow.
-        if retracted.len() == part.retracted.len() {
-            return Ok(Arc::clone(part));
+        match self.seqs.of_part(part.seqs.start) {
+            // Nothing undoes a retraction, so the lists only grow.
+            Some(retracted) if retracted.len() != part.retracted.len() => {
+                Ok(Arc::new(part.with_retracted(retracted)?))
+            }
+            _ => Ok(Arc::clone(part)),
         }
-        Ok(Arc::new(part.with_retracted(retracted)?))
     }
 }
 

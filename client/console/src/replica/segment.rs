@@ -36,7 +36,7 @@ pub(crate) struct Segment {
     /// The retracted records, in order. [`Self::read`] leaves them out.
     pub(super) retracted: Vec<u64>,
     /// The records that repeat another observer's call, in order. Only counts leave them out.
-    pub(crate) copies: Vec<u64>,
+    pub(crate) copies: Arc<Vec<u64>>,
     pub(super) derived: Arc<Derived>,
 }
 
@@ -93,7 +93,7 @@ impl Segment {
             outline: verified.outline,
             rows: Rows::File(Arc::new(file)),
             retracted: Vec::new(),
-            copies: Vec::new(),
+            copies: Arc::default(),
             derived: Arc::clone(derived),
         })
     }
@@ -105,7 +105,7 @@ impl Segment {
             outline: Outline::from_rows(&rows, &derived.tenant),
             rows: Rows::Tail(rows),
             retracted: Vec::new(),
-            copies: Vec::new(),
+            copies: Arc::default(),
             derived: Arc::clone(derived),
         }
     }
@@ -117,7 +117,7 @@ impl Segment {
             outline: self.outline.clone(),
             rows: self.rows.clone(),
             retracted: retracted.to_vec(),
-            copies: self.copies.clone(),
+            copies: Arc::clone(&self.copies),
             derived: Arc::clone(&self.derived),
         };
 
@@ -132,10 +132,10 @@ impl Segment {
     }
 
     /// Returns the same entries, of which these records are copies.
-    pub(super) fn with_copies(&self, copies: &[u64]) -> Self {
+    pub(super) fn with_copies(&self, copies: Arc<Vec<u64>>) -> Self {
         Self {
             retracted: self.retracted.clone(),
-            copies: copies.to_vec(),
+            copies,
             ..self.with_derived(&self.derived)
         }
     }
@@ -155,7 +155,7 @@ impl Segment {
             outline: self.outline.clone(),
             rows: self.rows.clone(),
             retracted: Vec::new(),
-            copies: Vec::new(),
+            copies: Arc::default(),
             derived: Arc::clone(derived),
         }
     }

@@ -15,6 +15,7 @@ use tokio::task::block_in_place;
 use super::derived::Derived;
 use super::filter::{Filter, KeyColumn};
 use super::key_index;
+use super::marks::Marks;
 use super::segment::Segment;
 
 /// The number of entries that are in memory at once while cases are read.
@@ -28,10 +29,10 @@ pub(crate) struct Snapshot {
     /// The files, which all have the same number of entries.
     pub(crate) segments: Arc<[Arc<Segment>]>,
     pub(crate) tail: Arc<Segment>,
-    /// The retracted records, in order.
-    pub(crate) retracted: Arc<[u64]>,
-    /// The records that repeat another observer's call, in order.
-    pub(crate) copies: Arc<[u64]>,
+    /// The retracted records.
+    pub(crate) retracted: Arc<Marks>,
+    /// The records that repeat another observer's call.
+    pub(crate) copies: Arc<Marks>,
     pub(crate) settings: Arc<Settings>,
     /// The times that the ledger was restored or recovered.
     pub(crate) recoveries: Arc<[Recovery]>,

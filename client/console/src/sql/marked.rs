@@ -7,23 +7,22 @@ use datafusion::arrow::datatypes::{DataType, UInt64Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarUDF, Volatility, create_udf};
 
-/// `marked` is in order.
-pub(super) fn function(name: &str, marked: Arc<[u64]>) -> ScalarUDF {
+use crate::replica::marks::Marks;
+
+pub(super) fn function(name: &str, marked: Arc<Marks>) -> ScalarUDF {
     let inputs = vec![DataType::UInt64];
     let output = DataType::Boolean;
     let evaluate = Arc::new(move |arguments: &[ColumnarValue]| evaluate(&marked, arguments));
     create_udf(name, inputs, output, Volatility::Immutable, evaluate)
 }
 
-fn evaluate(marked: &[u64], arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
+fn evaluate(marked: &Marks, arguments: &[ColumnarValue]) -> Result<ColumnarValue> {
     let arrays = ColumnarValue::values_to_arrays(arguments)?;
     let [seqs] = arrays.as_slice() else {
         return exec_err!("expected one argument, `seq`");
     };
 
     let seqs = seqs.as_primitive::<UInt64Type>().iter();
-    let matches: BooleanArray = seqs
-        .map(|seq| Some(marked.binary_search(&seq?).is_ok()))
-        .collect();
+    let matches: BooleanArray = seqs.map(|seq| Some(marked.contains(seq?))).collect();
     Ok(ColumnarValue::Array(Arc::new(matches)))
 }

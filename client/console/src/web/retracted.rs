@@ -72,10 +72,7 @@ impl Console {
 
 impl Search {
     fn run(inputs: Inputs, snapshot: &Snapshot, judge: &Judge) -> anyhow::Result<Self> {
-        let pruned = snapshot
-            .retracted
-            .partition_point(|seq| *seq < inputs.first);
-        let (_, retracted) = snapshot.retracted.split_at(pruned);
+        let retracted = snapshot.retracted.in_parts(inputs.first..u64::MAX);
 
         let approvals = &judge.models.approvals;
         let mut cases = HashSet::new();

@@ -128,7 +128,8 @@ async fn compare(ledger: &Ledger, snapshot: &Snapshot, summaries: &mut Summaries
     let size = snapshot.tail.seqs.end;
     assert_eq!(stored_tally.0, tally.0, "at {size}");
     assert!(stored_results == results, "at {size}");
-    assert_eq!(*snapshot.copies, Vec::from_iter(copies), "at {size}");
+    let marked = snapshot.copies.in_parts(0..size);
+    assert_eq!(marked, Vec::from_iter(copies), "at {size}");
 }
 
 #[test]
