@@ -50,6 +50,8 @@ struct Plan {
     /// the next run finds a record of which anything is left.
     last: Option<[u8; 32]>,
     status: Status,
+    /// Whether the run has erased any of the record's values.
+    has_erased: bool,
 }
 
 enum Status {
@@ -213,12 +215,14 @@ impl Run<'_> {
         for (position, outcome) in owners.into_iter().zip(outcomes) {
             let plan = plans.get_mut(position).expect("invariant: it owns a value");
             match outcome {
-                Ok(recorded) => self.last_entry = self.last_entry.max(recorded.seq()),
-                Err(_) if !plan.is_active() => {}
-                Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
-                    plan.status = Status::Held;
+                Ok(recorded) => {
+                    self.last_entry = self.last_entry.max(recorded.seq());
+                    plan.has_erased = true;
                 }
-                Err(error) => plan.status = Status::Failed(error.to_string()),
+                Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => {
+                    plan.stop(Status::Held);
+                }
+                Err(error) => plan.stop(Status::Failed(error.to_string())),
             }
         }
     }
@@ -300,6 +304,7 @@ fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
             contents,
             last,
             status,
+            has_erased: false,
         });
     }
     plans
@@ -309,6 +314,13 @@ impl Plan {
     fn is_active(&self) -> bool {
         matches!(self.status, Status::Erase | Status::ErasePartly)
     }
+
+    /// Keeps the first failure. It outweighs a hold, because its value may have been erased.
+    fn stop(&mut self, status: Status) {
+        if !matches!(self.status, Status::Failed(_)) {
+            self.status = status;
+        }
+    }
 }
 
 impl EraseOutcome {
@@ -316,6 +328,11 @@ impl EraseOutcome {
         match plan.status {
             Status::Erase => self.records += 1,
             Status::ErasePartly => self.needed += 1,
+            // "Skipped" would tell whoever set the hold that the record is intact.
+            Status::Held if plan.has_erased => {
+                let problem = "a legal hold stopped the erasure after some were erased";
+                self.fail(1, format!("contents of entry {}: {problem}", plan.seq));
+            }
             Status::Held => self.held += 1,
             Status::Failed(error) => {
                 self.fail(1, format!("contents of entry {}: {error}", plan.seq));
@@ -331,5 +348,38 @@ impl EraseOutcome {
 
     fn total(&self) -> usize {
         self.records + self.held + self.needed + self.failed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_intact_record_counts_as_skipped_because_of_a_hold() {
+        let timeout = || Status::Failed("timed out".to_owned());
+        for (has_erased, refusals, held_and_failed) in [
+            (false, vec![Status::Held], (1, 0)),
+            (true, vec![Status::Held], (0, 1)),
+            (false, vec![Status::Held, timeout()], (0, 1)),
+            (false, vec![timeout(), Status::Held], (0, 1)),
+        ] {
+            let mut plan = Plan {
+                subject: Subject::Decision("loan-1".to_owned()),
+                seq: Seq(7),
+                reason: String::new(),
+                contents: Vec::new(),
+                last: None,
+                status: Status::Erase,
+                has_erased,
+            };
+            for status in refusals {
+                plan.stop(status);
+            }
+
+            let mut outcome = EraseOutcome::default();
+            outcome.count(plan);
+            assert_eq!((outcome.held, outcome.failed), held_and_failed);
+        }
     }
 }
