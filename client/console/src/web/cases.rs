@@ -1,21 +1,18 @@
 //! The list of cases: one row for each, with its verdict.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use askama::Template;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
-use candor_ledger::entry::Entry;
-use candor_records::case::Case;
-use candor_records::mandate::{Approvals, Judgement, Rating, ReviewState};
-use candor_records::review::{Review, ReviewAction};
+use candor_records::mandate::Rating;
 use datafusion::arrow::array::{ArrayRef, AsArray as _, RecordBatch, StringArray};
 use datafusion::arrow::compute::{cast, concat_batches};
 use datafusion::arrow::datatypes::DataType;
 use tokio::task::block_in_place;
 
+use super::case_rows::{CaseRow, CaseRows};
 use super::error::{PageError, describe_error, render};
 use super::filter::{CONDITION, Choices, PageFilter};
 use super::frame::{Frame, url};
@@ -117,12 +114,6 @@ struct CaseSelection {
     truncation_notice: Option<String>,
 }
 
-/// The columns of a case's row that come from its entries, and not from the query.
-struct JudgedCase {
-    rating: Rating,
-    review: String,
-}
-
 pub(super) async fn page(State(console): Shared, user: User) -> Result<Response, PageError> {
     let frame = Frame::current();
     if !matches!(frame.param("format"), "" | "excel") {
@@ -132,11 +123,14 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
 
     let mut selection = CaseSelection::from_request(&console, &user, &frame).await?;
     if frame.param("format") == "excel" {
-        return Ok(spreadsheet(&[selection.all_rows().await?], "cases")?);
+        return Ok(spreadsheet(
+            &[selection.all_rows(&console).await?],
+            "cases",
+        )?);
     }
 
     let table = selection
-        .table(&frame)
+        .table(&console, &frame)
         .await
         .map_err(|error| describe_error(&error));
     let view = selection.view;
@@ -331,7 +325,7 @@ impl CaseSelection {
     }
 
     /// Returns the requested page of the list, with each case's verdict and review.
-    async fn table(&mut self, frame: &Frame) -> anyhow::Result<Table> {
+    async fn table(&mut self, console: &Console, frame: &Frame) -> anyhow::Result<Table> {
         let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
         let sql = self.sql(false);
@@ -351,7 +345,7 @@ impl CaseSelection {
 
         let id_of = |row: &Vec<Cell>| row.first().and_then(|cell| cell.case.clone());
         let ids: StringArray = table.rows.iter().map(id_of).collect();
-        let judged = self.judge_cases(Arc::new(ids.clone())).await?;
+        let judged = self.case_rows(console, &ids).await?;
         let cases = || ids.iter().map(|id| judged.get(id?));
         let reviews = cases().map(|case| Cell::text(case.map_or("", |case| &case.review)));
         table.insert_column(2, "review", reviews);
@@ -369,15 +363,16 @@ impl CaseSelection {
     }
 
     /// Returns every row that the table has on any page.
-    async fn all_rows(&self) -> anyhow::Result<RecordBatch> {
+    async fn all_rows(&self, console: &Console) -> anyhow::Result<RecordBatch> {
         let sql = self.sql(false);
         let source = Source::Sql(&sql, self.params.clone());
         let rows = concatenate(&self.view.matching(source, TABLE).await?)?;
         let ids = cast(rows.column(0), &DataType::Utf8)?;
-        let judged = self.judge_cases(Arc::clone(&ids)).await?;
+        let ids = ids.as_string::<i32>();
+        let judged = self.case_rows(console, ids).await?;
 
-        let column = |value: fn(&JudgedCase) -> &str| -> ArrayRef {
-            let cases = ids.as_string::<i32>().iter().map(|id| judged.get(id?));
+        let column = |value: fn(&CaseRow) -> &str| -> ArrayRef {
+            let cases = ids.iter().map(|id| judged.get(id?));
             Arc::new(cases.map(|case| case.map(value)).collect::<StringArray>())
         };
         let names = rows
@@ -393,22 +388,10 @@ impl CaseSelection {
         Ok(RecordBatch::try_from_iter(columns)?)
     }
 
-    async fn judge_cases(&self, ids: ArrayRef) -> anyhow::Result<HashMap<String, JudgedCase>> {
-        let tables = &self.view.tables;
-        tables.register("listed", RecordBatch::try_from_iter([("decision", ids)])?)?;
-
-        let mut judged = HashMap::new();
-        let add = |id: &str, entries: &[&Entry], judgement: Judgement| {
-            let case = Case::new(entries.iter().copied());
-            let row = JudgedCase {
-                rating: judgement.rating(),
-                review: describe_reviews(&case, &self.judge.models.approvals),
-            };
-            judged.insert(id.to_owned(), row);
-        };
-        let cases = ("SELECT decision FROM listed", Vec::new());
-        self.judge.each_case(tables, cases, add).await?;
-        Ok(judged)
+    async fn case_rows(&self, console: &Console, ids: &StringArray) -> anyhow::Result<CaseRows> {
+        let ids = ids.iter().flatten().map(str::to_owned).collect();
+        let snapshot = &self.view.snapshot;
+        console.case_rows(snapshot, &self.judge, ids).await
     }
 }
 
@@ -418,40 +401,4 @@ fn concatenate(batches: &[RecordBatch]) -> anyhow::Result<RecordBatch> {
         .map(RecordBatch::schema)
         .expect("invariant: a result has a batch, even if it has no rows");
     Ok(concat_batches(&schema, batches)?)
-}
-
-/// Describes the state of a case's review. A later review does not hide an override.
-fn describe_reviews(case: &Case<'_>, approvals: &Approvals) -> String {
-    let mut reviews = case.final_reviews();
-    let last = reviews.pop();
-    let last_override = reviews.into_iter().rfind(Review::is_override);
-    let describe = |review: &Review<'_>| {
-        let action = review.action.map_or("reviewed", ReviewAction::participle);
-        let stated = if review.is_stated() {
-            " (as stated)"
-        } else {
-            ""
-        };
-        match &review.after {
-            Some(after) => format!("{action}: {after}{stated}"),
-            None => format!("{action}{stated}"),
-        }
-    };
-
-    let state = case.review_state(approvals);
-    let made = match (state, last_override, last) {
-        (_, _, Some(last)) if last.is_override() => describe(&last),
-        (_, Some(earlier), Some(last)) => {
-            format!("{}, then {}", describe(&earlier), describe(&last))
-        }
-        (ReviewState::Overridden, ..) => "overridden before the latest decision".to_owned(),
-        (_, _, Some(last)) => describe(&last),
-        (_, _, None) => String::new(),
-    };
-
-    match state {
-        ReviewState::Awaiting if made.is_empty() => state.name().to_owned(),
-        ReviewState::Awaiting => format!("{}; so far {made}", state.name()),
-        _ => made,
-    }
 }

@@ -24,6 +24,7 @@ mod attention;
 mod base_path;
 mod buckets;
 mod case;
+mod case_rows;
 mod cases;
 mod chart;
 mod dashboards;

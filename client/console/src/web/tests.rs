@@ -7,6 +7,7 @@ use serde_json::json;
 
 mod access;
 mod browser;
+mod case_rows;
 mod input;
 mod verdicts;
 
