@@ -126,6 +126,21 @@ fn matching(
     Ok(groups)
 }
 
+/// Returns the segments that may have an entry which passes a test and occurred in a period.
+pub(crate) fn locate_all(
+    snapshot: &Snapshot,
+    period: Span,
+    test: &dyn Fn(&Traits) -> bool,
+) -> anyhow::Result<Vec<Range<u64>>> {
+    let mut seqs = Vec::new();
+    for part in snapshot.parts() {
+        if !matching(part, period, test)?.is_empty() {
+            seqs.push(part.seqs.clone());
+        }
+    }
+    Ok(seqs)
+}
+
 /// Locates some rows of the list of the entries that pass a test and occurred in a period. Only a
 /// segment through which the period cuts is read.
 pub(crate) fn locate_page(

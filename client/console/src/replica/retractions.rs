@@ -1,5 +1,6 @@
 //! Follows the retractions in the replica, and marks the segments whose records they retract.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_ledger::entry::Entry;
@@ -35,7 +36,7 @@ impl Retractions {
 
         if !retracted.is_empty() {
             let parts = snapshot.parts().map(|part| part.seqs.clone());
-            let changes = retracted.into_iter().map(|seq| (seq, true)).collect();
+            let changes: BTreeMap<_, _> = retracted.into_iter().map(|seq| (seq, true)).collect();
             Arc::make_mut(&mut self.seqs).change(parts, &changes);
         }
 

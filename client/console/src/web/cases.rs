@@ -1,6 +1,5 @@
 //! The list of cases: one row for each, with its verdict.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use askama::Template;
@@ -23,8 +22,7 @@ use super::unit::format_thousands;
 use super::view::View;
 use super::{Console, Shared, internal};
 use crate::governance::{GOVERNED, Judge, Verdicts};
-use crate::inventory::{Traits, locate_newest};
-use crate::replica::Snapshot;
+use crate::inventory::{Traits, locate_all, locate_newest};
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::reports::table::{Cell, Table};
 use crate::sql::persons::pseudonyms;
@@ -123,10 +121,8 @@ pub(super) async fn page(State(console): Shared, user: User) -> Result<Response,
 
     let mut selection = CaseSelection::from_request(&console, &user, &frame).await?;
     if frame.param("format") == "excel" {
-        return Ok(spreadsheet(
-            &[selection.all_rows(&console).await?],
-            "cases",
-        )?);
+        let rows = selection.all_rows(&console, &frame).await?;
+        return Ok(spreadsheet(&[rows], "cases")?);
     }
 
     let table = selection
@@ -154,11 +150,11 @@ fn subset(frame: &Frame) -> Option<Subset> {
         .find(|subset| subset.name == frame.param("only"))
 }
 
-/// Returns the segments with the newest records that the URL selects.
-fn locate_records(snapshot: &Snapshot, frame: &Frame) -> anyhow::Result<Vec<Range<u64>>> {
+/// Returns a test of whether the URL selects the records of a group in the inventory.
+fn selected_traits(frame: &Frame) -> impl Fn(&Traits) -> bool {
     let subset = subset(frame);
     let filter = PageFilter::from_frame(frame);
-    let is_selected = |traits: &Traits| {
+    move |traits: &Traits| {
         let kind = traits.kind.as_deref().unwrap_or_default();
         let is_listed = match &subset {
             Some(subset) => kind == subset.kind && (subset.test)(traits),
@@ -167,13 +163,7 @@ fn locate_records(snapshot: &Snapshot, frame: &Frame) -> anyhow::Result<Vec<Rang
         is_listed
             && traits.is_in_case
             && filter.matches(traits.model.as_deref(), traits.environment.as_deref())
-    };
-    locate_newest(
-        snapshot,
-        RECORDS_MAX.into(),
-        frame.range.period(),
-        &is_selected,
-    )
+    }
 }
 
 impl CaseSelection {
@@ -299,12 +289,27 @@ impl CaseSelection {
         )
     }
 
+    /// Leaves out the segments without a selected record, or without one of the newest.
+    fn skip_segments(&mut self, frame: &Frame, is_limited: bool) -> anyhow::Result<()> {
+        if !self.uses_inventory {
+            return Ok(());
+        }
+
+        let snapshot = &self.view.snapshot;
+        let period = frame.range.period();
+        let is_selected = selected_traits(frame);
+        let seqs = if is_limited {
+            block_in_place(|| locate_newest(snapshot, RECORDS_MAX.into(), period, &is_selected))?
+        } else {
+            block_in_place(|| locate_all(snapshot, period, &is_selected))?
+        };
+        self.condition = format!("{} AND {}", self.condition, seq_condition(seqs));
+        Ok(())
+    }
+
     /// Returns the newest cases, in a time that does not grow with their number.
     async fn newest(&mut self, frame: &Frame) -> anyhow::Result<RecordBatch> {
-        if self.uses_inventory {
-            let seqs = block_in_place(|| locate_records(&self.view.snapshot, frame))?;
-            self.condition = format!("{} AND {}", self.condition, seq_condition(seqs));
-        }
+        self.skip_segments(frame, true)?;
 
         let tables = &self.view.tables;
         let sql = self.sql(true);
@@ -328,10 +333,12 @@ impl CaseSelection {
     async fn table(&mut self, console: &Console, frame: &Frame) -> anyhow::Result<Table> {
         let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
-        let sql = self.sql(false);
+        let sql;
         let source = if !is_sorted && !is_filtered && self.truncation_notice.is_none() {
             Source::Rows(self.newest(frame).await?)
         } else {
+            self.skip_segments(frame, false)?;
+            sql = self.sql(false);
             Source::Sql(&sql, self.params.clone())
         };
         let listing = Listing {
@@ -363,7 +370,8 @@ impl CaseSelection {
     }
 
     /// Returns every row that the table has on any page.
-    async fn all_rows(&self, console: &Console) -> anyhow::Result<RecordBatch> {
+    async fn all_rows(&mut self, console: &Console, frame: &Frame) -> anyhow::Result<RecordBatch> {
+        self.skip_segments(frame, false)?;
         let sql = self.sql(false);
         let source = Source::Sql(&sql, self.params.clone());
         let rows = concatenate(&self.view.matching(source, TABLE).await?)?;

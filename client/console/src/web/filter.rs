@@ -9,8 +9,10 @@ use tokio::task::{block_in_place, consume_budget};
 
 use super::frame::Frame;
 use super::unit::display_name;
-use crate::inventory;
-use crate::sql::{Scope, Tables};
+use crate::inventory::{self, Traits};
+use crate::replica::Snapshot;
+use crate::replica::outline::Span;
+use crate::sql::{Scope, Tables, seq_condition};
 
 /// The condition on a record. It has the parameters of [`PageFilter::params`].
 pub(super) const CONDITION: &str = "($model = '' OR model IN ($model, as_stored($model))) AND ($environment = '' OR environment IN ($environment, as_stored($environment)))";
@@ -66,23 +68,37 @@ impl PageFilter {
         self.pairs().map(owned).into()
     }
 
-    /// Selects the matching records among those that meet `within`. A review names no model, so it
-    /// goes with its decision.
-    pub(super) fn scope(&self, within: String) -> Option<Scope> {
+    /// Selects the matching records, from the segments that have any. A review names no model, so
+    /// it goes with its decision. With a period, other times and reviews may be left out.
+    pub(super) fn scope(
+        &self,
+        snapshot: &Snapshot,
+        period: Option<Span>,
+    ) -> anyhow::Result<Option<Scope>> {
         if self.is_empty() {
-            return None;
+            return Ok(None);
         }
+
+        let may_match = |traits: &Traits| {
+            self.matches(traits.model.as_deref(), traits.environment.as_deref())
+                || (period.is_none() && traits.kind.as_deref() == Some("review"))
+        };
+        let times = period.unwrap_or(Span {
+            first: 0,
+            last: u64::MAX,
+        });
+        let within = seq_condition(inventory::locate_all(snapshot, times, &may_match)?);
 
         let condition = format!(
             "seq IN (SELECT seq FROM ledger WHERE {within} AND {CONDITION} UNION ALL
                SELECT seq FROM ledger WHERE {within} AND kind = 'review' AND decision IN
                  (SELECT decision FROM ledger WHERE {within} AND kind = 'decision' AND {CONDITION}))"
         );
-        Some(Scope {
+        Ok(Some(Scope {
             condition,
             params: self.params(),
             within: Some(within),
-        })
+        }))
     }
 
     pub(super) async fn choices(&self, tables: &Tables) -> anyhow::Result<Choices> {

@@ -26,6 +26,20 @@ use crate::sql::window::Source;
 /// The ID of the table on a query's page.
 const RESULT: &str = "rows";
 
+/// The saved queries that read no reviews, and nothing outside their time range.
+const WITHIN_RANGE: [&str; 10] = [
+    "anomalies",
+    "approval-rates",
+    "cache",
+    "calls-by-hour",
+    "latency",
+    "model-decisions",
+    "semantic-blocks",
+    "semantic-checks",
+    "semantic-savings",
+    "without-policy",
+];
+
 #[derive(Template)]
 #[template(path = "query.html")]
 struct QueryPage {
@@ -119,7 +133,9 @@ pub(super) async fn run_saved(
         params.extend(frame.range.bounds()?);
     }
 
-    let view = console.filtered_view(filter).await?;
+    let is_within_range = query.has_range() && WITHIN_RANGE.contains(&query.name);
+    let period = is_within_range.then(|| frame.range.period());
+    let view = console.filtered_view_of(filter, period).await?;
     if !frame.param("format").is_empty() {
         let params = query.bind(&user.client, &params).await?;
         let sql = view.narrowed(&query, &params).await?;

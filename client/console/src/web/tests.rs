@@ -299,3 +299,34 @@ fn a_dashboard_reads_only_the_segments_of_its_rows() {
         check().await;
     });
 }
+
+#[test]
+fn a_filter_reads_only_the_segments_that_have_a_match() {
+    with_ledger(async |ledger| {
+        for (id, environment) in [("first", "live"), ("other", "test"), ("last", "live")] {
+            ledger.add(json!({"id": id, "model": "m", "environment": environment}));
+            ledger.fill_segment();
+        }
+        ledger.add(json!({"id": "first", "kind": "review", "action": "stop"}));
+        ledger.fill_segment();
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let check = async || {
+            for (path, expected) in [
+                ("/cases?rows-sort=1", ">first<"),
+                ("/cases?rows-filter=las", ">last<"),
+                ("/cases?format=excel", "stopped"),
+                ("/queries/without-policy?range=2025-05-01..", ">last<"),
+                ("/queries/counts?format=csv", "review,1"),
+            ] {
+                let page = user.get(&format!("{path}&environment=live")).await;
+                page.expect(200, expected);
+            }
+        };
+        check().await;
+
+        // Reading it would fail.
+        ledger.damage_segment(64);
+        check().await;
+    });
+}

@@ -1,11 +1,13 @@
 //! The data that one page reads.
 
+use tokio::task::block_in_place;
+
 use super::Console;
 use super::filter::PageFilter;
 use super::prices::Prices;
 use crate::replica::Snapshot;
 use crate::replica::outline::Span;
-use crate::sql::{Tables, seq_condition};
+use crate::sql::Tables;
 
 /// The tables of the console's tenant at one snapshot.
 pub(super) struct View {
@@ -27,25 +29,17 @@ impl Console {
         self.filtered_view_of(filter, None).await
     }
 
-    /// With a period, the filter skips the segments outside it. Only query that period then, and
-    /// no reviews, whose decisions may be earlier.
+    /// With a period, the filter also skips the segments outside it. Only query that period then,
+    /// and no reviews, whose decisions may be earlier.
     pub(super) async fn filtered_view_of(
         &self,
         filter: PageFilter,
         period: Option<Span>,
     ) -> anyhow::Result<View> {
         let snapshot = self.replica.snapshot()?;
-        let mut within = "TRUE".to_owned();
-        if let Some(period) = period {
-            let parts = snapshot.parts().filter(|part| {
-                let occurred = part.outline.occurred;
-                occurred.is_some_and(|span| span.overlaps(period))
-            });
-            within = seq_condition(parts.map(|part| part.seqs.clone()));
-        }
-
+        let scope = block_in_place(|| filter.scope(&snapshot, period))?;
         let tenant = Some(self.replica.client.tenant());
-        let tables = self.engine.tables(&snapshot, tenant, filter.scope(within));
+        let tables = self.engine.tables(&snapshot, tenant, scope);
         Ok(View {
             tables: tables.await?,
             snapshot,
