@@ -1,7 +1,8 @@
 //! The results of a [`Case`] that are stored for SQL, the dashboards and the analyses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::mandate::{Approvals, Judgement, Question, Rating, Requirement};
@@ -85,17 +86,14 @@ impl CaseResults {
         }
     }
 
-    /// Returns the changes that some records make which leave the earlier ones' results as they are.
-    /// These are the results of a part of the case `id` that ends with them.
-    pub(super) fn changes_by(mut self, added: &Case<'_>, id: &str) -> Vec<ResultChange> {
-        let first = added.entries().next().map_or(u64::MAX, |entry| entry.seq.0);
-        let results = Self {
-            reviews: self.reviews.split_off(&first),
-            required: self.required.split_off(&first),
-            unapproved: self.unapproved.split_off(&first),
-            truth: added.truth().map(|truth| truth.to_string()),
-        };
-        results.changes_since(Self::default(), id)
+    /// Keeps what a part of a case can tell: the results of the `judged` records, and a `truth` that
+    /// has just been stated.
+    pub(super) fn limited_to(mut self, judged: &BTreeSet<Seq>, truth: Option<String>) -> Self {
+        self.reviews.retain(|seq, _| judged.contains(&Seq(*seq)));
+        self.required.retain(|seq, _| judged.contains(&Seq(*seq)));
+        self.unapproved.retain(|seq, _| judged.contains(&Seq(*seq)));
+        self.truth = truth;
+        self
     }
 
     /// Returns the changes that turn the earlier results of the case `id` into these.

@@ -97,6 +97,8 @@ struct VerdictRow {
     occurred: Option<Span>,
     /// The time before which the row is no reason to update the case's findings.
     scan_from: u64,
+    /// Its deadline is such a reason only at a multiple of this time, so that many share one update.
+    scan_period: u64,
 }
 
 const ALL_TIME: Span = Span {

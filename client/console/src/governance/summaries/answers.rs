@@ -8,15 +8,15 @@ use candor_records::mandate::{Answer, Finding, Judgement, Question, Rating};
 use candor_records::view::{Record, Revision};
 
 use super::{SegmentHeader, VerdictRow};
-use crate::governance::{AnswerSet, Summary};
+use crate::governance::Summary;
 use crate::replica::outline::Span;
 
 #[derive(Default)]
 pub(super) struct CaseAnswers {
     /// For each answer before any deadline: one such finding, and all records that have one.
     findings: BTreeMap<(Question, Rating), (Finding, BTreeSet<Seq>)>,
-    /// For each question, the finding that becomes "no" first.
-    first_due: BTreeMap<Question, Finding>,
+    /// For each question, the findings that become "no" with time.
+    due: BTreeMap<Question, DueFindings>,
     /// The deadlines of the findings that were added last. Those of the others have earlier rows.
     deadlines: BTreeSet<u64>,
     last_entry: u64,
@@ -24,6 +24,44 @@ pub(super) struct CaseAnswers {
     /// By model and version, the second of the latest use.
     uses: BTreeMap<(String, Option<String>), u64>,
     has_retractions: bool,
+}
+
+struct DueFindings {
+    /// One of them, as it is after its deadline.
+    missed: Finding,
+    /// The first deadline of each record, and the same in the order of time.
+    by_record: BTreeMap<Seq, u64>,
+    by_time: BTreeSet<(u64, Seq)>,
+}
+
+impl DueFindings {
+    fn like(finding: &Finding) -> Self {
+        let mut missed = finding.clone();
+        missed.answer = Answer::No;
+        Self {
+            missed,
+            by_record: BTreeMap::new(),
+            by_time: BTreeSet::new(),
+        }
+    }
+
+    fn insert(&mut self, record: Seq, deadline: u64) {
+        let first = self
+            .remove(record)
+            .map_or(deadline, |known| known.min(deadline));
+        self.by_record.insert(record, first);
+        self.by_time.insert((first, record));
+    }
+
+    fn remove(&mut self, record: Seq) -> Option<u64> {
+        let deadline = self.by_record.remove(&record)?;
+        self.by_time.remove(&(deadline, record));
+        Some(deadline)
+    }
+
+    fn first_deadline(&self) -> Option<u64> {
+        self.by_time.first().map(|(deadline, _)| *deadline)
+    }
 }
 
 impl CaseAnswers {
@@ -50,9 +88,12 @@ impl CaseAnswers {
             }
         }
 
-        for (_, records) in self.findings.values_mut() {
-            for seq in replaced {
+        for seq in replaced {
+            for (_, records) in self.findings.values_mut() {
                 records.remove(seq);
+            }
+            for due in self.due.values_mut() {
+                due.remove(*seq);
             }
         }
 
@@ -66,10 +107,10 @@ impl CaseAnswers {
                 continue;
             };
             self.deadlines.insert(deadline.0);
-            let first = self.first_due.get(&finding.question);
-            if first.is_none_or(|first| finding.deadline < first.deadline) {
-                self.first_due.insert(finding.question, finding.clone());
-            }
+            self.due
+                .entry(finding.question)
+                .or_insert_with(|| DueFindings::like(finding))
+                .insert(finding.entry, deadline.0);
         }
     }
 
@@ -88,9 +129,8 @@ impl CaseAnswers {
             return Vec::new();
         }
 
-        let first_deadlines = self.first_due.values().filter_map(|first| first.deadline);
         let mut deadlines = self.deadlines.clone();
-        deadlines.extend(first_deadlines.map(|time| time.0));
+        deadlines.extend(self.due.values().filter_map(DueFindings::first_deadline));
 
         let mut rows = Vec::new();
         let mut since = 0;
@@ -105,13 +145,12 @@ impl CaseAnswers {
                 deadline,
                 occurred: self.occurred,
                 scan_from: 0,
+                scan_period: 1,
             });
 
-            for first in self.first_due.values() {
-                if first.deadline.map(|time| time.0) == deadline {
-                    let mut missed = first.clone();
-                    missed.answer = Answer::No;
-                    judgement.findings.push(missed);
+            for due in self.due.values() {
+                if deadline.is_some() && due.first_deadline() == deadline {
+                    judgement.findings.push(due.missed.clone());
                 }
             }
             since = deadline.unwrap_or_default().saturating_add(1);
@@ -136,9 +175,11 @@ impl CaseAnswers {
     }
 }
 
-/// Returns each change of the answers in these rows, with its time.
-pub(super) fn timeline(rows: &[VerdictRow]) -> Vec<(u64, AnswerSet)> {
-    let mut changes: Vec<_> = rows.iter().map(|row| (row.since, row.answers)).collect();
-    changes.dedup_by_key(|(_, answers)| *answers);
-    changes
+/// Returns the questions that these rows answer with "no" before any deadline.
+pub(super) fn violations(rows: &[VerdictRow]) -> Vec<Question> {
+    let is_violated = |question: &Question| {
+        let first = rows.first();
+        first.is_some_and(|row| row.answers.has(Some(*question), Rating::No))
+    };
+    Question::ALL.into_iter().filter(is_violated).collect()
 }

@@ -89,9 +89,11 @@ impl Verdicts<'_> {
             for (index, row) in rows.iter().enumerate() {
                 let is_new = index >= seen_rows.unwrap_or(0);
                 for time in times_of_interest(*row, notice) {
-                    if time <= as_of && (is_new || (time > cursor.as_of && !row.is_retracted)) {
+                    // A retraction matters later only if its own scan was put off.
+                    let can_wake = !row.is_retracted || time == row.scan_from;
+                    if time <= as_of && (is_new || (time > cursor.as_of && can_wake)) {
                         changed_cases.entries.push(row.last_entry);
-                    } else if time > as_of && !row.is_retracted {
+                    } else if time > as_of && can_wake {
                         wake = Some(time.min(wake.unwrap_or(time)));
                     }
                 }
@@ -155,7 +157,7 @@ fn times_of_interest(row: VerdictRow, notice: u64) -> impl Iterator<Item = u64> 
         .deadline
         .map(|time| time.saturating_sub(notice).max(row.since));
     let times = violation.into_iter().chain(near);
-    times.map(move |time| time.max(row.scan_from))
+    times.map(move |time| time.max(row.scan_from).next_multiple_of(row.scan_period))
 }
 
 fn digest(rows: &[VerdictRow]) -> String {

@@ -7,7 +7,7 @@ use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::mandate::GrowingCase;
 
-use super::answers::{CaseAnswers, timeline};
+use super::answers::{CaseAnswers, violations};
 use super::result_log::ResultBatch;
 use super::{SegmentHeader, SegmentRows, VerdictRow};
 use crate::governance::Judge;
@@ -17,8 +17,8 @@ use crate::replica::Snapshot;
 use crate::replica::segment::Segment;
 use crate::replica::snapshot::{Cases, Selection, parse_entries};
 
-/// Updating a case's findings reads all of it. While its answers stay the same, that waits for up to
-/// twice this many microseconds for each of its records.
+/// Updating a case's findings reads all of it. Unless new records change which questions have
+/// a violation, that waits for up to twice this many microseconds for each of its records.
 const SCAN_DELAY_PER_RECORD: u64 = 10_000;
 
 /// The long cases that have grown lately.
@@ -127,7 +127,7 @@ impl Update<'_> {
         let mut extensible = Vec::new();
         for (id, mut case, len, seqs) in known {
             let added = parse_entries(&seqs, &lines)?;
-            if let Some(needed) = case.growing.add(&added) {
+            if let Some(needed) = case.growing.add(&added, &self.judge.models.approvals) {
                 let needed: Vec<_> = needed.into_iter().map(|seq| seq.0).collect();
                 wanted.extend(&needed);
                 extensible.push((id, case, len, added, needed));
@@ -167,8 +167,18 @@ impl Update<'_> {
         };
 
         let records = Case::new(added);
-        let results = CaseResults::new(&part.case, approvals, Some(&part.judgement));
-        self.changes.extend(results.changes_by(&records, id));
+        let first_added = added.first().map(|entry| entry.seq);
+        let known = part.case.entries();
+        let known = Case::new(known.filter(|entry| Some(entry.seq) < first_added));
+        let judgement = judge.judge_case(&known, Micros(0));
+        let earlier_results =
+            CaseResults::new(&known, approvals, judgement.as_ref()).limited_to(&part.judged, None);
+
+        let truth = records.truth().map(|truth| truth.to_string());
+        let results = CaseResults::new(&part.case, approvals, Some(&part.judgement))
+            .limited_to(&part.judged, truth);
+        self.changes
+            .extend(results.changes_since(earlier_results, id));
 
         let before = case.answers.rows();
         case.answers.note_uses(&before, self.header);
@@ -177,15 +187,22 @@ impl Update<'_> {
         case.answers.note_uses(&after, self.header);
 
         // Updates in the same period share one scan.
+        let weight = u64::try_from(len.next_power_of_two()).unwrap_or(1);
+        let period = weight * SCAN_DELAY_PER_RECORD;
         let mut scan_from = 0;
-        if timeline(&before) == timeline(&after)
+        if violations(&before) == violations(&after)
             && let Some(last) = added.last()
         {
-            let weight = u64::try_from(len.next_power_of_two()).unwrap_or(1);
-            scan_from = last.time.0.next_multiple_of(weight * SCAN_DELAY_PER_RECORD);
+            scan_from = last.time.0.next_multiple_of(period);
         }
-        self.add_rows(before, true, scan_from);
-        self.add_rows(after, false, scan_from);
+
+        let delayed = |row: VerdictRow| VerdictRow {
+            scan_from,
+            scan_period: period,
+            ..row
+        };
+        self.add_rows(before.into_iter().map(delayed), true);
+        self.add_rows(after.into_iter().map(delayed), false);
         true
     }
 
@@ -229,16 +246,15 @@ impl Update<'_> {
         answers.add(case, &BTreeSet::new(), &judgement);
         let rows = answers.rows();
         answers.note_uses(&rows, self.header);
-        self.add_rows(rows, is_retracted, 0);
+        self.add_rows(rows, is_retracted);
 
         let approvals = &self.judge.models.approvals;
         (answers, CaseResults::new(case, approvals, Some(&judgement)))
     }
 
-    fn add_rows(&mut self, rows: Vec<VerdictRow>, is_retracted: bool, scan_from: u64) {
+    fn add_rows(&mut self, rows: impl IntoIterator<Item = VerdictRow>, is_retracted: bool) {
         for mut row in rows {
             row.is_retracted = is_retracted;
-            row.scan_from = scan_from;
             self.header.include_row(row);
             self.verdicts.push(row);
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
+use candor_ledger::time::Micros;
 use candor_records::case::Case;
 use candor_records::mandate::Rating;
 use rand::rngs::StdRng;
@@ -99,6 +100,34 @@ fn random_record(rng: &mut StdRng, turn: u32, is_odd: bool) -> Value {
     record.into()
 }
 
+/// Returns a record of a conversation in which people take part.
+fn random_exchange(rng: &mut StdRng, turn: u32) -> Value {
+    let start = Micros::parse_typed("2025-05-14T10:00:00Z").unwrap();
+    let minutes = (turn * 3).saturating_sub(rng.random_range(0..20));
+    let lately = start.plus_millis(u64::from(minutes) * 60_000).to_string();
+    let used = |kind: &str, version: &str, confidence: f64| {
+        json!({
+            "kind": kind, "model": "m", "model_version": version, "prediction": "no",
+            "confidence": confidence,
+        })
+    };
+    let mut overridden = used("decision", "1", 0.5);
+    let members = overridden.as_object_mut().unwrap();
+    members.insert("human_decision".to_owned(), json!("yes"));
+
+    let records = [
+        used("inference", "1", 0.5),
+        used("inference", "3", 0.9),
+        used("decision", "1", 0.5),
+        overridden,
+        json!({"kind": "review", "by": "anna", "action": "confirm"}),
+        json!({"kind": "review", "by": "anna", "action": "confirm", "occurred": lately}),
+        json!({"kind": "review", "by": "anna", "action": "override", "prediction": "yes"}),
+        json!({"kind": "review", "action": "confirm"}),
+    ];
+    records.choose(rng).unwrap().clone()
+}
+
 async fn compare(ledger: &Ledger, snapshot: &Snapshot, summaries: &mut Summaries, ids: &[String]) {
     let judge = Judge::load(snapshot, ledger.folder()).unwrap();
     let stored = summaries.update(&judge, snapshot).await.unwrap();
@@ -136,9 +165,14 @@ async fn compare(ledger: &Ledger, snapshot: &Snapshot, summaries: &mut Summaries
 fn a_growing_case_has_the_answers_results_and_copies_of_the_whole() {
     with_ledger(async |ledger| {
         ledger.write("approvers", "risk");
-        for (version, tool) in [("1", "read"), ("2", "write")] {
+        let outcome = json!([{"kind": "outcome", "within_hours": 1}]);
+        for (version, tool, records) in [
+            ("1", "read", json!([])),
+            ("2", "write", json!([])),
+            ("3", "read", outcome),
+        ] {
             let mandate = json!({
-                "requires": {"fields": ["prediction"]}, "tools": [tool],
+                "requires": {"fields": ["prediction"], "records": records}, "tools": [tool],
                 "bounds": [{"field": "confidence", "min": "0.8", "review_within_hours": 1}],
                 "authorities": [{"name": "desk", "decide": ["service"], "review": ["anna"]}],
             });
@@ -151,11 +185,16 @@ fn a_growing_case_has_the_answers_results_and_copies_of_the_whole() {
         let replica = ledger.replica().await;
         let mut summaries = Summaries::default();
         let mut rng = StdRng::seed_from_u64(72);
-        let ids = ["a", "b", "c", "d"].map(str::to_owned);
+        let ids = ["a", "b", "c", "d", "e", "f"].map(str::to_owned);
+        let shares = [(0, 0), (4, 0), (10, 0), (40, 0), (0, 40), (10, 80)];
         for turn in 0..160 {
-            for (id, odd_percent) in ids.iter().zip([0, 4, 10, 40]) {
+            for (id, (odd_percent, exchange_percent)) in ids.iter().zip(shares) {
                 let is_odd = turn >= 64 && rng.random_range(0..100) < odd_percent;
-                let mut record = random_record(&mut rng, turn, is_odd);
+                let mut record = if rng.random_range(0..100) < exchange_percent {
+                    random_exchange(&mut rng, turn)
+                } else {
+                    random_record(&mut rng, turn, is_odd)
+                };
                 record
                     .as_object_mut()
                     .unwrap()
@@ -174,7 +213,7 @@ fn a_growing_case_has_the_answers_results_and_copies_of_the_whole() {
 }
 
 #[test]
-fn a_long_case_is_extended_without_its_old_entries_until_a_review_needs_them() {
+fn a_long_case_is_extended_without_its_old_entries_until_its_first_review() {
     with_ledger(async |ledger| {
         ledger.write("approvers", "risk");
         approve(&ledger, "model:m/1");
@@ -203,5 +242,52 @@ fn a_long_case_is_extended_without_its_old_entries_until_a_review_needs_them() {
 
         ledger.add(json!({"id": "chat", "kind": "review", "by": "anna"}));
         assert!(counts().await.is_err());
+    });
+}
+
+#[test]
+fn a_review_on_each_turn_is_judged_without_the_old_turns() {
+    with_ledger(async |ledger| {
+        ledger.write("approvers", "risk");
+        approve(&ledger, "model:m/1");
+        let uses = json!([
+            {"id": "chat", "kind": "inference", "capture": "telemetry", "confidence": 0.5},
+            {"id": "agent", "kind": "inference", "capture": "telemetry", "confidence": 0.5},
+            {"id": "agent", "confidence": 0.5},
+        ]);
+        let reviews = json!([{"id": "chat"}, {"id": "agent"}]);
+        let review = || ledger.add_all(&json!({"kind": "review", "by": "anna"}), &reviews);
+        for _ in 0..70 {
+            decide(&ledger, &uses);
+            review();
+        }
+
+        let replica = ledger.replica().await;
+        let mut summaries = Summaries::default();
+        let mut counts = async || {
+            ledger.seal();
+            replica.refresh().await.unwrap();
+            let snapshot = replica.snapshot().unwrap();
+            let judge = Judge::load(&snapshot, ledger.folder()).unwrap();
+            let stored = summaries.update(&judge, &snapshot).await.unwrap();
+            let tally = stored.tally(None).unwrap();
+            Rating::ALL.map(|rating| tally.count(None, rating))
+        };
+        assert_eq!(counts().await, [2, 0, 0, 0]);
+
+        for first in [0, 64, 128, 192] {
+            ledger.damage_segment(first);
+        }
+        decide(&ledger, &uses);
+        assert_eq!(counts().await, [0, 0, 2, 0]);
+        review();
+        assert_eq!(counts().await, [2, 0, 0, 0]);
+        ledger.advance(Duration::from_hours(2));
+        assert_eq!(counts().await, [2, 0, 0, 0]);
+
+        decide(&ledger, &uses);
+        ledger.advance(Duration::from_hours(2));
+        review();
+        assert_eq!(counts().await, [0, 0, 0, 2]);
     });
 }

@@ -14,7 +14,7 @@ pub(super) struct DueRecord<'a> {
     pub(super) model_use: Record<'a>,
     /// The time allowed after the use. `None` if there is no deadline.
     pub(super) hours: Option<u32>,
-    /// The case's records of the required kind.
+    /// The case's records of the required kind, or those of them that decide the answer.
     pub(super) found: Vec<Record<'a>>,
 }
 

@@ -1,16 +1,15 @@
-//! Judges what is added to a long case, without its earlier entries.
+//! Judges what is added to a long case, with few of its earlier entries.
 //!
-//! A record acts on the findings about others only through its [`Class`], and only the first of a
-//! class changes any. So new records of known classes get the same findings beside those first ones
-//! as in the whole case, and leave the others as they are. There are two exceptions:
+//! A record acts on the findings about others only through its [`Class`] and its times. So whatever
+//! a new record could do for an earlier one, the previous record of its class has done already,
+//! unless it lies between the two. Only the records since that previous one are judged again, by the
+//! one judge, among the few older ones that stand for the rest. In all, each record is thus read
+//! about once for each class. The first record of a class needs the whole case.
 //!
-//! - A *binding* record, such as a review, can change any finding. All of them are kept, and a new
-//!   one needs the whole case.
-//! - A tool call goes by its requester and by the other records of the same call, which are looked up.
+//! The answers and deadlines are those of the whole case. A reason may quote another record.
 //!
 //! A rule that lets one record act on another must be reflected here.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Entry;
@@ -18,38 +17,52 @@ use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
 
 use super::approvals::Approvals;
-use super::approvals::duties::deciders;
 use super::judgement::Judgement;
-use super::reading::Reading;
-use super::uses::{ModelUse, uses};
+use super::uses::uses;
 use crate::case::Case;
 use crate::copies::CopyFinder;
 use crate::retraction::is_retraction;
-use crate::review::Review;
+use crate::review::{Review, ReviewAction};
 use crate::schema::{RecordKind, field};
-use crate::view::{Record, Revision, value_text};
+use crate::view::Record;
 
-const READINGS: [Reading; 3] = [Reading::Stated, Reading::Timely, Reading::Recorded];
+mod classes;
+
+use classes::{Class, Member, Members, READINGS, approval_of, classify};
 
 /// What judging needs to know of a case's earlier entries. It holds for one state of the approvals.
 #[derive(Default)]
 pub struct GrowingCase {
-    classes: BTreeSet<Class>,
-    /// The first record of each class, and the binding records.
+    /// Only the [active](Class::is_active) ones list their members.
+    classes: BTreeMap<Class, Members>,
+    /// The first record of each class, and each required one that occurred before all of its class.
     kept: BTreeMap<Seq, Entry>,
-    /// The kinds of the binding records.
-    binding_kinds: BTreeSet<String>,
-    /// The first use with each span ID, among those that are not binding.
-    by_span: BTreeMap<String, Seq>,
+    /// Each use that occurred later than all before it.
+    latest_uses: Vec<(Micros, Seq)>,
+    own_calls: OwnCalls,
+    stops: BTreeSet<Seq>,
+    /// The records before the first stop that state a later time. The last review decides on them.
+    dated_after_stop: Vec<Seq>,
+    /// The first decision and the first call with each span ID.
+    by_span: BTreeMap<String, BTreeMap<Option<RecordKind>, Seq>>,
     tools: CopyFinder,
     /// The span that each tool call names as its requester.
     requesters: BTreeMap<Seq, String>,
+    /// The records whose findings the last addition can change.
+    affected: BTreeSet<Seq>,
 }
+
+/// The calls that are no step of a decision, so that later reviews are held to their terms.
+#[derive(Default)]
+struct OwnCalls(BTreeMap<Terms, BTreeSet<Seq>>);
+
+/// The number of a reading, the approval under it, and the stated authority.
+type Terms = (usize, Option<Seq>, Option<String>);
 
 /// The findings that some added records bring.
 #[non_exhaustive]
 pub struct Extension<'e> {
-    /// The added records, among the earlier ones that they depend on.
+    /// The added records, among the earlier ones that they depend on or act on.
     pub case: Case<'e>,
     /// The records whose findings are replaced.
     pub judged: BTreeSet<Seq>,
@@ -57,70 +70,58 @@ pub struct Extension<'e> {
     pub judgement: Judgement,
 }
 
-/// All that a record can mean for the findings about others, unless it is binding.
-#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Class {
-    is_late: bool,
-    /// For a use or a tool call: its kind, what it names, and who made it.
-    names: Vec<Option<String>>,
-    /// For a use: its approval under each reading, and then those of any version.
-    approvals: Vec<Option<Seq>>,
-    /// For a call: the reading and the decision of which it is a step, and what it supplies to that.
-    steps: Vec<(usize, Seq, Vec<bool>)>,
-}
-
 impl GrowingCase {
-    /// Returns `None` for a case with a retraction, which is always judged as a whole.
+    /// Returns `None` for a case that is always judged as a whole: one with a retraction, or with a
+    /// review that was recorded before its decision.
     pub fn new(case: &Case<'_>, approvals: &Approvals) -> Option<Self> {
-        if case.entries().any(is_retraction) {
+        let is_early = |review: &Review<'_>| {
+            let seq = review.record.entry.seq;
+            review
+                .decision
+                .is_some_and(|decision| decision.entry.seq > seq)
+        };
+        if case.entries().any(is_retraction) || case.reviews().iter().any(is_early) {
             return None;
         }
 
         let records: Vec<_> = case.records().collect();
-        let (mut classes, mut binding_kinds) = classify(&records, approvals);
-        binding_kinds.insert(RecordKind::Review.to_string());
-
-        // A decision gives calls their category, and reviews the result that they are about.
-        let follows_decision = |record: &Record<'_>| {
-            record.is_a(RecordKind::Inference) || record.is_a(RecordKind::Review)
-        };
-        if records.iter().any(follows_decision) {
-            binding_kinds.insert(RecordKind::Decision.to_string());
-        }
-
-        let mut growing = Self {
-            binding_kinds,
-            ..Self::default()
-        };
-        for record in records {
-            let is_first = growing.classes.insert(classes.remove(&record.entry.seq)?);
-            if is_first || growing.is_binding(record) {
+        let mut classes = classify(&records, approvals);
+        let mut growing = Self::default();
+        for record in &records {
+            let (class, member) = classes.remove(&record.entry.seq)?;
+            let known = growing.classes.get(&class);
+            if known.is_none_or(|known| class.is_required && known.are_all_after(member.occurred)) {
                 growing.kept.insert(record.entry.seq, record.entry.clone());
             }
-            growing.index(record);
+            growing.index(*record, class, member);
         }
+
+        growing.own_calls.update(&records, approvals, |_| true);
+        growing.dated_after_stop = dated_after_stop(&records);
         Some(growing)
     }
 
     /// Takes in the case's next entries, and returns the earlier ones that [`Self::judge`] needs.
     /// After `None`, this value is useless, and the case must be judged as a whole.
-    pub fn add(&mut self, added: &[Entry]) -> Option<Vec<Seq>> {
-        for record in added.iter().filter_map(Record::of) {
-            if self.is_binding(record) {
-                return None;
-            }
-            self.index(record);
+    pub fn add(&mut self, added: &[Entry], approvals: &Approvals) -> Option<Vec<Seq>> {
+        if added.iter().any(is_retraction) {
+            return None;
         }
 
-        let mut needed = self.affected_by(added);
-        let spans = needed.iter().filter_map(|seq| self.requesters.get(seq));
-        let requesters: Vec<_> = spans.filter_map(|span| self.by_span.get(span)).collect();
-        needed.extend(requesters);
-
-        // Without its other records, a kept tool call could be taken for a new one's copy.
-        needed.extend(self.kept.keys().flat_map(|seq| self.tools.same_call(*seq)));
+        let known = self.kept.values().chain(added);
+        let records: Vec<_> = known.filter_map(Record::of).collect();
+        let mut classes = classify(&records, approvals);
 
         let first_added = added.first()?.seq;
+        let mut start = first_added;
+        for record in added.iter().filter_map(Record::of) {
+            let (class, member) = classes.remove(&record.entry.seq)?;
+            start = start.min(self.first_affected(&class, &member)?);
+            self.index(record, class, member);
+        }
+        self.affected = self.affected_by(added, start);
+
+        let mut needed = self.context(start);
         needed.retain(|seq| *seq < first_added && !self.kept.contains_key(seq));
         Some(needed.into_iter().collect())
     }
@@ -128,20 +129,13 @@ impl GrowingCase {
     /// Judges the entries that were added last, given the earlier ones that [`Self::add`] has named.
     /// After `None`, this value is useless, and the case must be judged as a whole.
     pub fn judge<'e>(
-        &'e self,
+        &'e mut self,
         (added, earlier): (&'e [Entry], &'e [Entry]),
         approvals: &Approvals,
         approvers: &[String],
         as_of: Micros,
     ) -> Option<Extension<'e>> {
         let case = Case::new(self.kept.values().chain(earlier).chain(added));
-        let records: Vec<_> = case.records().collect();
-
-        let (classes, _) = classify(&records, approvals);
-        let mut added_classes = added.iter().filter_map(|entry| classes.get(&entry.seq));
-        if !added_classes.all(|class| self.classes.contains(class)) {
-            return None;
-        }
 
         // A record is compared with a limited number of calls, so fewer calls can group differently.
         let tools: Vec<_> = case.records_of(RecordKind::Tool).collect();
@@ -151,7 +145,11 @@ impl GrowingCase {
             return None;
         }
 
-        let judged = self.affected_by(added);
+        let judged = std::mem::take(&mut self.affected);
+        let records: Vec<_> = case.records().collect();
+        self.own_calls
+            .update(&records, approvals, |seq| judged.contains(&seq));
+
         let mut judgement = case.verdict(approvals, approvers, as_of);
         let findings = &mut judgement.findings;
         findings.retain(|finding| judged.contains(&finding.entry));
@@ -162,114 +160,210 @@ impl GrowingCase {
         })
     }
 
-    fn is_binding(&self, record: Record<'_>) -> bool {
-        self.binding_kinds.contains(&record.body.kind)
-            || is_retraction(record.entry)
-            || Review::stated_in(record).is_some()
-    }
-
-    fn index(&mut self, record: Record<'_>) {
+    fn index(&mut self, record: Record<'_>, class: Class, member: Member) {
         let seq = record.entry.seq;
         if record.is_a(RecordKind::Tool) {
             self.tools.push(record);
             if let Some(span) = record.get(field::PARENT_SPAN_ID) {
                 self.requesters.insert(seq, span.to_owned());
             }
-        } else if record.is_model_use()
-            && !self.is_binding(record)
-            && let Some(span) = record.get(field::SPAN_ID)
-        {
-            self.by_span.entry(span.to_owned()).or_insert(seq);
+        } else if record.is_model_use() {
+            if let Some(span) = record.get(field::SPAN_ID) {
+                let firsts = self.by_span.entry(span.to_owned()).or_default();
+                firsts.entry(class.kind).or_insert(seq);
+            }
+
+            let latest = self.latest_uses.last();
+            if latest.is_none_or(|(time, _)| *time < member.occurred) {
+                self.latest_uses.push((member.occurred, seq));
+            }
+        } else if is_stop(record) {
+            self.stops.insert(seq);
         }
+
+        let is_active = class.is_active();
+        let members = self.classes.entry(class).or_default();
+        if is_active {
+            members.push(member);
+        }
+    }
+
+    /// Returns the first entry on which a new member of a class can act, or `None` if any can be.
+    fn first_affected(&self, class: &Class, member: &Member) -> Option<Seq> {
+        let members = self.classes.get(class)?;
+        let mut first = member.seq;
+
+        // The previous one has served the uses before it as well, unless they occurred after it.
+        if class.is_evidence() {
+            let previous = members.last_not_after(member.occurred)?;
+            let served = self
+                .latest_uses
+                .partition_point(|(time, _)| *time <= previous.occurred);
+            let unserved = self.latest_uses.get(served).map_or(first, |(_, seq)| *seq);
+            first = previous.seq.min(unserved);
+        }
+
+        // A window that is still open was open for the previous one too.
+        let can_link = match class.kind {
+            Some(RecordKind::Decision) => self.has(RecordKind::Inference),
+            Some(RecordKind::Inference) => self.has(RecordKind::Decision),
+            _ => false,
+        };
+        if can_link {
+            first = first.min(members.last()?.seq);
+        }
+        Some(first)
+    }
+
+    /// Returns the records to judge, if the added ones act on none before `start`.
+    fn affected_by(&self, added: &[Entry], start: Seq) -> BTreeSet<Seq> {
+        let mut affected: BTreeSet<_> = added.iter().map(|entry| entry.seq).collect();
+        for members in self.classes.values() {
+            affected.extend(members.since(start).iter().map(|member| member.seq));
+        }
+
+        let mut records = added.iter().filter_map(Record::of);
+        if records
+            .any(|record| record.is_a(RecordKind::Review) || Review::stated_in(record).is_some())
+        {
+            affected.extend(&self.dated_after_stop);
+        }
+        self.with_same_calls(&affected)
+    }
+
+    /// Returns the affected records, and those on which their findings depend.
+    fn context(&self, start: Seq) -> BTreeSet<Seq> {
+        let mut needed = self.affected.clone();
+        needed.extend(self.kept.keys());
+        needed.extend(self.before(start));
+        needed.extend(self.own_calls.0.values().filter_map(BTreeSet::first));
+        needed.extend(self.required_before(start));
+
+        let spans = self
+            .affected
+            .iter()
+            .filter_map(|seq| self.requesters.get(seq));
+        let requesters = spans.filter_map(|span| self.by_span.get(span));
+        needed.extend(requesters.flat_map(BTreeMap::values));
+
+        // An older tool call needs the stops of its time, and a stop needs what it has stopped.
+        if !self.stops.is_empty() {
+            let older = self.affected.range(..start);
+            needed.extend(older.flat_map(|seq| self.before(*seq)));
+
+            let older = needed.range(..start).copied();
+            let stops: Vec<_> = older.filter(|seq| self.stops.contains(seq)).collect();
+            needed.extend(stops.into_iter().flat_map(|seq| self.before(seq)));
+        }
+
+        // Without its decision, a step would hold the reviews to terms of its own.
+        if self.has(RecordKind::Review) {
+            let older: Vec<_> = needed.range(..start).copied().collect();
+            needed.extend(older.into_iter().flat_map(|seq| self.decisions_around(seq)));
+        }
+
+        // Without its other records, an old tool call could be taken for a new one's copy.
+        self.with_same_calls(&needed)
+    }
+
+    /// Returns the records that stand for all before an entry.
+    fn before(&self, seq: Seq) -> Vec<Seq> {
+        let classes = self.classes.values();
+        classes.flat_map(|members| members.before(seq)).collect()
+    }
+
+    /// Returns the required records that can count for a use from `start` on, even if they precede it.
+    fn required_before(&self, start: Seq) -> Vec<Seq> {
+        let decisions = self.of_kind(RecordKind::Decision);
+        let all_uses = decisions.chain(self.of_kind(RecordKind::Inference));
+        let affected = all_uses.flat_map(|members| members.since(start));
+        let Some(earliest) = affected.map(|member| member.occurred).min() else {
+            return Vec::new();
+        };
+
+        let required = self.classes.iter().filter(|(class, _)| class.is_required);
+        required
+            .flat_map(|(_, members)| members.occurred_since(earliest))
+            .map(|member| member.seq)
+            .collect()
+    }
+
+    /// For a model call, returns decisions of which it is a step if it is a step of any.
+    fn decisions_around(&self, seq: Seq) -> Vec<Seq> {
+        let mut around = Vec::new();
+        if self
+            .of_kind(RecordKind::Inference)
+            .any(|calls| calls.contains(seq))
+        {
+            for decisions in self.of_kind(RecordKind::Decision) {
+                around.extend(decisions.before(seq));
+                around.extend(decisions.since(seq).first().map(|next| next.seq));
+            }
+        }
+        around
     }
 
     /// Returns these entries, and the other records of their tool calls.
-    fn affected_by(&self, added: &[Entry]) -> BTreeSet<Seq> {
-        let calls = added.iter().map(|entry| self.tools.same_call(entry.seq));
+    fn with_same_calls(&self, seqs: &BTreeSet<Seq>) -> BTreeSet<Seq> {
+        let calls = seqs.iter().map(|seq| self.tools.same_call(*seq));
         calls.flatten().collect()
+    }
+
+    fn of_kind(&self, kind: RecordKind) -> impl Iterator<Item = &Members> {
+        self.classes
+            .iter()
+            .filter(move |(class, _)| class.kind == Some(kind))
+            .map(|(_, members)| members)
+    }
+
+    fn has(&self, kind: RecordKind) -> bool {
+        self.of_kind(kind).next().is_some()
     }
 }
 
-/// Returns the class of each record, and the kinds of records that the mandates require.
-fn classify(
-    records: &[Record<'_>],
-    approvals: &Approvals,
-) -> (BTreeMap<Seq, Class>, BTreeSet<String>) {
-    let mut classes: BTreeMap<_, _> = records
-        .iter()
-        .map(|record| (record.entry.seq, Class::new(*record, approvals)))
-        .collect();
+impl OwnCalls {
+    /// Notes which calls are steps, among those that `records` suffice to judge.
+    fn update(
+        &mut self,
+        records: &[Record<'_>],
+        approvals: &Approvals,
+        is_judged: impl Fn(Seq) -> bool,
+    ) {
+        for (number, reading) in READINGS.into_iter().enumerate() {
+            for model_use in uses(records, approvals, reading) {
+                let record = model_use.record;
+                let seq = record.entry.seq;
+                if !record.is_a(RecordKind::Inference) || !is_judged(seq) {
+                    continue;
+                }
 
-    let mut required_kinds = BTreeSet::new();
-    for (number, reading) in READINGS.into_iter().enumerate() {
-        for model_use in uses(records, approvals, reading) {
-            let seq = model_use.record.entry.seq;
-            let approval = model_use.approval.map(|approval| approval.seq);
-            let class = classes.entry(seq).or_default();
-            class.approvals.insert(number, approval);
-
-            for call in &model_use.calls {
-                let step = (number, seq, supplied_by(*call, &model_use));
-                classes.entry(call.entry.seq).or_default().steps.push(step);
-            }
-            if let Some((_, mandate)) = model_use.terms() {
-                let required = mandate.requires.records.iter();
-                required_kinds.extend(required.map(|required| required.kind.clone()));
+                let authority = record.get(field::AUTHORITY).map(str::to_owned);
+                let terms = (number, approval_of(&model_use), authority);
+                let calls = self.0.entry(terms).or_default();
+                if model_use.is_step {
+                    calls.remove(&seq);
+                } else {
+                    calls.insert(seq);
+                }
             }
         }
     }
-    (classes, required_kinds)
 }
 
-/// Returns the results of all tests that a decision's mandate makes on the values of a call.
-fn supplied_by<'a>(call: Record<'a>, decision: &ModelUse<'a>) -> Vec<bool> {
-    let Some((_, mandate)) = decision.terms() else {
+fn is_stop(record: Record<'_>) -> bool {
+    record.is_a(RecordKind::Review) && record.get(field::REVIEW_ACTION) == Some(ReviewAction::Stop)
+}
+
+/// Returns the tool calls and outcomes that were recorded before the first stop, and occurred after.
+fn dated_after_stop(records: &[Record<'_>]) -> Vec<Seq> {
+    let Some(stop) = records.iter().find(|record| is_stop(**record)) else {
         return Vec::new();
     };
 
-    let alone = decision.with_only(call);
-    let mut results = Vec::new();
-    for path in &mandate.requires.fields {
-        results.push(alone.values(path).is_empty());
-    }
-    for role in &mandate.requires.contents {
-        results.push(call.body.content.contains_key(role));
-    }
-    for bound in &mandate.bounds {
-        results.push(alone.bounded_values(bound).is_empty());
-        results.push(alone.value_outside(bound, Revision::default()).is_some());
-    }
-    for limit in mandate.reference.iter().flat_map(|known| &known.limits) {
-        let values = alone.values(&limit.field);
-        results.push(values.is_empty());
-        results.push(values.iter().all(|value| limit.allows(value)));
-    }
-    results
-}
-
-impl Class {
-    /// Returns the part of a record's class that depends on no other record.
-    fn new(record: Record<'_>, approvals: &Approvals) -> Self {
-        let mut class = Self {
-            is_late: record.is_late(),
-            ..Self::default()
-        };
-
-        let kind = Some(record.body.kind.as_str());
-        let owned = |name: Option<&str>| name.map(str::to_owned);
-        if record.is_a(RecordKind::Tool) {
-            let names = [kind, record.get(field::TOOL), record.get(field::MCP_SERVER)];
-            class.names.extend(names.map(owned));
-        } else if record.is_model_use() {
-            let checksum = record.field(field::MODEL_CHECKSUM.name()).map(value_text);
-            let names = [kind, record.get(field::MODEL)].into_iter();
-            let actors = deciders(record).into_iter().map(Some);
-            class.names.push(checksum.map(Cow::into_owned));
-            class.names.extend(names.chain(actors).map(owned));
-
-            let possible = approvals.of_any_version(record).into_iter();
-            class.approvals = possible.map(|approval| Some(approval.seq)).collect();
-        }
-        class
-    }
+    records
+        .iter()
+        .filter(|record| record.is_a(RecordKind::Tool) || record.is_a(RecordKind::Outcome))
+        .filter(|record| record.entry.seq < stop.entry.seq && record.occurred() > stop.occurred())
+        .map(|record| record.entry.seq)
+        .collect()
 }

@@ -1,5 +1,8 @@
 //! Judges what became of a reviewer's intervention: an override, or a stop.
 
+use std::collections::BTreeMap;
+
+use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
 use super::approvals::Approvals;
@@ -51,32 +54,31 @@ pub(super) fn objections(
         return Vec::new();
     }
 
+    let by_seq: BTreeMap<_, _> = uses
+        .iter()
+        .map(|model_use| (model_use.record.entry.seq, model_use))
+        .collect();
     let reviews = review::collect(records.iter().copied());
     let mut findings: Vec<_> = reviews
         .iter()
-        .filter_map(|review| forbidden_result(review, uses))
+        .filter_map(|review| forbidden_result(review, &by_seq))
         .collect();
     findings.extend(ignored_stops(records, &reviews, uses, approvals));
     findings
 }
 
 /// A reviewer is held to the results that the mandate allows, as the model is.
-fn forbidden_result(review: &Review<'_>, uses: &[ModelUse<'_>]) -> Option<Finding> {
+fn forbidden_result(review: &Review<'_>, uses: &BTreeMap<Seq, &ModelUse<'_>>) -> Option<Finding> {
     let result = review.result()?;
     // The model's own result is judged with its decision.
     if review.before.as_ref() == Some(&result) {
         return None;
     }
 
-    let reviewed = match review.decision {
-        Some(decision) => uses
-            .iter()
-            .find(|model_use| model_use.record.entry.seq == decision.entry.seq),
-        None => uses
-            .iter()
-            .rfind(|model_use| model_use.record.entry.seq <= review.record.entry.seq),
-    };
-    let (approval, mandate) = reviewed?.terms()?;
+    // Without a decision, it is about the last call.
+    let about = review.decision.unwrap_or(review.record);
+    let (_, reviewed) = uses.range(..=about.entry.seq).next_back()?;
+    let (approval, mandate) = reviewed.terms()?;
     let is_allowed = mandate
         .result_bounds()
         .all(|bound| bound.allows(result.as_str(), Revision::V3));
@@ -102,10 +104,12 @@ fn ignored_stops(
         return Vec::new();
     };
 
-    let actors: Vec<_> = uses
+    let mut actors: Vec<_> = uses
         .iter()
         .flat_map(|model_use| deciders(model_use.record))
         .collect();
+    actors.sort_unstable();
+    actors.dedup();
     let standing =
         |review: &Review<'_>| approvals.standing(Author::of(review.record), Role::Review, &actors);
 

@@ -9,6 +9,7 @@ use candor_ledger::time::Micros;
 use super::approvals::duties::deciders;
 use super::approvals::{Approvals, describe_model};
 use super::due::DueRecord;
+use super::evidence::Evidence;
 use super::judgement::Answer::{No, NotEvidenced, Yes};
 use super::judgement::Question::{Approved, Authorised, Reconstructable, Usual, WithinBounds};
 use super::judgement::{Answer, Finding, Judgement, Question, Rating};
@@ -26,6 +27,7 @@ mod reviews;
 
 use retractions::own_retraction;
 pub use retractions::rests_on_retraction;
+use reviews::{ReviewerChecks, ReviewerRule};
 
 /// The guardrail verdicts and policy outcomes that need no mandate to count as a pass.
 const PASSED: [&str; 10] = [
@@ -168,7 +170,7 @@ fn judge_all(
     as_of: Micros,
 ) -> Judgement {
     let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
-    let index = CaseIndex::new(case, &records);
+    let index = CaseIndex::new(case, &records, approvals);
     let findings_under = |reading| {
         let judge = Judge {
             index: &index,
@@ -179,6 +181,7 @@ fn judge_all(
             reading,
             findings: Vec::new(),
             answered: BTreeSet::new(),
+            reviewer_checks: ReviewerChecks::default(),
         };
         judge.run(approvers)
     };
@@ -244,19 +247,13 @@ fn sort_key(finding: &Finding) -> (Question, Seq, &str) {
 
 /// What each use looks up in its case. A search for each would take quadratic time.
 struct CaseIndex<'a> {
-    by_kind: BTreeMap<&'a str, Vec<Record<'a>>>,
+    evidence: Evidence<'a>,
     /// The first erasure of each value, after its position in the case.
     erasures: BTreeMap<[u8; 32], (usize, Seq)>,
 }
 
 impl<'a> CaseIndex<'a> {
-    fn new(case: &[&Entry], records: &[Record<'a>]) -> Self {
-        let mut by_kind = BTreeMap::<_, Vec<_>>::new();
-        for record in records {
-            let kind = record.body.kind.as_str();
-            by_kind.entry(kind).or_default().push(*record);
-        }
-
+    fn new(case: &[&Entry], records: &[Record<'a>], approvals: &Approvals) -> Self {
         let mut erasures = BTreeMap::new();
         for (position, entry) in case.iter().enumerate() {
             if let Body::Erase(erase) = &entry.body {
@@ -265,11 +262,9 @@ impl<'a> CaseIndex<'a> {
                     .or_insert((position, entry.seq));
             }
         }
-        Self { by_kind, erasures }
-    }
 
-    fn records_of(&self, kind: &str) -> &[Record<'a>] {
-        self.by_kind.get(kind).map_or(&[], Vec::as_slice)
+        let evidence = Evidence::new(records, approvals);
+        Self { evidence, erasures }
     }
 }
 
@@ -283,6 +278,7 @@ struct Judge<'a> {
     reading: Reading,
     findings: Vec<Finding>,
     answered: BTreeSet<(Question, Seq)>,
+    reviewer_checks: ReviewerChecks<'a>,
 }
 
 impl<'a> Judge<'a> {
@@ -378,12 +374,6 @@ impl<'a> Judge<'a> {
         self.push(finding);
     }
 
-    fn reviews_after(&self, record: Record<'a>) -> impl Iterator<Item = Record<'a>> + use<'a> {
-        let is_later = move |review: &Record<'a>| review.entry.seq > record.entry.seq;
-        let reviews = self.index.records_of(RecordKind::Review.name());
-        reviews.iter().copied().filter(is_later)
-    }
-
     /// Judges the results that a record states about itself: guardrails and the policy's outcome.
     fn check_stated_results(&mut self, record: Record<'_>, bounds: &[&Bound]) {
         let outcome = record.field(POLICY_OUTCOME).map(value_text);
@@ -471,7 +461,7 @@ impl<'a> Judge<'a> {
         let mut is_own = *approver == record.entry.actor;
         if self.revision >= Revision::V3 {
             is_own = deciders(record).contains(&approver.as_str());
-            self.check_review_roles(record, cites);
+            self.check_review_roles(record, approval.seq);
             if let Some(finding) = approvals.signature_objection(record, approval, approvers) {
                 self.push(finding);
             }
@@ -492,7 +482,7 @@ impl<'a> Judge<'a> {
             .terms()
             .filter(|mandate| !mandate.authorities.is_empty())
         {
-            self.check_authorities(record, mandate, cites);
+            self.check_authorities(record, mandate, approval.seq);
         } else {
             let reason = "the approval names no authorities";
             self.add(Authorised, NotEvidenced, record, cites, reason);
@@ -505,7 +495,7 @@ impl<'a> Judge<'a> {
 
     /// Checks that the actors who decided and reviewed may do so under the authority that the
     /// record states, or under any if it states none.
-    fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, cites: &[Seq]) {
+    fn check_authorities(&mut self, record: Record<'a>, mandate: &Mandate, approval: Seq) {
         let actor = &record.entry.actor;
         let stated = record.get(field::AUTHORITY);
         let applicable = || mandate.authorities_for(record);
@@ -513,16 +503,19 @@ impl<'a> Judge<'a> {
 
         if !applicable().any(|authority| authority.decide.contains(actor)) {
             let reason = format!("`{actor}` may not decide{under}");
-            self.add(Authorised, No, record, cites, reason);
+            self.add(Authorised, No, record, &[approval], reason);
         }
 
-        for review in self.reviews_after(record) {
-            let actor = &review.entry.actor;
-            if !applicable().any(|authority| authority.review.contains(actor)) {
-                let reason = format!("`{actor}` may not review{under}");
-                self.add(Authorised, No, review, cites, reason);
-            }
-        }
+        self.check_reviewers(
+            record,
+            approval,
+            ReviewerRule::Authority(stated),
+            |review| {
+                let actor = &review.entry.actor;
+                let may_review = applicable().any(|authority| authority.review.contains(actor));
+                (!may_review).then(|| format!("`{actor}` may not review{under}"))
+            },
+        );
     }
 
     fn check_against_mandate(&mut self, model_use: &ModelUse<'a>) {
@@ -600,10 +593,12 @@ impl<'a> Judge<'a> {
 
         for required in &requires.records {
             let what = format!("a record of kind `{}`", required.kind);
+            let hours = required.within_hours;
+            let evidence = &self.index.evidence;
             let due = DueRecord {
                 model_use: record,
-                hours: required.within_hours,
-                found: self.index.records_of(&required.kind).to_vec(),
+                hours,
+                found: evidence.for_use(&required.kind, record, hours, self.reading),
             };
             self.check_due(Reconstructable, &what, &due, approval);
         }
@@ -652,7 +647,7 @@ impl<'a> Judge<'a> {
                 let due = DueRecord {
                     model_use: record,
                     hours: bound.review_within_hours,
-                    found: self.reviews_after(record).collect(),
+                    found: self.reviews_after(record, bound.review_within_hours),
                 };
                 let what = format!("{result}, so a review");
                 self.check_due(WithinBounds, &what, &due, approval);
@@ -711,7 +706,7 @@ impl<'a> Judge<'a> {
                     let independent = DueRecord { found, ..*due };
                     independent.shortfall(reading, as_of).is_none()
                 };
-                self.check_independent_review(question, due.model_use, suffices);
+                self.check_independent_review(question, due.model_use, due.hours, suffices);
             }
             return;
         };

@@ -16,6 +16,7 @@ use crate::{names, typed};
 mod approvals;
 mod documents;
 mod due;
+mod evidence;
 mod growth;
 mod interventions;
 mod judge;
@@ -28,6 +29,7 @@ mod requirements;
 mod tests;
 mod tools;
 mod uses;
+mod windows;
 mod words;
 
 pub use crate::lifecycle::DOCUMENT_EVENT;

@@ -1,13 +1,12 @@
 //! The reviews and other records that a case needs, and which of them it still lacks.
 
-use std::collections::BTreeMap;
-
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 use candor_ledger::time::Micros;
 
 use super::approvals::Approvals;
 use super::due::is_in_order;
+use super::evidence::Evidence;
 use super::reading::Reading;
 use super::uses::{ModelUse, uses};
 use super::{deadline, with_allowance};
@@ -83,13 +82,7 @@ impl<'e> Case<'e> {
     /// Returns what the application and the mandates require, once for each use and kind.
     pub fn requirements(&self, approvals: &Approvals) -> Vec<Requirement<'e>> {
         let records: Vec<_> = self.records().collect();
-        let mut by_kind = BTreeMap::<_, Vec<_>>::new();
-        for record in &records {
-            by_kind
-                .entry(record.body.kind.as_str())
-                .or_default()
-                .push(*record);
-        }
+        let evidence = Evidence::new(&records, approvals);
 
         // Stating an earlier time does not escape the mandate that was in force at the recording.
         // But that mandate asks nothing of an imported history.
@@ -111,9 +104,9 @@ impl<'e> Case<'e> {
             };
 
             for mut required in required_for(*record, model_use) {
-                let found = by_kind.get(required.kind.as_str()).into_iter().flatten();
+                let found = evidence.for_use(&required.kind, *record, None, Reading::Stated);
                 if found
-                    .rev()
+                    .iter()
                     .any(|candidate| closes(*candidate, model_use, approvals))
                 {
                     required.is_open = false;

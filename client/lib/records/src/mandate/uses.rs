@@ -4,74 +4,25 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::time::Micros;
 
 use super::approvals::{Approvals, Event};
 use super::reading::Reading;
-use super::{Bound, Mandate, deadline, with_allowance};
+use super::windows::{Window, Windows};
+use super::{Bound, Mandate};
 use crate::schema::{RecordKind, field};
-use crate::view::{LATE_HOURS, Record, Revision, value_text};
+use crate::view::{Record, Revision, value_text};
 
 /// A decision or a model call.
 pub(super) struct ModelUse<'a> {
     pub(super) record: Record<'a>,
-    /// For a decision, the case's calls to its model. They supply the values that it lacks.
+    /// For a decision, the case's calls to its model. They supply the values that it lacks. Of
+    /// those that [supply](Self::supplies) the same, only the first and the last are listed.
     pub(super) calls: Vec<Record<'a>>,
     /// Whether this is one of the calls of a decision, which is judged in its place.
     pub(super) is_step: bool,
     pub(super) category: Option<&'a str>,
     pub(super) approval: Option<&'a Event>,
-    window: Window<'a>,
-}
-
-/// A use, with the time up to which further records can complete it.
-#[derive(Clone, Copy)]
-struct Window<'a> {
-    record: Record<'a>,
-    end: Micros,
-}
-
-impl<'a> Window<'a> {
-    /// The window ends after a day, or at the mandate's first deadline. Otherwise a new decision
-    /// could take the place of a call whose review is overdue.
-    fn new(record: Record<'a>, approvals: &Approvals, reading: Reading) -> Self {
-        if reading == Reading::V1 || reading.believes(record) {
-            let end = Micros::MAX;
-            return Self { record, end };
-        }
-
-        let approval = approvals.latest(record, record.get(field::CATEGORY), reading);
-        let hours = approval
-            .ok()
-            .and_then(|event| event.terms()?.shortest_deadline_hours());
-        let due = hours.map_or(Micros::MAX, |hours| deadline(record.occurred(), hours));
-        let end = with_allowance(due.min(deadline(record.entry.time, LATE_HOURS)));
-        Self { record, end }
-    }
-
-    /// Returns whether `other` was recorded before the use, or before the window ended.
-    fn admits(self, other: Record<'_>) -> bool {
-        other.entry.seq <= self.record.entry.seq || other.entry.time <= self.end
-    }
-
-    /// Returns whether the two are a decision and one of its calls, in either order.
-    fn is_linked(self, other: Self, revision: Revision) -> bool {
-        self.admits(other.record)
-            && other.admits(self.record)
-            && is_same_model(self.record, other.record, revision)
-    }
-}
-
-fn is_same_model(left: Record<'_>, right: Record<'_>, revision: Revision) -> bool {
-    if left.get(field::MODEL).is_none() && right.get(field::MODEL).is_none() {
-        return left.get(field::MODEL_VERSION) == right.get(field::MODEL_VERSION);
-    }
-
-    // Two deployments of one model share some spellings, but can have different mandates.
-    let left = left.model_spellings(revision);
-    let right = right.model_spellings(revision);
-    left.first().is_some_and(|name| right.contains(name))
-        || right.first().is_some_and(|name| left.contains(name))
+    pub(super) window: Window<'a>,
 }
 
 /// Returns the decisions of a case and then its model calls, each with its approval.
@@ -87,36 +38,59 @@ pub(super) fn uses<'a>(
             .map(|record| Window::new(*record, approvals, reading))
             .collect()
     };
-    let decisions = windows(RecordKind::Decision);
-    let calls = windows(RecordKind::Inference);
-
-    let to_use = |&window: &Window<'a>| {
-        let record = window.record;
-        let is_call = window.record.is_a(RecordKind::Inference);
-        let is_linked = |other: &&Window<'a>| window.is_linked(**other, approvals.revision());
-        let mut category = record.get(field::CATEGORY);
-        let mut own_calls = Vec::new();
-        if is_call {
-            let mut timely = decisions
-                .iter()
-                .filter(|decision| window.admits(decision.record));
-            category = category
-                .or_else(|| timely.find_map(|decision| decision.record.get(field::CATEGORY)));
-        } else {
-            own_calls.extend(calls.iter().filter(is_linked).map(|call| call.record));
-        }
-
-        ModelUse {
-            record,
-            calls: own_calls,
-            is_step: is_call && decisions.iter().any(|decision| is_linked(&decision)),
-            category,
-            approval: approvals.latest(record, category, reading).ok(),
-            window,
-        }
+    let to_use = |window: Window<'a>, category: Option<&'a str>| ModelUse {
+        record: window.record,
+        calls: Vec::new(),
+        is_step: false,
+        category,
+        approval: approvals.latest(window.record, category, reading).ok(),
+        window,
     };
+    let revision = approvals.revision();
 
-    decisions.iter().chain(&calls).map(to_use).collect()
+    let decisions = windows(RecordKind::Decision);
+    let by_model = Windows::grouped(decisions.iter().map(|decision| ((), *decision)));
+    let mut categorised = decisions.clone();
+    categorised.retain(|decision| decision.record.get(field::CATEGORY).is_some());
+    let categorised = Windows::new(categorised);
+
+    let mut calls = Vec::new();
+    for window in windows(RecordKind::Inference) {
+        let inherited = || categorised.first_admitted(window)?.get(field::CATEGORY);
+        let mut call = to_use(
+            window,
+            window.record.get(field::CATEGORY).or_else(inherited),
+        );
+        call.is_step = by_model
+            .iter()
+            .any(|group| group.linked(window, revision).next().is_some());
+        calls.push(call);
+    }
+
+    let mut groups_by_approval = BTreeMap::new();
+    let mut all = Vec::new();
+    for window in decisions {
+        let mut decision = to_use(window, window.record.get(field::CATEGORY));
+        let (approval, mandate) = decision.terms().unzip();
+        let groups = groups_by_approval.entry(approval).or_insert_with(|| {
+            let keyed = calls.iter().map(|call| {
+                let supplied = mandate.map(|mandate| call.supplies(mandate));
+                (supplied, call.window)
+            });
+            Windows::grouped(keyed)
+        });
+
+        for group in &*groups {
+            let mut linked = group.linked(window, revision);
+            decision.calls.extend(linked.next());
+            decision.calls.extend(linked.next_back());
+        }
+        decision.calls.sort_by_key(|call| call.entry.seq);
+        all.push(decision);
+    }
+
+    all.extend(calls);
+    all
 }
 
 /// Returns the mandates of a case, each with the first entry for which it can allow a guardrail's
@@ -150,12 +124,31 @@ impl<'a> ModelUse<'a> {
         Some((approval.seq, approval.terms()?))
     }
 
-    /// Returns the same decision with only one of its calls.
-    pub(super) fn with_only(&self, call: Record<'a>) -> Self {
-        Self {
-            calls: vec![call],
-            ..*self
+    /// For a call, returns the results of all tests that a decision's mandate makes on its values.
+    pub(super) fn supplies(&self, mandate: &Mandate) -> Vec<bool> {
+        let mut results = Vec::new();
+        for path in &mandate.requires.fields {
+            results.push(self.record.field(path).is_some());
         }
+        for role in &mandate.requires.contents {
+            results.push(self.record.body.content.contains_key(role));
+        }
+
+        for bound in &mandate.bounds {
+            let values = self.bounded_values(bound);
+            results.push(values.is_empty());
+            // Revision 1 compares values as revision 2 does.
+            for revision in [Revision::V2, Revision::V3] {
+                results.push(values.iter().all(|value| bound.allows(value, revision)));
+            }
+        }
+
+        for limit in mandate.reference.iter().flat_map(|known| &known.limits) {
+            let values = self.values(&limit.field);
+            results.push(values.is_empty());
+            results.push(values.iter().all(|value| limit.allows(value)));
+        }
+        results
     }
 
     /// Returns the record's own value of a field, or else the values that its calls have.

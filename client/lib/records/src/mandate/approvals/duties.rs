@@ -188,16 +188,6 @@ impl Approvals {
         self.standing(Author::of(evaluation), Role::Evaluate, deciders) == Standing::Independent
     }
 
-    /// Returns whether an entitled actor who made none of a case's decisions wrote a record.
-    pub(in crate::mandate) fn is_independent_of_case(
-        &self,
-        author: Author<'_>,
-        role: Role,
-        case: &Case<'_>,
-    ) -> bool {
-        self.standing(author, role, &case.deciders()) == Standing::Independent
-    }
-
     /// Returns whether an approval leaves an earlier one in force, because its actor lacked the
     /// role or it still waits for a further approver.
     pub fn is_void(&self, model: &Model, approval: Seq) -> bool {

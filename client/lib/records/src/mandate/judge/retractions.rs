@@ -9,7 +9,7 @@ use candor_ledger::time::Micros;
 use super::{judge_all, retracted_violations_under};
 use crate::case::Case;
 use crate::mandate::approvals::Approvals;
-use crate::mandate::approvals::duties::Author;
+use crate::mandate::approvals::duties::{Author, Standing};
 use crate::mandate::judgement::Answer::Yes;
 use crate::mandate::judgement::Finding;
 use crate::retraction;
@@ -42,12 +42,17 @@ pub(super) fn own_retraction(
 
     let retractions: BTreeSet<_> = retraction::retracted(case).into_values().collect();
     let folded = Case::new(case.iter().copied());
+    let mut deciders = folded.deciders();
+    deciders.sort_unstable();
+    deciders.dedup();
+
     let own = case
         .iter()
         .filter(|entry| retractions.contains(&entry.seq))
         .filter_map(|entry| Record::of(entry))
         .find(|record| {
-            !approvals.is_independent_of_case(Author::of(*record), Role::Retract, &folded)
+            approvals.standing(Author::of(*record), Role::Retract, &deciders)
+                != Standing::Independent
         })?;
 
     let judgement = judge_all(revision, case, approvals, approvers, Micros(u64::MAX));

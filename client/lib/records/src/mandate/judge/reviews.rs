@@ -1,29 +1,106 @@
 //! Judges the reviews of a use: who made them, and whether they can be read.
 
+use std::collections::BTreeMap;
+
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::Role;
 
 use super::Judge;
 use crate::mandate::approvals::duties::{Author, Standing, deciders};
 use crate::mandate::due::is_in_order;
+use crate::mandate::evidence::is_unreadable;
 use crate::mandate::judgement::Answer::{No, NotEvidenced, Yes};
 use crate::mandate::judgement::Question::{Authorised, WithinBounds};
 use crate::mandate::judgement::{Finding, Question};
 use crate::mandate::reading::Reading;
 use crate::mandate::uses::ModelUse;
 use crate::review::{self, Review};
-use crate::schema::field;
+use crate::schema::{RecordKind, field};
 use crate::view::{Record, Revision};
 
+/// A rule on who may review.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ReviewerRule<'a> {
+    Role,
+    /// The authority that the use states.
+    Authority(Option<&'a str>),
+}
+
+/// Lets uses under the same terms share one check of the reviewers.
+#[derive(Default)]
+pub(super) struct ReviewerChecks<'a> {
+    /// By rule and approval, the objections to any of the case's reviews.
+    objections: BTreeMap<(ReviewerRule<'a>, Seq), Vec<Finding>>,
+    /// The approval and the use for which some were last due.
+    last: BTreeMap<(ReviewerRule<'a>, Option<Seq>), (Seq, Seq)>,
+}
+
 impl<'a> Judge<'a> {
+    /// Returns the reviews that decide whether a use had one within `hours`, and by whom.
+    pub(super) fn reviews_after(&self, record: Record<'_>, hours: Option<u32>) -> Vec<Record<'a>> {
+        let kind = RecordKind::Review.name();
+        let mut reviews = self
+            .index
+            .evidence
+            .for_use(kind, record, hours, self.reading);
+        reviews.retain(|review| review.entry.seq > record.entry.seq);
+        reviews
+    }
+
     /// Checks that each reviewer held the role, if the tenant had reserved it.
-    pub(super) fn check_review_roles(&mut self, record: Record<'a>, cites: &[Seq]) {
-        for review in self.reviews_after(record) {
-            if self.review_standing(review, record) == Standing::Unentitled {
-                let actor = &review.entry.actor;
-                let reason = format!("`{actor}` recorded a review without the role `review`");
-                self.add(Authorised, No, review, cites, reason);
-            }
+    pub(super) fn check_review_roles(&mut self, record: Record<'a>, approval: Seq) {
+        let approvals = self.approvals;
+        self.check_reviewers(record, approval, ReviewerRule::Role, |review| {
+            let actor = &review.entry.actor;
+            let standing = approvals.standing(Author::of(review), Role::Review, &[]);
+            (standing == Standing::Unentitled)
+                .then(|| format!("`{actor}` recorded a review without the role `review`"))
+        });
+    }
+
+    /// Objects to each review after a use for which `objection` gives a reason. That may depend
+    /// only on the review, the approval and the rule.
+    pub(super) fn check_reviewers(
+        &mut self,
+        record: Record<'a>,
+        approval: Seq,
+        rule: ReviewerRule<'a>,
+        objection: impl Fn(Record<'a>) -> Option<String>,
+    ) {
+        let records = self.records;
+        let checks = &mut self.reviewer_checks;
+        let objections = checks
+            .objections
+            .entry((rule, approval))
+            .or_insert_with(|| {
+                let mut findings = Vec::new();
+                for review in records
+                    .iter()
+                    .filter(|other| other.is_a(RecordKind::Review))
+                {
+                    if let Some(reason) = objection(*review) {
+                        findings.push(Finding::new(Authorised, No, *review, &[approval], reason));
+                    }
+                }
+                findings
+            });
+        if objections.is_empty() {
+            return;
+        }
+
+        // An earlier use has raised them all. But reports before revision 3 repeat them whenever
+        // another approval has come between.
+        let seq = record.entry.seq;
+        let scope = (self.revision >= Revision::V3).then_some(approval);
+        let last = checks.last.insert((rule, scope), (approval, seq));
+        if last.is_some_and(|(terms, model_use)| terms == approval && model_use < seq) {
+            return;
+        }
+
+        let mut raised = objections.clone();
+        raised.retain(|finding| finding.entry > seq);
+        for finding in raised {
+            self.push(finding);
         }
     }
 
@@ -42,11 +119,12 @@ impl<'a> Judge<'a> {
         &mut self,
         question: Question,
         record: Record<'a>,
+        hours: Option<u32>,
         suffices: impl Fn(Vec<Record<'a>>) -> bool,
     ) {
         let mut independent = Vec::new();
         let mut other = None;
-        for review in self.reviews_after(record) {
+        for review in self.reviews_after(record, hours) {
             match self.review_standing(review, record) {
                 Standing::Independent if is_unreadable(review) => {}
                 Standing::Independent => independent.push(review),
@@ -79,12 +157,12 @@ impl<'a> Judge<'a> {
 
         let reading = self.reading;
         let is_valid = |review: Record<'a>| is_in_order(review, record, reading);
-        if self.reviews_after(record).any(is_valid) {
+        if self.reviews_after(record, None).into_iter().any(is_valid) {
             self.check_readable_review(WithinBounds, record);
             // Without a mandate the answer is open already.
             if model_use.terms().is_some() {
                 let suffices = |reviews: Vec<Record<'a>>| reviews.into_iter().any(is_valid);
-                self.check_independent_review(WithinBounds, record, suffices);
+                self.check_independent_review(WithinBounds, record, None, suffices);
             }
         } else if !is_stated {
             let reason = "the decision awaits human review";
@@ -100,13 +178,10 @@ impl<'a> Judge<'a> {
     /// Withholds the "yes" for a required review if its action, such as `skipped` under a custom
     /// schema, may mean that nobody looked.
     pub(super) fn check_readable_review(&mut self, question: Question, record: Record<'a>) {
-        if self.revision >= Revision::V3 && self.reviews_after(record).all(is_unreadable) {
+        let reviews = self.reviews_after(record, None);
+        if self.revision >= Revision::V3 && reviews.into_iter().all(is_unreadable) {
             let reason = "the review states an unknown action";
             self.add(question, NotEvidenced, record, &[], reason);
         }
     }
-}
-
-fn is_unreadable(review: Record<'_>) -> bool {
-    review.has(field::REVIEW_ACTION) && review.get(field::REVIEW_ACTION).is_none()
 }

@@ -19,6 +19,7 @@ mod cases;
 mod copies;
 mod documents;
 mod duties;
+mod long_cases;
 mod retractions;
 mod tools;
 
