@@ -159,6 +159,15 @@ impl Client {
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Receipt>, Error> {
+        self.refresh_changes(checkpoint).await?;
+        Ok(self.inner.trust.changes.covered_by(checkpoint))
+    }
+
+    /// Fetches the changes up to a checkpoint. Returns `false` if a node did not list them.
+    pub(crate) async fn refresh_changes(
+        &self,
+        checkpoint: &VerifiedCheckpoint,
+    ) -> Result<bool, Error> {
         let trust = &self.inner.trust;
         let known = checkpoint.size();
         // Ask for the node's newest checkpoint: it may have pruned this one, or not have it yet.
@@ -173,11 +182,8 @@ impl Client {
             if received < known {
                 return Err(VerificationError::Behind { received, known });
             }
-            trust
-                .changes
-                .refresh(&channel, checkpoint, &trust.current())
-                .await;
-            Ok(trust.changes.covered_by(checkpoint))
+            let policy = trust.current();
+            Ok(trust.changes.refresh(&channel, checkpoint, &policy).await)
         };
 
         self.inner.read(None, send, verify).await

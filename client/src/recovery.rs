@@ -16,7 +16,13 @@ impl Client {
         &self,
         checkpoint: &VerifiedCheckpoint,
     ) -> Result<Vec<Recovery>, Error> {
-        let changes = self.membership_changes(checkpoint).await?;
+        // A list that could not be fetched must not pass for one without recoveries.
+        if !self.refresh_changes(checkpoint).await? {
+            let last = "a node did not list the changes of members".to_owned();
+            return Err(Error::Unavailable { last });
+        }
+
+        let changes = self.inner.trust.changes.covered_by(checkpoint);
         Ok(Recoveries::in_receipts(&changes))
     }
 

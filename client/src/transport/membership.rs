@@ -68,8 +68,8 @@ struct Signers {
 }
 
 impl MembershipChanges {
-    /// Fetches new changes if there may be some up to this checkpoint. Failures are ignored,
-    /// because evidence without the changes still verifies against the current policy.
+    /// Fetches new changes if there may be some up to this checkpoint. Returns `false` if that
+    /// fails. Evidence without the changes still verifies against the current policy.
     ///
     /// `policy` must be the one that accepted the checkpoint, which lists the key sets up to it.
     pub(crate) async fn refresh(
@@ -77,7 +77,7 @@ impl MembershipChanges {
         channel: &NodeChannel,
         checkpoint: &VerifiedCheckpoint,
         policy: &Policy,
-    ) {
+    ) -> bool {
         let signers = Signers {
             nodes: checkpoint.vouched().to_vec(),
             keyset: checkpoint.checkpoint().keyset,
@@ -88,7 +88,7 @@ impl MembershipChanges {
                 time.elapsed() < FRESH_FOR && *last_signers == signers
             };
             if cached.last_fetch.as_ref().is_some_and(is_fresh) {
-                return;
+                return true;
             }
             cached
                 .receipts
@@ -96,7 +96,7 @@ impl MembershipChanges {
                 .map_or(0, |last| last.proof.index.0 + 1)
         };
         let Some(fetched) = fetch(channel, from).await else {
-            return;
+            return false;
         };
 
         let signed: Vec<Receipt> = fetched
@@ -117,6 +117,7 @@ impl MembershipChanges {
             }
         }
         cached.last_fetch = Some((Instant::now(), signers));
+        true
     }
 
     /// Returns the changes that a checkpoint covers, oldest first.

@@ -31,8 +31,15 @@ impl KnownRecoveries {
             .listed_at
             .is_none_or(|at| at.elapsed() >= LIST_INTERVAL)
         {
-            self.listed = client.recoveries(checkpoint).await?.into();
-            self.listed_at = Some(Instant::now());
+            match client.recoveries(checkpoint).await {
+                Ok(recoveries) => {
+                    self.listed = recoveries.into();
+                    self.listed_at = Some(Instant::now());
+                }
+                // The new entries need not wait for the list. The next refresh asks again.
+                Err(candor_client::Error::Unavailable { .. }) => (),
+                Err(error) => return Err(error.into()),
+            }
         }
         Ok(Arc::clone(&self.listed))
     }
