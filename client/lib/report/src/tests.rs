@@ -44,7 +44,7 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "31a9b0591e13"),
     ("records/src/lifecycle.rs", "429e7d49a9a2"),
-    ("records/src/mandate", "1967fa27eeb8"),
+    ("records/src/mandate", "97ca81047d92"),
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),

@@ -20,6 +20,7 @@ mod copies;
 mod documents;
 mod duties;
 mod long_cases;
+mod released;
 mod retractions;
 mod tools;
 
