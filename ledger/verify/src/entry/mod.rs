@@ -22,6 +22,8 @@ use crate::format::ids::{RequestId, Seq};
 use crate::format::time::Micros;
 
 mod cache;
+#[doc(hidden)]
+pub mod expiry;
 mod fields;
 mod log;
 mod nonce;

@@ -27,13 +27,15 @@ pub struct Run {
     pub leaves: u64,
     /// The root of the tree over the leaves.
     pub root: NodeHash,
+    /// The number of its entries that had expired before its record, and so have no leaves.
+    pub expired: u64,
 }
 
 /// The record of a run has other fields than the format allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the index record is malformed: expected exactly `from`, `to`, `until`, `leaves` and `root`, \
-     for entries before the record"
+    "the index record is malformed: expected exactly `from`, `to`, `until`, `leaves`, `root` and \
+     perhaps `expired`, for entries before the record"
 )]
 #[non_exhaustive]
 pub struct MalformedRun;
@@ -48,6 +50,7 @@ impl Run {
             until,
             leaves,
             root,
+            expired: 0,
         }
     }
 
@@ -75,13 +78,17 @@ impl Run {
             until: Micros::parse(record.get("until")?.as_str()?).ok()?,
             leaves: number("leaves")?,
             root: NodeHash(parse_base64_32(record.get("root")?.as_str()?)?),
+            expired: number("expired").unwrap_or(0),
         };
-        // The five fields above must be the only ones.
-        (record.len() == 5 && run.from <= run.to).then_some(run)
+
+        // The fields above must be the only ones, and `expired` is left out if it is 0.
+        let fields = 5 + usize::from(run.expired > 0);
+        (record.len() == fields && run.from <= run.to).then_some(run)
     }
 
     /// Returns the fields of the run's record.
     pub fn to_record(&self) -> Object {
+        let expired = (self.expired > 0).then(|| Value::number(self.expired));
         Object::from([
             ("from", Value::number(self.from.0)),
             ("leaves", Value::number(self.leaves)),
@@ -89,6 +96,7 @@ impl Run {
             ("to", Value::number(self.to.0)),
             ("until", self.until.to_string().into()),
         ])
+        .with("expired", expired)
     }
 }
 
