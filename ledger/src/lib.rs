@@ -8,6 +8,7 @@
 //! | [`rules`] | which entry may follow which: `decide` builds entries, `evolve` checks them |
 //! | [`replay`] | the audit of a whole ledger, which runs `evolve` on every entry |
 //! | [`index`] | building and checking the index that proves completeness and absence |
+//! | `expiry` | which entries may be replaced by stubs, and the accounting for those |
 //! | `fast` | parsers for the most frequent entries; [`replay::Mode::Plain`] turns them off |
 //! | [`tile`], [`codec`] | C2SP tiles, and the binary encoding of a node's state |
 //! | `signing` | secret keys, only with feature `sign`; no check needs them |
@@ -18,6 +19,8 @@
 #![warn(missing_docs)]
 
 pub mod codec;
+#[doc(hidden)]
+pub mod expiry;
 mod fast;
 pub mod index;
 #[doc(hidden)]

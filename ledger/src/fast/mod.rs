@@ -18,7 +18,7 @@ use candor_verify::digest::sha3_256;
 pub(crate) use envelope::Envelope;
 pub(crate) use exact_write::{ExactWrite, ExactWriteParser};
 pub(crate) use lookup::{HitFields, Lookup, LookupParser, encode};
-pub(crate) use record_line::{RecordLine, RecordLineParser};
+pub(crate) use record_line::{RecordLine, RecordLineParser, SETTING_KIND};
 pub(crate) use subject::SubjectKey;
 
 /// Hashes what `write` puts into the buffer, which is reused to save an allocation for each entry.

@@ -11,9 +11,13 @@ use super::line::LineCursor;
 use super::subject::SubjectKey;
 use super::time::TimeParser;
 use candor_verify::entry::{
-    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, media_type_problem, tenant,
+    CONTENTS_MAX, Entry, Op, RECORD_DEPTH_MAX, RECORD_LEN_MAX, Subject, expiry, media_type_problem,
+    tenant,
 };
 use candor_verify::fingerprint::name_problem;
+
+/// The kind of the records of a tenant's settings.
+pub(crate) const SETTING_KIND: &str = "candor.setting";
 
 /// A well-formed [`candor_verify::entry::RecordAdd`] entry, with the fields that the rules need.
 #[derive(Clone, Debug)]
@@ -55,14 +59,20 @@ impl RecordLineParser {
         let start = text.position(line.consume(b",\"body\":{")?);
         let body = text.read_body(line)?;
 
+        // The accounting of expiries reads these, and gets only entries of the general parser.
+        let kind = text.0.get(body.kind.clone())?;
+        if kind == SETTING_KIND || expiry::is_kind(kind) {
+            return None;
+        }
+
         let mut subject = "";
         let mut is_about_the_register = false;
         let read_subject = |line: &mut LineCursor<'_>| {
             (subject, _) = text.read_string(line)?;
             let parsed = Subject::parse(subject).ok()?;
             is_about_the_register = tenant::is_subject(&parsed);
-            matches!(parsed, Subject::Decision(_) | Subject::Model(_))
-                .then(|| SubjectKey::from_text(subject))
+            let has_records = matches!(parsed, Subject::Decision(_) | Subject::Model(_));
+            (has_records && !expiry::is_subject(&parsed)).then(|| SubjectKey::from_text(subject))
         };
         let caller = |tenant: &[u8]| self.callers.read(tenant, actor);
         let envelope = Envelope::read(line, Op::RecordAdd, &mut self.times, read_subject, caller)?;

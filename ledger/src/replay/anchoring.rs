@@ -232,6 +232,10 @@ impl Replay<'_> {
                 self.outside.seen.add_signed_timestamp(size, timestamp.time);
             }
 
+            if let Authority::Witnesses(cosignatures) = &known.authority {
+                self.vouch_for_expiries(size, cosignatures);
+            }
+
             let seen = &mut self.outside.seen;
             match &known.authority {
                 Authority::Pin | Authority::Auditor => seen.add_known(size, &known.source),
@@ -361,8 +365,10 @@ impl Replay<'_> {
     }
 
     fn add_cosignatures(&mut self, verified: &VerifiedHead) {
-        let outside = &mut self.outside;
         let size = verified.head.size;
+        self.vouch_for_expiries(size, &verified.cosignatures);
+
+        let outside = &mut self.outside;
         outside.seen.add_head(size, &verified.cosignatures);
         let time = outside.recent_seal_at(size).map(|seal| seal.time);
         outside.check_clock(self.policy, size, time);

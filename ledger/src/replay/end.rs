@@ -80,6 +80,7 @@ impl Replay<'_> {
         self.report_deferred();
         let unexcused = self.trust.take_unexcused();
         self.findings.extend(unexcused);
+        self.finish_expiries();
         if self.stopped.is_none() {
             self.check_rollback();
             self.check_age();

@@ -16,6 +16,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use crate::expiry::Step;
 use crate::recovery::{Recoveries, is_by_recovery};
 use crate::rules::{EvolveError, LogState};
 use candor_verify::checkpoint::{Checkpoint, CosignerPublic, check_cosigners, majority};
@@ -34,6 +35,7 @@ use candor_verify::verify::{Fault, Finding, NoteReport, quoted};
 
 mod anchoring;
 mod end;
+mod expiries;
 mod extra;
 mod hashes;
 mod parse;
@@ -43,6 +45,7 @@ mod trust;
 
 use anchoring::{Authority, KnownRoot, OutsideEvidence};
 pub use end::LedgerReport;
+use expiries::Expiries;
 use extra::ExtraCheck;
 use parse::{HashedEntry, Parsed, Position};
 pub use parse::{Mode, ReadEntry, RecordText};
@@ -86,6 +89,7 @@ pub struct Replay<'p> {
     /// See [`Replay::require_sealed_until`].
     sealed_until: Option<Micros>,
     recoveries: Recoveries,
+    expiries: Expiries,
     findings: Vec<Finding>,
     caveats: Vec<String>,
     /// The entry at which the audit stopped, if it did.
@@ -154,6 +158,7 @@ impl<'p> Replay<'p> {
             sealed_since: None,
             sealed_until: None,
             recoveries: Recoveries::default(),
+            expiries: Expiries::default(),
             findings: Vec::new(),
             caveats: Vec::new(),
             stopped: None,
@@ -179,7 +184,7 @@ impl<'p> Replay<'p> {
         self
     }
 
-    /// Passes each valid entry to `check`, and reports its findings. The audit goes on after them.
+    /// Passes each valid entry or stub to `check`, and reports its findings. The audit goes on after them.
     pub fn check_each(&mut self, check: impl FnMut(&ReadEntry) -> Option<Finding> + 'p) {
         self.extra_check = Some(ExtraCheck(Box::new(check)));
     }
@@ -333,22 +338,24 @@ impl<'p> Replay<'p> {
             return false;
         }
 
-        match self.apply_entry(read) {
-            Ok(applied) => {
+        let applied = match read.stub() {
+            Some(stub) => self.push_stub(stub, completed),
+            None => self.apply_entry(read).map(|applied| {
                 self.tree.push_with(applied.leaf, completed);
                 self.head = applied.head;
                 self.observe(applied);
-                if let Some(ExtraCheck(check)) = &mut self.extra_check {
-                    self.findings.extend(check(read));
-                }
-                true
-            }
-            Err(finding) => {
-                self.stopped = finding.seq.or(Some(Seq(self.size().0)));
-                self.findings.push(*finding);
-                false
-            }
+            }),
+        };
+        if let Err(finding) = applied {
+            self.stopped = finding.seq.or(Some(Seq(self.size().0)));
+            self.findings.push(*finding);
+            return false;
         }
+
+        if let Some(ExtraCheck(check)) = &mut self.extra_check {
+            self.findings.extend(check(read));
+        }
+        true
     }
 
     /// Checks a stored checkpoint. Call this when [`Replay::size`] equals the checkpoint's size.
@@ -399,9 +406,22 @@ impl<'p> Replay<'p> {
             return Err(Box::new(chain_broken(&read.entry(), self.head)));
         }
 
+        let to_finding = |error: EvolveError| rule_finding(seq, &error);
+        let accounting = &mut self.expiries.accounting;
+        let Step { context, removed } = match &read.parsed {
+            Parsed::Other(other) => accounting.push(&other.entry).map_err(to_finding)?,
+            _ => Step {
+                context: accounting.context(),
+                removed: None,
+            },
+        };
+
         self.state
-            .apply(&mut self.log, read)
-            .map_err(|error| rule_finding(seq, &error))?;
+            .apply(&mut self.log, read, &context)
+            .map_err(to_finding)?;
+        if let Some((expiry, _)) = removed {
+            self.expiries.removed.push(expiry);
+        }
         Ok(read)
     }
 

@@ -10,6 +10,7 @@ use crate::fast::{
 use crate::rules::Digests;
 use candor_verify::canonical::Value;
 use candor_verify::digest::ChainHash;
+use candor_verify::entry::expiry::Stub;
 use candor_verify::entry::{Body, Entry, EntryError, Op};
 use candor_verify::ids::Seq;
 use candor_verify::time::Micros;
@@ -27,9 +28,13 @@ pub enum Mode {
     Plain,
 }
 
-/// An entry that was parsed and hashed, but not yet checked against earlier entries.
+/// An entry that was parsed and hashed, but not yet checked against earlier entries. It may be the
+/// stub of an expired one, which has no entry, operation or record.
 #[derive(Debug)]
-pub struct ReadEntry(pub(super) Result<HashedEntry, EntryError>);
+pub struct ReadEntry(
+    pub(super) Result<HashedEntry, EntryError>,
+    Option<Box<Stub>>,
+);
 
 /// The parts of a [`candor_verify::entry::RecordAdd`] that schema validation needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +88,7 @@ impl ReadEntry {
     /// Parses and hashes lines, each without its LF, for a replay in this mode.
     pub fn each_in(mode: Mode, lines: &[&[u8]]) -> Vec<Self> {
         let mut fast = (mode == Mode::Fast).then(FastParser::default);
-        let read = |line: &&[u8]| {
+        let mut read = |line: &[u8]| -> Result<HashedEntry, EntryError> {
             let (head, parsed) =
                 if let Some(parsed) = fast.as_mut().and_then(|fast| fast.parse(line)) {
                     (ChainHash::of(line), parsed)
@@ -99,7 +104,16 @@ impl ReadEntry {
             Ok(HashedEntry { head, leaf, parsed })
         };
 
-        lines.iter().map(read).map(Self).collect()
+        let lines = lines.iter().copied();
+        lines
+            .map(|line| Self(read(line), Stub::parse(line).map(Box::new)))
+            .collect()
+    }
+
+    /// Returns the stub, if the line is one.
+    #[doc(hidden)]
+    pub fn stub(&self) -> Option<&Stub> {
+        self.1.as_deref()
     }
 
     /// Returns the entry if it is well-formed. Fast-path entries are rebuilt on each call.

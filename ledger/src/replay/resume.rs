@@ -1,7 +1,8 @@
 //! Continuing an audit where an earlier one ended, without its entries.
 //!
 //! The state of the tenants' rules grows with the ledger, so it is not saved. A resumed audit checks
-//! everything else: form, order, chain, tree, the log's own rules, keys, members and signatures.
+//! everything else: form, order, chain, tree, the log's own rules, keys, members and signatures, and
+//! that an expiry accounts for each stub.
 
 use candor_verify::digest::sha3_256;
 use candor_verify::ids::TreeSize;
@@ -10,9 +11,11 @@ use candor_verify::tree::{Frontier, NodeHash};
 
 use super::{Replay, SealFields, State};
 use crate::codec::{Reader, Writer};
+use crate::expiry::Accounting;
 use crate::rules::Record;
 
-const VERSION: u8 = 1;
+/// Version 1 lacks the retention settings, so an audit cannot resume from it.
+const VERSION: u8 = 2;
 
 impl<'p> Replay<'p> {
     /// Starts an audit that leaves the tenants' rules to its caller, and so needs constant memory.
@@ -23,8 +26,9 @@ impl<'p> Replay<'p> {
         replay
     }
 
-    /// Returns what [`Replay::resume`] needs, a few hundred bytes and up to two policies. Returns
-    /// `None` unless the entries so far are proved by a checkpoint of exactly their size.
+    /// Returns what [`Replay::resume`] needs: a few hundred bytes, up to two policies, and the
+    /// tenants' retention settings and open declarations of expiry. Returns `None` unless the entries so
+    /// far are proved by a checkpoint of exactly their size.
     pub fn save(&self) -> Option<Vec<u8>> {
         if !self.is_settled() {
             return None;
@@ -42,6 +46,7 @@ impl<'p> Replay<'p> {
         for policy in self.trust.followed_policies() {
             saved.text(&policy.map(Policy::to_text).unwrap_or_default());
         }
+        saved.bytes(&self.expiries.accounting.without_entries().encode());
         Some(saved.finish())
     }
 
@@ -69,6 +74,7 @@ impl<'p> Replay<'p> {
         replay.tree = read_tree(&mut saved, log.size)?;
 
         let followed = [read_policy(&mut saved).ok()?, read_policy(&mut saved).ok()?];
+        replay.expiries.accounting = Accounting::decode(saved.bytes().ok()?).ok()?;
         saved.finish().ok()?;
         replay.trust.restore(followed);
 
@@ -91,6 +97,7 @@ impl<'p> Replay<'p> {
             && self.findings.is_empty()
             && self.pending_majority.is_none()
             && self.trust.is_settled()
+            && self.unaccounted_stub().is_none()
     }
 }
 

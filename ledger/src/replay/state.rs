@@ -1,7 +1,8 @@
 //! The state of the rules during a replay.
 
 use super::parse::{HashedEntry, Mode, Parsed, ReadEntry};
-use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance};
+use crate::expiry::{Context, Stub};
+use crate::rules::{CompactState, EvolveError, LogState, MemoryState, advance, advance_stub};
 
 /// All state records except the log's own.
 #[derive(Debug)]
@@ -36,11 +37,26 @@ impl State {
         }
     }
 
+    pub(super) fn apply_stub(
+        &mut self,
+        log: &mut Option<LogState>,
+        stub: &Stub,
+    ) -> Result<(), EvolveError> {
+        let edits = advance_stub(log, stub)?;
+        match self {
+            Self::Compact(state) => state.apply(edits)?,
+            Self::Plain(state) => state.apply(&edits.into()),
+            Self::LogOnly => {}
+        }
+        Ok(())
+    }
+
     /// Checks an entry against the rules and applies it.
     pub(super) fn apply(
         &mut self,
         log: &mut Option<LogState>,
         read: &HashedEntry,
+        context: &Context,
     ) -> Result<(), EvolveError> {
         if let (Self::Compact(state), Some(log)) = (&mut *self, &mut *log)
             && apply_fast(state, log, read)
@@ -64,14 +80,14 @@ impl State {
         match self {
             Self::Compact(state) => {
                 state.prepare(entry)?;
-                let effects = advance(&**state, log, entry, &digests)?;
+                let effects = advance(&**state, log, entry, &digests, context)?;
                 state.apply(effects.edits)?;
             }
             Self::Plain(state) => {
-                let effects = advance(state, log, entry, &digests)?;
+                let effects = advance(state, log, entry, &digests, context)?;
                 state.apply(&effects.edits.into());
             }
-            Self::LogOnly => drop(advance(&MemoryState::new(), log, entry, &digests)?),
+            Self::LogOnly => drop(advance(&MemoryState::new(), log, entry, &digests, context)?),
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ pub const RULES_V3: u32 = 3;
 /// The version that introduced each tenant's register of keys.
 pub const RULES_V4: u32 = 4;
 
-/// The version from which clients may store contents packed, which earlier clients cannot read.
+/// The version from which entries may expire, and clients may store contents packed.
 pub const RULES_V5: u32 = 5;
 
 /// The newest version that this program can apply.
@@ -428,7 +428,7 @@ pub fn model_of(fields: &FingerprintFields) -> Option<Model> {
 }
 
 /// Returns the result that can be superseded or revoked, or a refusal if there is none.
-fn current_result(effective: &Effective) -> Result<&StoredResult, Refusal> {
+pub(super) fn current_result(effective: &Effective) -> Result<&StoredResult, Refusal> {
     match effective {
         Effective::Absent => Err(Refusal::Absent),
         Effective::Active(stored) | Effective::Erased(stored) | Effective::Expired(stored) => {

@@ -4,6 +4,8 @@
 //! full the smallest id is evicted, and `floor` becomes the greatest id ever evicted. An unknown id
 //! above the floor is new; for one at or below the floor, that cannot be determined.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::outcome::{Outcome, RecordedResponse};
 use super::state::{
     DedupFloor, Edits, Key, LogState, Prefix, Record, RequestRecord, StateView, ViewError,
@@ -134,6 +136,40 @@ impl DedupStatus {
             Self::Known(RequestRecord { seq, .. }) => Outcome::RequestIdReused { ledger_time, seq },
         })
     }
+}
+
+/// Forgets the requests of expired entries, and raises the floor above every id of the millisecond
+/// `floor_ms`. A node that never saw those requests then refuses their retries too.
+pub(super) fn forget<V: StateView>(
+    view: &V,
+    tenant: &str,
+    requests: &BTreeMap<String, BTreeSet<RequestId>>,
+    floor_ms: u64,
+    changes: &mut Edits,
+) -> Result<(), ViewError> {
+    let mut floor = get_floor(view, tenant)?;
+    for (actor, ids) in requests {
+        for request_id in ids.iter().copied() {
+            let request = RequestKey {
+                tenant,
+                actor,
+                request_id,
+            };
+            if view.get(&request.key())?.is_some() {
+                floor.count = floor.count.saturating_sub(1);
+                changes.delete(request.key());
+            }
+        }
+    }
+
+    // After the time, every bit is set that the version and the variant leave free.
+    let greatest = (u128::from(floor_ms) << 80) | 0x7fff_bfff_ffff_ffff_ffff;
+    let greatest = RequestId::from_bytes(greatest.to_be_bytes()).ok();
+    floor.floor = floor.floor.max(greatest);
+
+    let tenant = tenant.to_owned();
+    changes.put(Key::DedupFloor { tenant }, Record::DedupFloor(floor));
+    Ok(())
 }
 
 fn get_floor<V: StateView>(view: &V, tenant: &str) -> Result<DedupFloor, ViewError> {

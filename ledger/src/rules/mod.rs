@@ -17,6 +17,7 @@ mod effect;
 pub mod erasure_request;
 mod error;
 mod evolve;
+pub(crate) mod expiry;
 mod index;
 mod operation;
 mod outcome;
@@ -35,7 +36,7 @@ pub use allowed::{
 pub use candor_verify::entry::Params;
 pub use decide::{DecideError, Ruling, SealDue, ValueName, decide};
 pub use error::{EvolveError, Rule};
-pub(crate) use evolve::{Digests, advance};
+pub(crate) use evolve::{Digests, advance, advance_stub, obstructed};
 pub use evolve::{evolve, evolve_all};
 pub use index::{ID_FIELDS, Index, id_name, key_name, model_name, names, observed_model_name};
 pub use operation::{
@@ -51,6 +52,14 @@ pub use state::{
     REVOKED_MAX, Record, RequestRecord, Response, ResultKind, ResultRecord, ResultStatus,
     StateDigest, StateHasher, StateView, StoredResult, ViewError, get_lifecycle as lifecycle,
     get_log as log, get_result as lookup, resolve_prefix,
+};
+
+// For ledgers with expiries.
+#[doc(hidden)]
+pub use self::{
+    decide::decide_with,
+    evolve::{evolve_stub, evolve_with},
+    overlay::Overlay,
 };
 
 // Former names.

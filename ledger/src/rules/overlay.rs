@@ -13,7 +13,7 @@ use candor_verify::entry::tenant::{Change, Register};
 
 /// Changes layered over a view. Reads are cached, because deciding, building and checking an entry
 /// read the same records, and the view may be on disk.
-pub(super) struct Overlay<'a, V> {
+pub struct Overlay<'a, V> {
     below: &'a V,
     changes: Changes,
     read_cache: RefCell<BTreeMap<Vec<u8>, Option<Record>>>,
@@ -39,7 +39,8 @@ struct ModelLookup {
 }
 
 impl<'a, V: StateView> Overlay<'a, V> {
-    pub(super) fn new(below: &'a V) -> Self {
+    /// Starts without changes.
+    pub fn new(below: &'a V) -> Self {
         Self {
             below,
             changes: Changes::default(),
@@ -53,7 +54,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
     }
 
     /// Applies the changes of one entry.
-    pub(super) fn apply(&mut self, changes: Changes) {
+    pub fn apply(&mut self, changes: Changes) {
         for ((key, record), (bytes, _)) in changes.iter().zip(changes.by_bytes()) {
             self.update_derived(bytes, key, record);
         }
@@ -62,6 +63,7 @@ impl<'a, V: StateView> Overlay<'a, V> {
 
     pub(super) fn apply_edits(&mut self, mut edits: Edits) {
         self.changes.add_hold_fact(edits.hold_fact.take());
+        self.changes.add_expired(edits.expired.take());
         for (key, record) in edits {
             let bytes = key.to_bytes();
             self.update_derived(&bytes, &key, record.as_ref());
@@ -88,7 +90,8 @@ impl<'a, V: StateView> Overlay<'a, V> {
         }
     }
 
-    pub(super) fn into_changes(self) -> Changes {
+    /// Returns all changes, with one for each key.
+    pub fn into_changes(self) -> Changes {
         self.changes
     }
 
@@ -210,7 +213,7 @@ impl<V: StateView> StateView for Overlay<'_, V> {
         for fact in self.changes.hold_facts() {
             here.add(fact);
         }
-        Holds::protecting_in(&[below, &here], tenant, digest)
+        Holds::protecting_in(&[below, &here], self.changes.expired(), tenant, digest)
     }
 
     fn model_superseded(

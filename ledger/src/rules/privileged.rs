@@ -1,7 +1,7 @@
 //! The records that need the right `write`, because they lead to erasure or silence what was found.
 //! Nodes check this on admission. No rule reads it.
 
-use candor_verify::entry::Subject;
+use candor_verify::entry::{Subject, expiry};
 
 use super::erasure_request;
 use super::roles::{self, Role};
@@ -22,11 +22,15 @@ pub fn action<'r>(
 ) -> Option<&'static str> {
     match role(kind, text) {
         Some(Role::Administer) if kind == settings::KIND => Some("changing the settings"),
+        Some(Role::Administer) if kind == expiry::CONFIRMATION_KIND => {
+            Some("confirming the retention settings")
+        }
         Some(Role::Administer) => Some("changing a role"),
         Some(Role::LiftHold) => Some("lifting a legal hold"),
         Some(Role::Resolve) => Some("closing a finding"),
         Some(Role::Retract) => Some("retracting an import"),
         _ if erasure_request::is_request(subject, kind) => Some("requesting an erasure"),
+        _ if expiry::is_kind(kind) => Some("letting entries expire"),
         _ => None,
     }
 }
@@ -39,7 +43,7 @@ pub fn role<'r>(kind: &str, text: impl Fn(&str) -> Option<&'r str>) -> Option<Ro
         FINDING_KIND if !matches!(text("step"), Some("assign" | "note" | "reopen")) => {
             Some(Role::Resolve)
         }
-        roles::KIND | settings::KIND => Some(Role::Administer),
+        expiry::CONFIRMATION_KIND | roles::KIND | settings::KIND => Some(Role::Administer),
         _ => None,
     }
 }

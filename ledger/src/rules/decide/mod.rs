@@ -1,11 +1,14 @@
 //! Deciding a command's entries and responses. Nodes need this; verifying a ledger does not.
 
+use std::collections::BTreeMap;
+
 use super::allowed::{
     Effective, SetVerdict, check_genesis, effective, forbids_erasure, is_known_version,
     judge_change, judge_reinstate, judge_revoke, judge_set, judge_supersede, refuse_erased,
     refuse_fields, refuse_model_supersede, subject_state,
 };
 use super::dedup::RequestKey;
+use super::expiry::{self, Forgotten, Obstacle};
 use super::operation::{
     Admin, Change, Get, Item, Operation, ReadContent, Request, RequestError, Stamp, check_semantic,
     request_digest,
@@ -49,6 +52,19 @@ pub fn decide<V: StateView>(
     items: &[Item],
     closes: bool,
 ) -> Result<Ruling, DecideError> {
+    decide_with(view, stamp, items, closes, &BTreeMap::new())
+}
+
+/// Like [`decide`], with the entries of each item that is a declaration or a removal, by the item's
+/// index. Such an item is malformed without them, or if their subjects have changed. The proposer
+/// must have checked the rest.
+pub fn decide_with<V: StateView>(
+    view: &V,
+    stamp: &Stamp,
+    items: &[Item],
+    closes: bool,
+    forgotten: &BTreeMap<usize, Forgotten>,
+) -> Result<Ruling, DecideError> {
     if !is_known_version(stamp.rules) {
         return Err(DecideError::UnknownRules(stamp.rules));
     }
@@ -56,11 +72,12 @@ pub fn decide<V: StateView>(
     let mut transaction = Transaction::new(view, stamp, items.len())?;
     let mut outcomes = Vec::with_capacity(items.len());
     let mut lookups = Lookups::default();
-    for item in items {
+    for (index, item) in items.iter().enumerate() {
         if let Some(outcome) = lookups.decide(&mut transaction, stamp, item)? {
             outcomes.push(outcome);
         } else {
             lookups.flush(&mut transaction);
+            transaction.context.forgotten = forgotten.get(&index).cloned();
             outcomes.push(decide_item(&mut transaction, stamp, item)?);
         }
     }
@@ -235,7 +252,18 @@ fn decide_request<V: StateView>(
         return Ok(Outcome::Malformed(breach.into()));
     }
 
-    evaluation.decide_change(draft, digest)
+    let context = &evaluation.transaction.context;
+    let obstacle =
+        match expiry::check_record(view, log.rules, &request.tenant, subject, &draft, context) {
+            Ok(Some(record)) if expiry::needs_entries(&record) && context.forgotten.is_none() => {
+                Obstacle::Invalid("its entries were not checked")
+            }
+            Ok(_) => return evaluation.decide_change(draft, digest),
+            Err(Obstacle::View(error)) => return Err(error.into()),
+            Err(obstacle) => obstacle,
+        };
+    let problem = format!("is not allowed: {obstacle}");
+    Ok(Outcome::Malformed(RequestError::new("record", problem)))
 }
 
 /// The parts of the log's record that a request is decided against, as they were before it.

@@ -4,6 +4,7 @@
 use super::ruling::{DecideError, Ruling, SealDue, ValueName};
 use crate::fast;
 use crate::rules::evolve::{Digests, Effects, advance};
+use crate::rules::expiry::Context;
 use crate::rules::operation::{Request, Stamp};
 use crate::rules::outcome::Outcome;
 use crate::rules::overlay::Overlay;
@@ -26,6 +27,8 @@ pub(super) struct Transaction<'a, V> {
     entries: Vec<(Entry, Vec<u8>)>,
     values: Vec<ValueName>,
     erased: Vec<(String, [u8; 32])>,
+    /// That of the current item.
+    pub(super) context: Context,
 }
 
 /// The tenant, subject, actor and request id of a new entry.
@@ -79,6 +82,7 @@ impl<'a, V: StateView> Transaction<'a, V> {
             entries: Vec::with_capacity(items.saturating_add(1)),
             values: Vec::new(),
             erased: Vec::new(),
+            context: Context::default(),
         })
     }
 
@@ -124,7 +128,8 @@ impl<'a, V: StateView> Transaction<'a, V> {
             request,
             ..Digests::from_chain_hash(ChainHash::of(&encoded))
         };
-        let Effects { edits, response } = advance(&self.view, &mut self.log, &entry, &digests)?;
+        let Effects { edits, response } =
+            advance(&self.view, &mut self.log, &entry, &digests, &self.context)?;
         self.view.apply_edits(edits);
 
         let seq = entry.seq;

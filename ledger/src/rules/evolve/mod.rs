@@ -5,6 +5,7 @@ use core::fmt::Display;
 use super::dedup::{DedupStatus, RequestKey};
 use super::effect::{changes_only_lifecycle, effect};
 use super::error::{EvolveError, Rule};
+use super::expiry::Context;
 use super::operation::request_digest;
 use super::overlay::Overlay;
 use super::state::{
@@ -17,6 +18,7 @@ use candor_verify::fingerprint::Fingerprint;
 use candor_verify::ids::Seq;
 
 mod digests;
+mod expiry;
 mod log;
 mod model;
 mod record;
@@ -24,6 +26,8 @@ mod refusal;
 mod result;
 
 pub(crate) use digests::Digests;
+pub use expiry::evolve_stub;
+pub(crate) use expiry::{advance_stub, obstructed};
 
 /// Checks one entry against the rules and returns its changes to the state.
 ///
@@ -34,15 +38,26 @@ pub(crate) use digests::Digests;
 ///
 /// # Errors
 /// [`EvolveError::Broken`] for any entry that [`super::decide`] could not have appended here;
-/// [`EvolveError::NotUnderstood`] if the entry depends on rules or keys of a newer version.
+/// [`EvolveError::NotUnderstood`] if the entry depends on rules or keys of a newer version, or is
+/// the removal of expired entries, which cannot be applied without them.
 pub fn evolve<V: StateView>(
     view: &V,
     entry: &Entry,
     encoded: &[u8],
 ) -> Result<Changes, EvolveError> {
+    evolve_with(view, entry, encoded, &Context::default())
+}
+
+/// Like [`evolve`], in a ledger that may have expiries.
+pub fn evolve_with<V: StateView>(
+    view: &V,
+    entry: &Entry,
+    encoded: &[u8],
+    context: &Context,
+) -> Result<Changes, EvolveError> {
     let digests = Digests::from_chain_hash(ChainHash::of(encoded));
     let mut log = get_log(view)?;
-    let mut edits = advance(view, &mut log, entry, &digests)?.edits;
+    let mut edits = advance(view, &mut log, entry, &digests, context)?.edits;
     if let Some(log) = log {
         edits.put(Key::Log, Record::Log(Box::new(log)));
     }
@@ -83,6 +98,7 @@ pub(crate) fn advance<V: StateView>(
     log: &mut Option<LogState>,
     entry: &Entry,
     digests: &Digests,
+    context: &Context,
 ) -> Result<Effects, EvolveError> {
     let mut effects = Effects::default();
     let Some(log) = log else {
@@ -95,6 +111,7 @@ pub(crate) fn advance<V: StateView>(
         log,
         entry,
         digests,
+        context,
     };
     let before = check.check_position()?;
     check.check_operation()?;
@@ -112,6 +129,7 @@ pub(crate) fn advance<V: StateView>(
         effects.edits.hold_fact = HoldFact::of(entry, check.log.rules);
         effects.response = check.change_tenant(before, &mut effects.edits)?;
         check.remember_request(effects.response.as_ref(), &mut effects.edits)?;
+        check.apply_expiry(&mut effects.edits)?;
     }
 
     log.advance_past(entry.seq, entry.time, digests.head);
@@ -124,6 +142,7 @@ struct EntryCheck<'a, V> {
     log: &'a LogState,
     entry: &'a Entry,
     digests: &'a Digests,
+    context: &'a Context,
 }
 
 impl<V: StateView> EntryCheck<'_, V> {
@@ -332,6 +351,7 @@ impl<V: StateView> EntryCheck<'_, V> {
         };
         match request_key.dedup_status(self.view, &self.log.params, self.entry.time)? {
             DedupStatus::New => {}
+            DedupStatus::Stale(_) if self.context.waives_floor => {}
             DedupStatus::Known(earlier) => {
                 let found = format!("`{request_id}`, used at seq {}", earlier.seq);
                 return Err(self.broken(Rule::RequestId, "an unused id", found));

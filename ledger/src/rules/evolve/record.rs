@@ -93,16 +93,7 @@ impl<V: StateView> EntryCheck<'_, V> {
 
     /// Marks a value as erased. Erasing it again is allowed and appends another entry.
     pub(super) fn apply_erase(&self, body: &Erase, changes: &mut Edits) -> Response {
-        let tenant = self.entry.tenant.clone();
-        let digest = body.digest;
-        changes.delete(Key::Content {
-            tenant: tenant.clone(),
-            digest,
-        });
-        changes.put(
-            Key::Erased { tenant, digest },
-            Record::Erased(self.entry.seq),
-        );
+        changes.erase(&self.entry.tenant, body.digest, self.entry.seq);
         Response::Erased
     }
 

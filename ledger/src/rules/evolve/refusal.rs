@@ -49,7 +49,15 @@ impl<V: StateView> EntryCheck<'_, V> {
             Op::CacheRevoke => judge_revoke(effective, output_hash).err(),
             Op::CacheSupersede => {
                 let successor = named_successor(found);
-                judge_supersede(view, tenant, fingerprint, effective, successor)?.err()
+                let verdict = judge_supersede(view, tenant, fingerprint, effective, successor)?;
+                match (verdict, found) {
+                    // The chain of successors may go on through stubs.
+                    (
+                        Ok(_) | Err(Refusal::SuccessorAbsent { .. }),
+                        Refusal::SuccessorCircular { .. } | Refusal::SuccessorChainTooLong { .. },
+                    ) if self.context.awaits_removal => Some(found.clone()),
+                    (verdict, _) => verdict.err(),
+                }
             }
             Op::CacheVerify => self.confirm_size_ahead(found),
             Op::CacheWrite => self.recompute_write_refusal(record, effective, found)?,

@@ -2,8 +2,8 @@
 
 use super::EntryCheck;
 use crate::rules::allowed::{
-    Effective, RULES_V2, SetVerdict, effective, judge_reinstate, judge_revoke, judge_set,
-    judge_supersede, refuse_erased, refuse_fields,
+    Effective, RULES_V2, SetVerdict, current_result, effective, judge_reinstate, judge_revoke,
+    judge_set, judge_supersede, refuse_erased, refuse_fields,
 };
 use crate::rules::error::{EvolveError, Rule};
 use crate::rules::state::{
@@ -11,8 +11,8 @@ use crate::rules::state::{
     get_model_superseded,
 };
 use candor_verify::entry::{
-    Body, Expire, ReadAsOf, ReadHit, ReadMiss, Revocation, SubjectState, Supersede, SupersedeBy,
-    Write, WriteConflict,
+    Body, Expire, ReadAsOf, ReadHit, ReadMiss, Refusal, Revocation, SubjectState, Supersede,
+    SupersedeBy, Write, WriteConflict,
 };
 use candor_verify::fingerprint::{Fingerprint, Pattern};
 use candor_verify::ids::TreeSize;
@@ -221,7 +221,13 @@ impl<V: StateView> EntryCheck<'_, V> {
         body: &Supersede,
     ) -> Result<Option<Response>, EvolveError> {
         let tenant = &self.entry.tenant;
-        let verdict = judge_supersede(self.view, tenant, fingerprint, current, successor)?;
+        let verdict = match judge_supersede(self.view, tenant, fingerprint, current, successor)? {
+            // The successor's entries may be stubs.
+            Err(Refusal::SuccessorAbsent { .. }) if self.context.awaits_removal => {
+                current_result(current).map(|stored| stored.version)
+            }
+            verdict => verdict,
+        };
         let version = self.require_allowed(verdict)?;
         self.require(Rule::Version, &version, &body.version)?;
         Ok(Some(Response::Superseded { version }))

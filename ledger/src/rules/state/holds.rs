@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use candor_verify::canonical::Value;
+use candor_verify::entry::expiry::Positions;
 use candor_verify::entry::{Body, Entry, Op, Subject};
 use candor_verify::ids::Seq;
 
@@ -60,8 +61,8 @@ pub struct Holds {
 struct TenantHolds {
     /// The latest `hold` record of each subject.
     latest: BTreeMap<String, (Seq, HoldAction)>,
-    /// Each value, with each subject that refers to it.
-    references: BTreeSet<([u8; 32], String)>,
+    /// Each value, with each subject that refers to it and the entry that does.
+    references: BTreeSet<([u8; 32], String, Seq)>,
 }
 
 impl fmt::Display for LegalHold {
@@ -117,7 +118,10 @@ impl Holds {
     pub fn add(&mut self, fact: &HoldFact) {
         let tenant = self.tenants.entry(fact.tenant.clone()).or_default();
         let subject = fact.subject.to_string();
-        let references = fact.digests.iter().map(|digest| (*digest, subject.clone()));
+        let references = fact
+            .digests
+            .iter()
+            .map(|digest| (*digest, subject.clone(), fact.seq));
         tenant.references.extend(references);
 
         if let Some(action) = fact.action {
@@ -128,6 +132,18 @@ impl Holds {
         }
     }
 
+    /// Removes the facts of expired entries.
+    #[doc(hidden)]
+    pub fn forget(&mut self, expired: &Positions) {
+        self.tenants.retain(|_, tenant| {
+            tenant.latest.retain(|_, (seq, _)| !expired.contains(*seq));
+            tenant
+                .references
+                .retain(|(_, _, seq)| !expired.contains(*seq));
+            !tenant.latest.is_empty() || !tenant.references.is_empty()
+        });
+    }
+
     /// Returns whether the subject's latest `hold` record sets a hold.
     pub fn is_held(&self, tenant: &str, subject: &Subject) -> bool {
         let latest = self.latest(tenant, &subject.to_string());
@@ -136,23 +152,26 @@ impl Holds {
 
     /// Returns a hold that protects the value: of several, the one whose subject sorts first.
     pub fn protecting(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
-        Self::protecting_in(&[self], tenant, digest)
+        Self::protecting_in(&[self], &[], tenant, digest)
     }
 
-    /// Like [`Holds::protecting`], for the union of several collections.
+    /// Like [`Holds::protecting`], for the union of several collections without expired entries.
     pub(in crate::rules) fn protecting_in(
         collections: &[&Self],
+        expired: &[Positions],
         tenant: &str,
         digest: &[u8; 32],
     ) -> Option<LegalHold> {
         let tenants = collections
             .iter()
             .filter_map(|holds| holds.tenants.get(tenant));
-        let subjects = tenants.flat_map(|tenant| {
-            let references_from_digest = tenant.references.range((*digest, String::new())..);
-            references_from_digest
-                .map_while(|(other, subject)| (other == digest).then_some(subject))
+        let references = tenants.flat_map(|tenant| {
+            let from_digest = tenant.references.range((*digest, String::new(), Seq(0))..);
+            from_digest.take_while(|(other, _, _)| other == digest)
         });
+        let subjects = references
+            .filter(|(_, _, seq)| !expired.iter().any(|positions| positions.contains(*seq)))
+            .map(|(_, subject, _)| subject);
 
         let held = subjects.filter_map(|subject| {
             let records = collections

@@ -234,7 +234,7 @@ impl Key {
     }
 
     /// Returns whether the bytes are the key of a subject other than the ledger. Every subject ever
-    /// requested has one, and none is ever deleted.
+    /// requested has one, until it expires.
     pub fn is_subject(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(&(RESULT | SUBJECT)))
     }

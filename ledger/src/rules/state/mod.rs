@@ -10,8 +10,10 @@ use std::sync::Arc;
 
 use crate::codec::Malformed;
 use candor_verify::entry::Model;
+use candor_verify::entry::expiry::Positions;
 use candor_verify::entry::tenant::Register;
 use candor_verify::fingerprint::Fingerprint;
+use candor_verify::ids::Seq;
 
 mod compact;
 mod digest;
@@ -130,6 +132,7 @@ pub struct Changes {
     /// By encoded key. A record of `None` is a deletion.
     records: BTreeMap<Vec<u8>, (Key, Option<Record>)>,
     hold_facts: Vec<HoldFact>,
+    expired: Vec<Positions>,
 }
 
 /// Insertions and deletions in the order they were made. The last change to a key wins.
@@ -140,6 +143,8 @@ pub(crate) struct Edits {
     /// frequent change.
     lifecycle_update: Option<Box<LifecycleUpdate>>,
     pub(super) hold_fact: Option<HoldFact>,
+    /// The entries that a removal ends.
+    pub(super) expired: Option<Positions>,
 }
 
 #[derive(Debug)]
@@ -192,11 +197,22 @@ impl Changes {
     pub fn merge(&mut self, later: Self) {
         self.records.extend(later.records);
         self.hold_facts.extend(later.hold_facts);
+        self.expired.extend(later.expired);
     }
 
     /// Returns the entries' facts about legal holds, in ledger order.
     pub fn hold_facts(&self) -> &[HoldFact] {
         &self.hold_facts
+    }
+
+    /// Returns the positions of the entries that removals have ended. Their [`HoldFact`]s are void.
+    #[doc(hidden)]
+    pub fn expired(&self) -> &[Positions] {
+        &self.expired
+    }
+
+    pub(super) fn add_expired(&mut self, positions: Option<Positions>) {
+        self.expired.extend(positions);
     }
 
     /// Adds the fact of a later entry.
@@ -239,6 +255,21 @@ impl Edits {
 
     pub(super) fn delete(&mut self, key: Key) {
         self.changes.push((key, None));
+    }
+
+    /// Marks a value as erased by the entry `seq`.
+    pub(super) fn erase(&mut self, tenant: &str, digest: [u8; 32], seq: Seq) {
+        let tenant = tenant.to_owned();
+        self.delete(Key::Content {
+            tenant: tenant.clone(),
+            digest,
+        });
+        self.put(Key::Erased { tenant, digest }, Record::Erased(seq));
+    }
+
+    /// Returns the insertions and deletions so far.
+    pub(super) fn to_changes(&self) -> Changes {
+        self.changes.iter().cloned().collect()
     }
 
     /// Records a change that affects only a result's lifecycle.
@@ -291,6 +322,7 @@ impl FromIterator<(Key, Option<Record>)> for Changes {
                 .map(|(key, record)| (key.to_bytes(), (key, record)))
                 .collect(),
             hold_facts: Vec::new(),
+            expired: Vec::new(),
         }
     }
 }
@@ -298,8 +330,10 @@ impl FromIterator<(Key, Option<Record>)> for Changes {
 impl From<Edits> for Changes {
     fn from(mut edits: Edits) -> Self {
         let fact = edits.hold_fact.take();
+        let expired = edits.expired.take();
         let mut changes: Self = edits.into_iter().collect();
         changes.add_hold_fact(fact);
+        changes.add_expired(expired);
         changes
     }
 }
@@ -314,6 +348,9 @@ impl MemoryState {
     pub fn apply(&mut self, changes: &Changes) {
         for fact in changes.hold_facts() {
             self.holds.add(fact);
+        }
+        for positions in changes.expired() {
+            self.holds.forget(positions);
         }
 
         for (bytes, (_, record)) in &changes.records {

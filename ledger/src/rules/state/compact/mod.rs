@@ -65,7 +65,10 @@ impl CompactState {
         }
         if let Some(fact) = edits.hold_fact.take() {
             let tenant = self.strings.intern(&fact.tenant);
-            self.holds.add(tenant, fact).map_err(table_full)?;
+            self.holds.add(tenant, &fact).map_err(table_full)?;
+        }
+        if let Some(expired) = edits.expired.take() {
+            self.holds.forget(&expired);
         }
 
         for (key, record) in edits {
@@ -94,6 +97,25 @@ impl CompactState {
                 (Key::Subject { tenant, subject }, Some(Record::Lifecycle(lifecycle))) => {
                     let tenant = self.strings.intern(&tenant);
                     self.put_lifecycle(tenant, SubjectKey::new(&subject), lifecycle)?;
+                }
+                (Key::Subject { tenant, subject }, None) => {
+                    let tenant = self.strings.intern(&tenant);
+                    let subject = SubjectKey::new(&subject);
+                    self.lifecycles
+                        .remove(tenant, &subject.0)
+                        .map_err(table_full)?;
+                }
+                (
+                    Key::Result {
+                        tenant,
+                        fingerprint,
+                    },
+                    None,
+                ) => {
+                    let tenant = self.strings.intern(&tenant);
+                    self.results
+                        .remove(tenant, &fingerprint)
+                        .map_err(table_full)?;
                 }
                 (key, Some(record)) => self.put_other(&key, record),
                 (key, None) => {

@@ -34,7 +34,9 @@ impl CompactState {
             n: envelope.n,
             last: envelope.seq,
         };
-        if !self.holds.try_add(tenant, envelope.subject, &body.digests)
+        if !self
+            .holds
+            .try_add(tenant, envelope.subject, envelope.seq, &body.digests)
             || self
                 .put_lifecycle(tenant, envelope.subject, lifecycle)
                 .is_err()

@@ -1,4 +1,5 @@
 //! A hash table from a fingerprint and a number to a byte string, with little memory overhead.
+//! A key with an empty string counts as absent, and keeps its slot.
 //!
 //! ```text
 //! slots    6 bytes each: the record's position, the distance from the key's home slot, and extra
@@ -64,11 +65,16 @@ pub(super) struct Full;
 
 impl Table {
     pub(super) fn get(&self, number: u64, fingerprint: &Fingerprint) -> Option<&[u8]> {
-        match self.find(number, fingerprint) {
-            Probe::At { position, .. } => Some(self.record(position)?.bytes),
-            Probe::Free { .. } => None,
-            Probe::Overflow => Some(self.overflow.get(&(number, *fingerprint))?),
-        }
+        let bytes = match self.find(number, fingerprint) {
+            Probe::At { position, .. } => self.record(position)?.bytes,
+            Probe::Free { .. } => return None,
+            Probe::Overflow => self.overflow.get(&(number, *fingerprint))?.as_slice(),
+        };
+        (!bytes.is_empty()).then_some(bytes)
+    }
+
+    pub(super) fn remove(&mut self, number: u64, fingerprint: &Fingerprint) -> Result<(), Full> {
+        self.put(number, fingerprint, &[])
     }
 
     pub(super) fn put(
@@ -119,17 +125,21 @@ impl Table {
 
     /// Returns a key's bytes for modification in place.
     pub(super) fn get_mut(&mut self, number: u64, fingerprint: &Fingerprint) -> Option<&mut [u8]> {
-        match self.find(number, fingerprint) {
+        let bytes = match self.find(number, fingerprint) {
             Probe::At { position, .. } => {
                 let (block, at) = block_and_offset(position);
                 let record = self.record(position)?;
                 let end = at + record.len;
                 let start = end - record.bytes.len();
-                self.blocks.get_mut(block)?.get_mut(start..end)
+                self.blocks.get_mut(block)?.get_mut(start..end)?
             }
-            Probe::Free { .. } => None,
-            Probe::Overflow => Some(self.overflow.get_mut(&(number, *fingerprint))?),
-        }
+            Probe::Free { .. } => return None,
+            Probe::Overflow => self
+                .overflow
+                .get_mut(&(number, *fingerprint))?
+                .as_mut_slice(),
+        };
+        (!bytes.is_empty()).then_some(bytes)
     }
 
     /// Loads the slots of these keys into the cache, then their records. The loops are short, so
@@ -154,7 +164,7 @@ impl Table {
         }
     }
 
-    /// Returns the number of records.
+    /// Returns the number of records, including the removed ones.
     pub(super) fn len(&self) -> usize {
         self.occupied + self.overflow.len()
     }
@@ -169,11 +179,12 @@ impl Table {
                 record.bytes,
             ))
         });
-        let overflow = self.overflow.iter();
-        placed.chain(
-            overflow
-                .map(|((number, fingerprint), bytes)| (*number, *fingerprint, bytes.as_slice())),
-        )
+        let overflow = self
+            .overflow
+            .iter()
+            .map(|((number, fingerprint), bytes)| (*number, *fingerprint, bytes.as_slice()));
+        let all = placed.chain(overflow);
+        all.filter(|(_, _, bytes)| !bytes.is_empty())
     }
 
     /// Replaces the record at a position and returns the new record's position.
@@ -442,8 +453,15 @@ mod tests {
         for round in 0_usize..5 {
             for (at, (number, fingerprint)) in colliding.iter().enumerate() {
                 let bytes = vec![fingerprint.0[0]; (at * 7 + round * 13) % 197];
-                assert_eq!(table.put(*number, fingerprint, &bytes), Ok(()));
-                map.insert((*number, *fingerprint), bytes);
+                if bytes.len() < 20 {
+                    assert_eq!(table.remove(*number, fingerprint), Ok(()));
+                    assert_eq!(table.get(*number, fingerprint), None);
+                    assert_eq!(table.get_mut(*number, fingerprint), None);
+                    map.remove(&(*number, *fingerprint));
+                } else {
+                    assert_eq!(table.put(*number, fingerprint, &bytes), Ok(()));
+                    map.insert((*number, *fingerprint), bytes);
+                }
             }
 
             for ((number, fingerprint), bytes) in &mut map {

@@ -88,8 +88,12 @@ impl CompactState {
         }
 
         let subject = SubjectKey::new(&Subject::Decision(id.clone()));
-        self.holds
-            .try_add(tenant, subject, &[write.unique.output_hash])
+        self.holds.try_add(
+            tenant,
+            subject,
+            write.envelope.seq,
+            &[write.unique.output_hash],
+        )
     }
 
     /// Returns whether the entry continues the lifecycle of a fingerprint that has never had a
