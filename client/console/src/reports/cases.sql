@@ -13,7 +13,7 @@ SELECT decision FROM (
       AND ($version = '' OR model_version = $version) AND ($category = '' OR category = $category) AS is_event,
     $model <> '' OR $category <> '' AS goes_by_events
   FROM ledger
-  WHERE decision IS NOT NULL AND kind NOT IN ('candor.role', 'candor.setting', 'candor.tenant')
+  WHERE decision IS NOT NULL AND kind NOT IN ('candor.role', 'candor.setting', 'candor.tenant') AND kind NOT LIKE 'candor.expiry.%'
     AND (decision = $case OR ($case = '' AND kind NOT IN ('erasure', 'finding_step', 'import_retraction', 'removal')))
     AND ($person = '' OR decision IN (SELECT decision FROM ledger WHERE person IS NOT NULL AND concerns(line, $person)))
 ) AS dated

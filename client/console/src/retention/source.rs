@@ -48,6 +48,7 @@ impl Rules {
         Ok(Retention {
             replica_days: self.replica_days,
             rules: rules.collect::<anyhow::Result<_>>()?,
+            ..Retention::default()
         })
     }
 }

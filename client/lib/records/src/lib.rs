@@ -13,6 +13,8 @@ pub mod case;
 #[doc(hidden)]
 pub mod copies;
 pub mod digests;
+#[doc(hidden)]
+pub mod expiry;
 mod fields;
 #[cfg(feature = "files")]
 pub mod file;

@@ -64,16 +64,7 @@ pub fn name(typed: &str) -> String {
 /// Encodes a name for the ledger, which allows only printable ASCII without spaces. Any other name
 /// is percent-encoded: `my model` becomes `my%20model`.
 pub fn encode_name(name: &str) -> String {
-    if name.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return name.to_owned();
-    }
-
-    let encode = |byte: u8| match byte {
-        b'%' => "%25".to_owned(),
-        _ if byte.is_ascii_graphic() => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    name.bytes().map(encode).collect()
+    candor_ledger::expiry::encode_name(name)
 }
 
 /// Checks that the ledger can store a name or a reason, and that it reads back as typed.

@@ -235,6 +235,7 @@ fn parse(rows: &[RuleInput], replica_days: &str) -> anyhow::Result<Retention> {
     let retention = Retention {
         rules: rules.collect::<anyhow::Result<_>>()?,
         replica_days: parse_days(replica_days).in_field("replica-days")?,
+        ..Retention::default()
     };
     retention.check().map_err(anyhow::Error::msg)?;
     Ok(retention)

@@ -3,7 +3,7 @@
 //! Each record has the whole new value of one [`Section`], and a revision. It takes effect only if
 //! that revision is higher than the one in force. So of two editors who start from the same
 //! revision, the first wins, and every reader agrees on that. Nodes check on admission who may write
-//! such a record. No rule reads it.
+//! such a record. The rules of expiry read the section `retention`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -145,23 +145,15 @@ impl Version {
         let Body::RecordAdd(add) = &entry.body else {
             return None;
         };
-        if add.kind != KIND || !is_subject(&entry.subject) {
-            return None;
-        }
 
-        // No honest revision exceeds its entry's position, and a huge one would block all later ones.
-        let revision = add.record.get("revision")?.as_u64()?;
-        if revision > entry.seq.0 {
-            return None;
-        }
-
+        let (section, revision, value) = candor_ledger::rules::settings::read(entry, add)?;
         Some(Self {
-            section: Section::named(add.record.get("section")?.as_str()?)?,
+            section: Section::named(section)?,
             revision,
             seq: entry.seq,
             time: entry.time,
             actor: entry.actor.clone(),
-            value: from_canonical(add.record.get("value")?.as_object()?),
+            value: from_canonical(value),
         })
     }
 

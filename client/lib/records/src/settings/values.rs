@@ -3,16 +3,18 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry;
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::rules::roles::Role;
 use serde::{Deserialize, Serialize};
 
 use super::{Section, SectionValue};
 use crate::findings::Kind;
+use crate::names;
 use crate::zone::Zone;
 
-/// A hundred years. Far longer periods overflow the timestamps of queries.
-pub const RETENTION_DAYS_MAX: u32 = 36_525;
+/// The longest period.
+pub const RETENTION_DAYS_MAX: u32 = expiry::DAYS_MAX;
 
 const TEXT_CHARS_MAX: usize = 200;
 const IDENTIFIER_LEN_MAX: usize = 100;
@@ -48,10 +50,17 @@ pub struct Exemption {
     pub reason: String,
 }
 
-/// The rules by which contents expire.
+/// The rules by which contents are erased, and cases expire. `candor_ledger::expiry` reads these keys
+/// too, and lets nothing expire under one that it does not know.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Retention {
+    /// Whether whole cases and cached results expire, once a second actor has confirmed it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub expire: bool,
+    /// The days from the declaration of an expiry to its removal, if not the default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_days: Option<u32>,
     /// The age in days after which a console prunes its replica.
     pub replica_days: Option<u32>,
     #[serde(rename = "rule", skip_serializing_if = "Vec::is_empty")]
@@ -199,12 +208,30 @@ impl SectionValue for Retention {
 
     fn check(&self) -> Result<(), String> {
         let periods = self.rules.iter().map(|rule| rule.days);
-        if periods.chain(self.replica_days).max() > Some(RETENTION_DAYS_MAX) {
+        if periods
+            .chain(self.replica_days)
+            .chain(self.grace_days)
+            .max()
+            > Some(RETENTION_DAYS_MAX)
+        {
             return Err(format!("a period has more than {RETENTION_DAYS_MAX} days"));
         }
 
         for rule in &self.rules {
             check_identifier("rule", &rule.name)?;
+
+            // Verifiers have no tables of Unicode, so they compare the name as it stands.
+            if let Some(model) = &rule.model
+                && !model.trim().is_empty()
+                && names::normalise(model) != *model
+            {
+                let name = &rule.name;
+                let stored = escaped(&names::normalise(model)).to_string();
+                return Err(format!(
+                    "write the model of the rule `{name}` as `{stored}`"
+                ));
+            }
+
             let scope = [
                 ("kind", &rule.kind),
                 ("model", &rule.model),

@@ -19,6 +19,7 @@ mod cases;
 mod copies;
 mod documents;
 mod duties;
+mod expiry;
 mod long_cases;
 mod released;
 mod retractions;

@@ -1,0 +1,123 @@
+//! The counts in a declaration of expiry, which keep expiry from cleaning a record.
+//!
+//! The console states them, and a checker compares them. Both get the same result, because it
+//! depends only on the ledger: on no clock, no file and no later revision of the judging rules.
+
+use std::collections::BTreeMap;
+
+use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::expiry::{CACHED, Count, UNJUDGED};
+use candor_ledger::fingerprint::name_problem;
+use candor_ledger::ids::Seq;
+use candor_ledger::rules::{model_of, roles};
+use candor_ledger::time::Micros;
+
+use crate::mandate::{Approvals, Rating, judge_under, retracted_violations_under};
+use crate::schema::{RecordKind, field};
+use crate::settings::{self, Approvers, Settings};
+use crate::view::{Record, Revision};
+
+const REVISION: Revision = Revision::V3;
+
+/// An expired case gets no further record, so what is still due counts as missed.
+const END_OF_TIME: Micros = Micros(u64::MAX);
+
+/// Returns whether [`count`] needs an entry beside the expiring ones: a model's event, a change of a
+/// role, or a setting. None of these expires.
+pub fn is_context(entry: &Entry) -> bool {
+    Record::of(entry).is_some_and(|record| match &entry.subject {
+        Subject::Model(_) => record.is_a(RecordKind::Model),
+        subject => roles::is_subject(subject) || settings::is_subject(subject),
+    })
+}
+
+/// Counts an expiry's subjects by model, month and verdict.
+///
+/// `context` must have all of the tenant's [such entries](is_context) before `first_list`, the
+/// position of the declaration's first list. Later ones are ignored. `expiring` must have each
+/// subject's first entry, records, erasures and writes. Both may be in any order.
+pub fn count<'c, 'e>(
+    context: impl IntoIterator<Item = &'c Entry>,
+    first_list: Seq,
+    expiring: impl IntoIterator<Item = &'e Entry>,
+) -> Vec<Count> {
+    let mut approvals = Approvals::under(REVISION);
+    approvals.prefer_roles();
+    let mut settings = Settings::default();
+    for entry in context {
+        if entry.seq < first_list {
+            approvals.add(entry);
+            settings.add(entry);
+        }
+    }
+    let approvers: Approvers = settings.get().ok().flatten().unwrap_or_default();
+
+    let mut subjects = BTreeMap::<&Subject, Vec<&Entry>>::new();
+    for entry in expiring {
+        subjects.entry(&entry.subject).or_default().push(entry);
+    }
+
+    let mut counts = BTreeMap::<(String, String, &str), u64>::new();
+    for (subject, mut entries) in subjects {
+        entries.sort_by_key(|entry| entry.seq);
+        let (origin, verdict) = match subject {
+            Subject::Fingerprint(_) => (result_origin(&entries), CACHED),
+            _ => (
+                case_origin(&entries),
+                case_verdict(&entries, &approvals, &approvers.actors),
+            ),
+        };
+
+        let first = entries.first().map(|entry| entry.time).unwrap_or_default();
+        let (model, time) = origin.unwrap_or((None, first));
+        let model = model.filter(|name| name_problem(name).is_none());
+        let month = time.to_string().chars().take("2026-01".len()).collect();
+        let key = (model.unwrap_or_default(), month, verdict);
+        *counts.entry(key).or_default() += 1;
+    }
+
+    let counts = counts.into_iter();
+    counts
+        .map(|((model, month, verdict), subjects)| Count {
+            model,
+            month,
+            verdict: verdict.to_owned(),
+            subjects,
+        })
+        .collect()
+}
+
+/// Returns the model and the time of a case's last decision, or else of its first model call, or else
+/// of its first record.
+fn case_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
+    let records = || entries.iter().copied().filter_map(Record::of);
+    let record = records()
+        .rfind(|record| record.is_a(RecordKind::Decision))
+        .or_else(|| records().find(|record| record.is_model_use()))
+        .or_else(|| records().next())?;
+
+    let model = record.get(field::MODEL).map(str::to_owned);
+    Some((model, record.occurred()))
+}
+
+/// Returns the model and the time of a result's last write.
+fn result_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
+    entries.iter().rev().find_map(|entry| match &entry.body {
+        Body::Write(write) => Some((model_of(&write.fields).map(|model| model.name), entry.time)),
+        _ => None,
+    })
+}
+
+fn case_verdict(case: &[&Entry], approvals: &Approvals, approvers: &[String]) -> &'static str {
+    let judgement = judge_under(REVISION, case, approvals, approvers, END_OF_TIME);
+    if !judgement.findings.is_empty() {
+        return judgement.rating().name();
+    }
+
+    // A retraction is its writer's statement, so it does not make a violation vanish.
+    if retracted_violations_under(REVISION, case, approvals, approvers, END_OF_TIME).is_empty() {
+        UNJUDGED
+    } else {
+        Rating::AsStated.name()
+    }
+}
