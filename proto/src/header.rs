@@ -8,6 +8,14 @@ pub const LEADER: &str = "candor-leader";
 /// in the same order and separated by commas. Older nodes do not send it.
 pub const ALARM_CODES: &str = "candor-alarm-codes";
 
+/// Response header of `GetStatus`: a ledger size, in decimal. The node has finished every removal of
+/// expired entries below it, in all of its files and its archive, apart from [`UNREACHED`].
+pub const EXPIRED_SIZE: &str = "candor-expired-size";
+
+/// Response header of `GetStatus`, absent if there are none: the copies of expired entries that the
+/// node cannot remove, such as locked objects. UTF-8, with one sentence a line, of at most 2,048 bytes.
+pub const UNREACHED: &str = "candor-unreached-bin";
+
 /// Request header of a get: the sequence numbers of writes that the client has already verified,
 /// each as 8 big-endian bytes. A hit on one of them is returned without its entry.
 pub const KNOWN_WRITES: &str = "candor-known-writes-bin";
