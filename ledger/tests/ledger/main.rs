@@ -11,6 +11,7 @@
 mod aliases;
 mod entry;
 mod evidence;
+mod expiry;
 mod export;
 mod index;
 mod keys;

@@ -4,6 +4,7 @@
 mod adversary;
 mod decisions;
 mod dedup;
+pub(crate) mod expiry;
 mod limits;
 mod models;
 mod past;

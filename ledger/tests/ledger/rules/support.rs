@@ -1,5 +1,6 @@
 //! An in-memory ledger that runs requests and is then verified from its bytes.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock};
 
 use candor_ledger::canonical::{self, Value};
@@ -8,6 +9,7 @@ use candor_ledger::entry::{
     self, ClusterId, Content, Entry, Genesis, LogKeys, Member, Metadata, Model, RulesChange,
     Subject, Verdict,
 };
+use candor_ledger::expiry::Forgotten;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields, ResultOnlyFields};
 use candor_ledger::ids::{NodeId, RequestId, TreeSize};
 use candor_ledger::policy::Policy;
@@ -27,6 +29,7 @@ pub(crate) const ACTOR: &str = "service-a";
 /// 2026-05-14T10:00:00Z
 pub(crate) const START: Micros = Micros(1_778_752_800_000_000);
 
+#[derive(Clone)]
 pub(crate) struct World {
     pub(crate) state: MemoryState,
     pub(crate) entries: Vec<Entry>,
@@ -82,11 +85,21 @@ impl World {
 
     /// Decides and applies a command.
     pub(crate) fn command(&mut self, items: &[Item], closes: bool) -> Ruling {
+        self.command_with(items, closes, &BTreeMap::new())
+    }
+
+    /// Like [`World::command`], with the entries of declarations and removals.
+    pub(crate) fn command_with(
+        &mut self,
+        items: &[Item],
+        closes: bool,
+        forgotten: &BTreeMap<usize, Forgotten>,
+    ) -> Ruling {
         let stamp = Stamp {
             rules: self.rules,
             ..stamp(self.now, self.commands)
         };
-        let ruling = rules::decide(&self.state, &stamp, items, closes).unwrap();
+        let ruling = rules::decide_with(&self.state, &stamp, items, closes, forgotten).unwrap();
         self.commands += 1;
         self.state.apply(&ruling.changes);
         for (entry, line) in &ruling.entries {
@@ -181,7 +194,7 @@ pub(crate) fn audit(lines: &[Vec<u8>]) -> Option<Finding> {
 }
 
 /// A policy for the log under test. Nothing is signed here.
-fn policy() -> &'static Policy {
+pub(crate) fn policy() -> &'static Policy {
     static POLICY: OnceLock<Policy> = OnceLock::new();
     POLICY.get_or_init(|| {
         let genesis = genesis(Params::DEFAULT);
