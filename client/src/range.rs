@@ -1,9 +1,11 @@
 //! Reads ranges of the ledger page by page, verifying each page on arrival.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::Stub;
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
@@ -29,7 +31,7 @@ const PROBE_SIZE: u32 = 32;
 pub enum RangeItem {
     /// The entry's bytes, without LF.
     Entry(Bytes),
-    /// The leaf hash of an entry that this principal may not read.
+    /// The leaf hash of an entry that this principal may not read, or that has expired.
     Hidden(NodeHash),
 }
 
@@ -46,6 +48,8 @@ pub struct RangeReader<'a> {
     /// The tree up to the reader's position.
     current: Option<Frontier>,
     path: Vec<NodeHash>,
+    /// Those of the last page.
+    stubs: BTreeMap<Seq, Stub>,
 }
 
 /// The entries on either side of a point in time, among those that this principal may read.
@@ -60,7 +64,7 @@ pub struct RangeBoundary {
 impl Client {
     /// Reads the entries `from..=to` of a checkpoint that this client has verified. With the
     /// `audit` right, it returns the tenant's and the log's own entries, and leaf hashes for the
-    /// rest. With `audit-all`, it returns all entries.
+    /// rest. With `audit-all`, it returns all entries that have not expired.
     ///
     /// # Errors
     /// [`Error::Field`] if the checkpoint does not cover the range.
@@ -97,6 +101,7 @@ impl Client {
             before: None,
             current: None,
             path: Vec::new(),
+            stubs: BTreeMap::new(),
         }
     }
 
@@ -193,6 +198,13 @@ impl RangeReader<'_> {
         &self.path
     }
 
+    /// Returns the stub that the node sent for a hidden position of the last page. Only a reader of
+    /// all tenants gets stubs, and only their leaves are proved.
+    #[doc(hidden)]
+    pub fn stub(&self, seq: Seq) -> Option<&Stub> {
+        self.stubs.get(&seq)
+    }
+
     async fn read_page(&mut self, page_size: u32) -> Result<Option<Vec<RangeItem>>, Error> {
         let start = self
             .current
@@ -225,12 +237,14 @@ impl RangeReader<'_> {
         self.before.get_or_insert(page.before);
         self.current = Some(page.after);
         self.path = page.path;
+        self.stubs = page.stubs;
         Ok(Some(page.items))
     }
 }
 
 struct Page {
     items: Vec<RangeItem>,
+    stubs: BTreeMap<Seq, Stub>,
     before: Frontier,
     after: Frontier,
     path: Vec<NodeHash>,
@@ -254,8 +268,15 @@ impl Page {
 
         let mut after = before.clone();
         let mut items = Vec::with_capacity(response.items.len());
+        let mut stubs = BTreeMap::new();
         for item in &response.items {
-            let (item, leaf) = read_item(item)?;
+            let (item, leaf) = if let Some(stub) = read_stub(item) {
+                let leaf = stub.leaf;
+                stubs.insert(Seq(after.size().0), stub);
+                (RangeItem::Hidden(leaf), leaf)
+            } else {
+                read_item(item)?
+            };
             if after.size() == end {
                 return Err(Unproven::differs("the page's end", end, "beyond it").into());
             }
@@ -279,10 +300,18 @@ impl Page {
 
         Ok(Self {
             items,
+            stubs,
             before,
             after,
             path,
         })
+    }
+}
+
+fn read_stub(item: &wire::RangeItem) -> Option<Stub> {
+    match &item.item {
+        Some(Item::Entry(line)) => Stub::parse(line),
+        _ => None,
     }
 }
 
