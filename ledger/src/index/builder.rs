@@ -2,16 +2,20 @@
 //!
 //! A run's files are durable before its record is added, and the file `cover` lists it only after
 //! that. A crash in between leaves a correct record that no proof uses.
+//!
+//! After a removal every run is recorded again, so that a proof can show that its runs agree on what
+//! has expired. Only those that lost leaves are computed again.
 
 use std::io;
 use std::sync::Arc;
 
 use candor_verify::canonical::{self, Object, Value};
+use candor_verify::entry::expiry::ExpiryRecord;
 use candor_verify::entry::{Entry, Subject, reserved};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::Run;
 
-use super::log::{IndexItem, LeafLog};
+use super::log::{IndexItem, LeafLog, SealMark};
 use super::storage::{IndexError, Storage};
 use super::stored::{Cover, FILE_PREFIX, RunWriter, StoredRun, file_names};
 use crate::replay::ReadEntry;
@@ -79,9 +83,34 @@ impl Builder {
         self.push_item(&IndexItem::from_entry(entry))
     }
 
-    /// Like [`Builder::push`], but much faster for lookups.
+    /// Like [`Builder::push`], but much faster for lookups. A stub counts as the next entry.
     pub fn push_read(&mut self, read: &ReadEntry) -> Result<(), IndexError> {
-        IndexItem::with_read_entry(read, |item| self.push_item(item))
+        let next = Seq(self.log.current.size);
+        IndexItem::with_read_entry(read, next, |item| self.push_item(item))
+    }
+
+    /// Like [`Builder::push`], for the stub at `seq`.
+    pub fn push_stub(&mut self, seq: Seq) -> Result<(), IndexError> {
+        self.push_item(&IndexItem::stub(seq))
+    }
+
+    /// Returns the newest removal of an expiry that was read.
+    pub fn newest_removal(&self) -> Option<Seq> {
+        self.log.expiries.newest_removal()
+    }
+
+    /// Returns whether the cover is older than a removal, and so unfit for proofs.
+    pub fn is_outdated(&self) -> bool {
+        self.newest_removal().is_some_and(|removal| {
+            let mut records = self.cover.0.iter().map(|(record, _)| *record);
+            !self.cover.size().covers(removal) || records.any(|record| record < removal)
+        })
+    }
+
+    /// Returns whether an earlier release, which ignores expiries, wrote some of the files, and may
+    /// have read past the start of rules 5.
+    pub fn may_lack_expiries(&self) -> bool {
+        self.log.expiries.may_be_incomplete()
     }
 
     /// Makes the progress up to the newest seal durable.
@@ -100,20 +129,20 @@ impl Builder {
     ///
     /// The run absorbs each predecessor that is at most twice as large. Sizes therefore more than
     /// double from one run to the one before, and a proof shows a logarithmic number of runs.
+    ///
+    /// After a removal, this deletes the expired leaves, and first returns each earlier run again.
+    /// Repeat it while [`Builder::has_new_leaves`].
     pub fn build(&mut self) -> Result<Option<StoredRun>, IndexError> {
-        let end = self.log.sealed;
-        if end.size <= self.cover.size().0 {
+        if self.log.sealed.size <= self.cover.size().0 {
             return Ok(None);
         }
 
         self.log.sync()?;
+        self.log.purge()?;
         self.remove_unused()?;
 
-        let mark = |size| {
-            let missing = || IndexError::Corrupt("`seals` does not match `cover`".to_owned());
-            self.log.mark_at(size)?.ok_or_else(missing)
-        };
-        let mut start = mark(self.cover.size().0)?;
+        let end = self.log.sealed;
+        let mut start = self.mark(self.cover.size().0)?;
         for (_, stored) in self.cover.0.iter().rev() {
             let previous = stored.run();
             let new_leaves = end.leaves - start.leaves;
@@ -122,20 +151,50 @@ impl Builder {
             {
                 break;
             }
-            start = mark(previous.from.0)?;
+            start = self.mark(previous.from.0)?;
         }
 
-        let mut files = RunWriter::create(&*self.log.storage, Seq(start.size), Seq(end.size - 1))?;
-        let run = self.log.compute_run((&start, &end), Some(&mut files))?;
-        Ok(Some(files.finish(run)?))
+        let removal = self.newest_removal();
+        let mut runs = self.cover.0.iter();
+        let outdated =
+            runs.find(|(record, stored)| Some(*record) < removal && stored.run().to.0 < start.size);
+        let Some((_, stored)) = outdated else {
+            return self.compute(&start, &end).map(Some);
+        };
+
+        let run = *stored.run();
+        let (expired, _) = self.log.expiries.in_run(run.from.0..run.to.0 + 1);
+        if expired == run.expired {
+            return Ok(Some(StoredRun::clone(stored)));
+        }
+        let start = self.mark(run.from.0)?;
+        let end = self.mark(run.to.0 + 1)?;
+        self.compute(&start, &end).map(Some)
+    }
+
+    fn mark(&self, size: u64) -> Result<SealMark, IndexError> {
+        let missing = || IndexError::Corrupt("`seals` does not match `cover`".to_owned());
+        self.log.mark_at(size)?.ok_or_else(missing)
+    }
+
+    fn compute(&mut self, start: &SealMark, end: &SealMark) -> Result<StoredRun, IndexError> {
+        let (expired, _) = self.log.expiries.in_run(start.size..end.size);
+        let names = file_names(Seq(start.size), Seq(end.size - 1), expired);
+        let mut files = RunWriter::create(&*self.log.storage, names)?;
+        let run = self.log.compute_run((start, end), Some(&mut files))?;
+        Ok(files.finish(run)?)
     }
 
     /// Adds a run to the cover in place of those that it absorbed. `record` is the position of its
     /// sealed record.
     pub fn commit(&mut self, run: StoredRun, record: Seq) -> Result<(), IndexError> {
         let mut cover = self.cover.clone();
-        cover.0.retain(|(_, old)| old.run().from < run.run().from);
+        let entries = run.run().from..=run.run().to;
+        cover
+            .0
+            .retain(|(_, old)| !entries.contains(&old.run().from));
         cover.0.push((record, Arc::new(run)));
+        cover.0.sort_by_key(|(_, stored)| stored.run().from);
 
         let describe = |(record, stored): &(Seq, Arc<StoredRun>)| {
             let run = stored.run().to_record().into();
@@ -159,6 +218,10 @@ impl Builder {
             return Err(IndexError::OtherHistory { seq: item.seq });
         }
 
+        if matches!(item.expiry, Some(ExpiryRecord::Removal(_))) && self.may_lack_expiries() {
+            let problem = "an earlier release wrote it, and ignored expiries";
+            return Err(IndexError::Corrupt(problem.to_owned()));
+        }
         self.log.append(item)
     }
 
@@ -167,7 +230,7 @@ impl Builder {
         let used: Vec<String> = self
             .cover
             .runs()
-            .flat_map(|run| file_names(run.from, run.to))
+            .flat_map(|run| file_names(run.from, run.to, run.expired))
             .collect();
         let is_unused =
             |name: &str| name.starts_with(FILE_PREFIX) && !used.iter().any(|file| file == name);

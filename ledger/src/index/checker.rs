@@ -1,5 +1,6 @@
 //! Recomputes every run that a ledger records.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_verify::entry::Entry;
@@ -7,15 +8,18 @@ use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{MalformedRun, Run};
 use candor_verify::verify::Finding;
 
-use super::log::{IndexItem, LeafLog};
+use super::log::{IndexItem, LeafLog, SealMark};
 use super::storage::{IndexError, Storage};
 use crate::replay::ReadEntry;
 
 /// A streaming check of a ledger's index records, in bounded memory.
 ///
 /// Every index record below [`Checker::size`] is correct: the checker never moves past a false one.
+/// In a ledger with stubs, that holds only for the records after [`Checker::unchecked`].
 pub struct Checker {
     log: LeafLog,
+    /// The newest correct runs by their start. After an expiry, most are recorded again unchanged.
+    known: BTreeMap<Seq, Run>,
 }
 
 /// The progress of a [`Checker`].
@@ -33,7 +37,10 @@ pub struct Summary {
 impl Checker {
     /// Opens a checker, which resumes after the last seal that was made durable.
     pub fn open(storage: impl Storage + 'static) -> Result<Self, IndexError> {
-        LeafLog::open(Arc::new(storage)).map(|log| Self { log })
+        Ok(Self {
+            log: LeafLog::open(Arc::new(storage))?,
+            known: BTreeMap::new(),
+        })
     }
 
     /// Sets how many leaves a sort holds in memory, at 48 bytes each. The default is 2^20.
@@ -58,15 +65,33 @@ impl Checker {
         }
     }
 
+    /// Returns the newest index record that could not be recomputed, because one of its entries came
+    /// as a stub and expired only after it. The checker vouches for the later records alone.
+    pub fn unchecked(&self) -> Option<Seq> {
+        self.log.expiries.unchecked()
+    }
+
     /// Checks the next entry, whose place in the chain the caller has verified. Entries below
     /// [`Checker::size`] are skipped. An index record takes time in proportion to its run.
     pub fn push(&mut self, entry: &Entry) -> Result<(), IndexError> {
         self.push_item(&IndexItem::from_entry(entry))
     }
 
-    /// Like [`Checker::push`], but much faster for lookups.
+    /// Like [`Checker::push`], but much faster for lookups. A stub counts as the next entry.
     pub fn push_read(&mut self, read: &ReadEntry) -> Result<(), IndexError> {
-        IndexItem::with_read_entry(read, |item| self.push_item(item))
+        let next = Seq(self.log.current.size);
+        IndexItem::with_read_entry(read, next, |item| self.push_item(item))
+    }
+
+    /// Like [`Checker::push`], for the stub at `seq`.
+    pub fn push_stub(&mut self, seq: Seq) -> Result<(), IndexError> {
+        self.push_item(&IndexItem::stub(seq))
+    }
+
+    /// Deletes the leaves of expired entries from the files, if there are any and the newest entry is
+    /// a seal. That copies all other leaves, so call it once for many removals.
+    pub fn purge(&mut self) -> Result<(), IndexError> {
+        self.log.purge()
     }
 
     /// Makes the progress up to the newest seal durable.
@@ -98,8 +123,23 @@ impl Checker {
             return Err(false_run(finding(problem)));
         };
 
-        // Only the root is needed, so no sink stores the run's files.
-        let computed = self.log.compute_run((&start, &end), None)?;
+        if stated.expired > 0 && self.log.expiries.may_be_incomplete() {
+            let problem = "an earlier release wrote it, and ignored expiries";
+            return Err(IndexError::Corrupt(problem.to_owned()));
+        }
+        let expiry = self.log.expiries.in_run(start.size..end.size);
+        if expiry != (stated.expired, stated.removal) {
+            let problem = format!("{place} misstates which of them have expired");
+            let stated = describe_expiry((stated.expired, stated.removal));
+            return Err(false_run(
+                finding(problem).diff(describe_expiry(expiry), stated),
+            ));
+        }
+
+        let Some(computed) = self.recompute(&stated, (&start, &end))? else {
+            self.log.expiries.set_unchecked(seq);
+            return Ok(());
+        };
         if computed != stated {
             let describe = |run: Run| {
                 format!(
@@ -112,11 +152,42 @@ impl Checker {
             return Err(false_run(finding));
         }
 
+        let absorbed = self.known.range(stated.from..=stated.to);
+        for from in Vec::from_iter(absorbed.map(|(from, _)| *from)) {
+            self.known.remove(&from);
+        }
+        self.known.insert(stated.from, stated);
+
         let current = &mut self.log.current;
         current.runs += 1;
         if start.size <= current.covered {
             current.covered = current.covered.max(end.size);
         }
         Ok(())
+    }
+
+    /// Returns the true run between the marks, unless a stub hides it. `stated` must have the true
+    /// number of expired entries: that only grows, so the same number means the same leaves.
+    fn recompute(
+        &mut self,
+        stated: &Run,
+        marks: (&SealMark, &SealMark),
+    ) -> Result<Option<Run>, IndexError> {
+        if self.known.get(&stated.from) == Some(stated) {
+            return Ok(Some(*stated));
+        }
+
+        // Only the root is needed, so no sink stores the run's files.
+        match self.log.compute_run(marks, None) {
+            Err(IndexError::AwaitsRemoval { .. }) => Ok(None),
+            computed => computed.map(Some),
+        }
+    }
+}
+
+fn describe_expiry((expired, removal): (u64, Option<Seq>)) -> String {
+    match removal {
+        Some(seq) => format!("{expired} expired, the last by entry {seq}"),
+        None => format!("{expired} expired"),
     }
 }

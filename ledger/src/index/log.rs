@@ -3,25 +3,31 @@
 //! Two files only grow: `leaves`, and `seals` with one [`SealMark`] for each seal. Marks are
 //! written only after their leaves are durable, so a crash can tear only the last batch of marks.
 //! Opening cuts both files back to the last intact mark.
+//!
+//! A stub leaves a placeholder, so that no run is computed without the leaves of an entry that had
+//! not expired yet. Runs leave out expired entries at once, and a purge deletes their leaves later.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use candor_verify::digest::{ChainHash, sha256_parts};
+use candor_verify::entry::expiry::ExpiryRecord;
 use candor_verify::entry::tenant::{self, Change};
 use candor_verify::entry::{Body, Entry, Model, Subject};
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::index::{
-    By, Event, Group, Leaf, MalformedRun, Name, Run, is_indexed, names, starts_rules_4,
+    By, Event, Group, LEAF_LEN, Leaf, MalformedRun, Name, Run, is_indexed, names, starts_rules_4,
 };
 use candor_verify::time::Micros;
 use candor_verify::tree::{Frontier, NodeHash};
 
+use super::expiries::{Expiries, LEAVES, SEALS};
 use super::keys::Keys;
 use super::sort::{SORT_LEAVES, byte_offset, sorted_with_guards};
 use super::storage::{Blob, Buffered, IndexError, Storage, to_u64};
 use crate::replay::ReadEntry;
+use crate::rules::RULES_V5;
 
 /// The number of marks that are written at once, at most.
 const BATCH_MARKS: usize = 1 << 14;
@@ -34,7 +40,10 @@ pub(super) struct IndexItem<'a> {
     pub(super) seq: Seq,
     /// The run that the entry records, if it is an index record.
     pub(super) run: Option<Result<Run, MalformedRun>>,
-    prev: ChainHash,
+    /// The record of expiry that the entry is.
+    pub(super) expiry: Option<ExpiryRecord>,
+    /// The head of the chain before the entry. A stub has none.
+    prev: Option<ChainHash>,
     tenant: &'a str,
     names: Vec<Name>,
     /// The parts that count only under rules 4.
@@ -44,6 +53,7 @@ pub(super) struct IndexItem<'a> {
     model: Option<&'a Model>,
     /// Whether the entry starts rules 4 or later ones.
     starts_rules_4: bool,
+    starts_rules_5: bool,
     /// The time and hash of a seal.
     seal: Option<(Micros, ChainHash)>,
 }
@@ -88,7 +98,8 @@ impl<'a> IndexItem<'a> {
         Self {
             seq: entry.seq,
             run: Run::of(entry),
-            prev: entry.prev,
+            expiry: ExpiryRecord::of(entry),
+            prev: Some(entry.prev),
             tenant: &entry.tenant,
             identity: Identity::from_entry(entry, &mut names),
             names,
@@ -98,19 +109,43 @@ impl<'a> IndexItem<'a> {
                 _ => None,
             },
             starts_rules_4: starts_rules_4(entry),
+            starts_rules_5: match &entry.body {
+                Body::Genesis(genesis) => genesis.rules >= RULES_V5,
+                Body::Rules(change) => change.rules >= RULES_V5,
+                _ => false,
+            },
             seal: is_seal.then(|| (entry.time, ChainHash::of(&entry.encode()))),
         }
     }
 
+    pub(super) fn stub(seq: Seq) -> Self {
+        Self {
+            seq,
+            run: None,
+            expiry: None,
+            prev: None,
+            tenant: "",
+            names: Vec::new(),
+            identity: Identity::default(),
+            event: None,
+            model: None,
+            starts_rules_4: false,
+            starts_rules_5: false,
+            seal: None,
+        }
+    }
+
     /// Passes the item of a parsed line to `push`. A malformed line has none, so the next entry
-    /// shows as a gap.
+    /// shows as a gap. A stub does not state its position, and gets `next`.
     pub(super) fn with_read_entry(
         read: &ReadEntry,
+        next: Seq,
         push: impl FnOnce(&IndexItem<'_>) -> Result<(), IndexError>,
     ) -> Result<(), IndexError> {
         let Some(lookup) = read.lookup() else {
             return match read.entry() {
                 Some(entry) => push(&IndexItem::from_entry(&entry)),
+                None if read.stub().is_some() => push(&IndexItem::stub(next)),
                 None => Ok(()),
             };
         };
@@ -118,16 +153,10 @@ impl<'a> IndexItem<'a> {
         let tenant = &lookup.caller.tenant;
         let name = is_indexed(tenant).then(|| Name::fingerprint(&lookup.subject));
         push(&IndexItem {
-            seq: lookup.seq,
-            run: None,
-            prev: lookup.prev,
+            prev: Some(lookup.prev),
             tenant,
             names: name.into_iter().collect(),
-            identity: Identity::default(),
-            event: None,
-            model: None,
-            starts_rules_4: false,
-            seal: None,
+            ..IndexItem::stub(lookup.seq)
         })
     }
 }
@@ -144,15 +173,15 @@ pub(super) struct SealMark {
     /// Whether the ledger is under rules 4. It is stored as a different checksum, so that a builder
     /// of 0.1.0, which lacks the names of those rules, never continues from here.
     pub(super) has_rules_4: bool,
-    time: Micros,
+    pub(super) time: Micros,
     /// The sum of the leaves' checksums. A damaged file must never yield a wrong root: a builder
     /// would record it for ever, and a checker would accuse an honest operator.
-    sum: u64,
-    head: ChainHash,
+    pub(super) sum: u64,
+    pub(super) head: ChainHash,
 }
 
 impl SealMark {
-    const START: Self = Self {
+    pub(super) const START: Self = Self {
         size: 0,
         leaves: 0,
         runs: 0,
@@ -163,7 +192,12 @@ impl SealMark {
         head: ChainHash::EMPTY,
     };
 
-    fn encode(&self) -> Vec<u8> {
+    pub(super) fn count(&mut self, leaf: Leaf) {
+        self.leaves += 1;
+        self.sum = self.sum.wrapping_add(checksum(leaf));
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
         let numbers = [
             self.size,
             self.leaves,
@@ -216,8 +250,9 @@ pub(super) struct LeafLog {
     pub(super) current: SealMark,
     /// The state after the newest seal.
     pub(super) sealed: SealMark,
-    leaves: Buffered,
-    marks: Box<dyn Blob>,
+    pub(super) expiries: Expiries,
+    pub(super) leaves: Buffered,
+    pub(super) marks: Box<dyn Blob>,
     unwritten_marks: Vec<SealMark>,
     groups: BTreeMap<String, BTreeMap<By, Group>>,
     keys: Keys,
@@ -227,8 +262,9 @@ pub(super) struct LeafLog {
 
 impl LeafLog {
     pub(super) fn open(storage: Arc<dyn Storage>) -> Result<Self, IndexError> {
-        let mut leaves = storage.open("leaves")?;
-        let mut marks = storage.open("seals")?;
+        let mut expiries = Expiries::open(&*storage)?;
+        let mut leaves = storage.open(&expiries.file_name(LEAVES))?;
+        let mut marks = storage.open(&expiries.file_name(SEALS))?;
         let stored = marks.size() / to_u64(MARK_LEN);
 
         // A crash can tear only the last batch.
@@ -245,6 +281,8 @@ impl LeafLog {
             return Err(IndexError::Corrupt("`leaves` is too short".to_owned()));
         }
 
+        expiries.resume(sealed.size)?;
+        expiries.remove_unused(&*storage)?;
         marks.truncate(intact * to_u64(MARK_LEN))?;
         marks.sync()?;
         leaves.truncate(byte_offset(sealed.leaves))?;
@@ -257,6 +295,7 @@ impl LeafLog {
         Ok(Self {
             storage,
             keys,
+            expiries,
             sort_leaves: SORT_LEAVES,
             current: sealed,
             sealed,
@@ -278,7 +317,7 @@ impl LeafLog {
 
         let follows_seal = seq.0 == self.sealed.size;
         let is_newest_seal = seq.0 + 1 == self.sealed.size;
-        if (follows_seal && item.prev != self.sealed.head)
+        if (follows_seal && item.prev.is_some_and(|prev| prev != self.sealed.head))
             || (is_newest_seal && item.seal != Some((self.sealed.time, self.sealed.head)))
         {
             return Err(IndexError::OtherHistory { seq });
@@ -288,6 +327,16 @@ impl LeafLog {
 
     /// Appends the leaves of the next entry.
     pub(super) fn append(&mut self, item: &IndexItem<'_>) -> Result<(), IndexError> {
+        if item.starts_rules_5 {
+            self.expiries.start_rules_5(item.seq);
+        }
+        if let Some(record) = &item.expiry {
+            self.expiries.push(item.seq, record)?;
+        }
+
+        if item.prev.is_none() {
+            self.store(placeholder(item.seq))?;
+        }
         for name in &item.names {
             self.append_leaf(item, name)?;
         }
@@ -361,8 +410,7 @@ impl LeafLog {
 
     fn store(&mut self, leaf: Leaf) -> Result<(), IndexError> {
         self.write_unless_failed(|log| log.leaves.append(&leaf.to_bytes()))?;
-        self.current.leaves += 1;
-        self.current.sum = self.current.sum.wrapping_add(checksum(leaf));
+        self.current.count(leaf);
         Ok(())
     }
 
@@ -373,6 +421,7 @@ impl LeafLog {
         }
 
         self.write_unless_failed(|log| {
+            log.expiries.save(&*log.storage)?;
             log.leaves.flush()?.sync()?;
             let bytes: Vec<u8> = log
                 .unwritten_marks
@@ -398,10 +447,10 @@ impl LeafLog {
         }
 
         let mut low = 0;
-        let mut high = self.marks.size() / to_u64(MARK_LEN);
+        let mut high = self.written_marks();
         while low < high {
             let middle = low + (high - low) / 2;
-            let mark = read_mark(&*self.marks, middle)?.ok_or_else(damaged_marks)?;
+            let mark = self.written_mark(middle)?;
             match mark.size.cmp(&size) {
                 std::cmp::Ordering::Equal => return Ok(Some(mark)),
                 std::cmp::Ordering::Less => low = middle + 1,
@@ -411,7 +460,18 @@ impl LeafLog {
         Ok(None)
     }
 
-    /// Computes the run of the entries between two marks.
+    pub(super) fn written_marks(&self) -> u64 {
+        self.marks.size() / to_u64(MARK_LEN)
+    }
+
+    pub(super) fn written_mark(&self, at: u64) -> Result<SealMark, IndexError> {
+        read_mark(&*self.marks, at)?.ok_or_else(damaged_marks)
+    }
+
+    /// Computes the run of the entries between two marks, without those that have expired.
+    ///
+    /// # Errors
+    /// [`IndexError::AwaitsRemoval`] if one of the others was a stub.
     pub(super) fn compute_run(
         &mut self,
         (start, end): (&SealMark, &SealMark),
@@ -421,10 +481,22 @@ impl LeafLog {
 
         let mut tree = Frontier::new();
         let mut sum = start.sum;
+        let mut stub = None;
+        let expiries = &self.expiries;
+        let (expired, removal) = expiries.in_run(start.size..end.size);
+        let mut select = |leaf: Leaf| {
+            sum = sum.wrapping_add(checksum(leaf));
+            let seq = leaf.seq();
+            let remains = expired == 0 || !expiries.contains(seq);
+            if remains && leaf == placeholder(seq) {
+                stub.get_or_insert(seq);
+            }
+            remains && stub.is_none()
+        };
         sorted_with_guards(
             (self.leaves.flush()?, start.leaves..end.leaves),
             (&*self.storage, self.sort_leaves),
-            &mut |leaf| sum = sum.wrapping_add(checksum(leaf)),
+            &mut select,
             &mut |leaf| {
                 let mut result = match &mut sink {
                     Some(sink) => sink.leaf(leaf),
@@ -441,17 +513,21 @@ impl LeafLog {
         )?;
 
         if sum != end.sum {
-            return Err(IndexError::Corrupt(
-                "`leaves` fails its checksum".to_owned(),
-            ));
+            return Err(damaged_leaves());
+        }
+        if let Some(seq) = stub {
+            return Err(IndexError::AwaitsRemoval { seq });
         }
 
         let entries = Seq(start.size)..=Seq(end.size - 1);
-        Ok(Run::new(entries, end.time, tree.size().0, tree.root()))
+        let mut run = Run::new(entries, end.time, tree.size().0, tree.root());
+        run.expired = expired;
+        run.removal = removal;
+        Ok(run)
     }
 
     /// Runs `write`. After one failure, all later writes are refused.
-    fn write_unless_failed(
+    pub(super) fn write_unless_failed(
         &mut self,
         write: impl FnOnce(&mut Self) -> io::Result<()>,
     ) -> Result<(), IndexError> {
@@ -493,8 +569,22 @@ fn damaged_marks() -> IndexError {
     IndexError::Corrupt("`seals` fails its checksum".to_owned())
 }
 
+pub(super) fn damaged_leaves() -> IndexError {
+    IndexError::Corrupt("`leaves` fails its checksum".to_owned())
+}
+
+/// Returns what stands for the leaves of a stub. No name has a key of zeros.
+#[inline]
+fn placeholder(seq: Seq) -> Leaf {
+    let mut bytes = [0; LEAF_LEN];
+    if let Some(end) = bytes.last_chunk_mut() {
+        *end = seq.0.to_be_bytes();
+    }
+    Leaf::from_bytes(&bytes)
+}
+
 /// Detects accidental damage only. Each step is a bijection, so one changed word always shows.
-fn checksum(leaf: Leaf) -> u64 {
+pub(super) fn checksum(leaf: Leaf) -> u64 {
     let mix = |sum: u64, word: &[u8; 8]| {
         (sum ^ u64::from_be_bytes(*word))
             .wrapping_mul(0x9e37_79b9_7f4a_7c15)

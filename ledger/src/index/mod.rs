@@ -2,13 +2,15 @@
 //!
 //! The format and the verification of proofs come from the trusted core. A [`Builder`] and a
 //! [`Checker`] both keep every entry's leaves in a [`Storage`], and sort a range of them to get its
-//! [`Run`]. Their memory does not grow with the ledger.
+//! [`Run`]. Their memory grows only with the positions that have expired.
 
 mod builder;
 mod checker;
 mod excerpt;
+mod expiries;
 mod keys;
 mod log;
+mod purge;
 mod sort;
 mod storage;
 mod stored;
@@ -18,5 +20,7 @@ pub use builder::Builder;
 pub use candor_verify::index::*;
 pub use checker::{Checker, Summary};
 pub use excerpt::{Excerpt, VerifiedExcerpt};
+#[doc(hidden)]
+pub use expiries::is_log_file;
 pub use storage::{Blob, IndexError, Storage};
 pub use stored::{Cover, StoredRun};

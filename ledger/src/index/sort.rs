@@ -14,7 +14,7 @@ use super::storage::{Blob, Buffered, Storage, to_u64};
 pub(super) const SORT_LEAVES: u64 = 1 << 20;
 
 /// The number of leaves in one read.
-const READ_LEAVES: u64 = 1 << 14;
+pub(super) const READ_LEAVES: u64 = 1 << 14;
 
 pub(super) fn byte_offset(leaves: u64) -> u64 {
     leaves.saturating_mul(to_u64(LEAF_LEN))
@@ -34,17 +34,19 @@ pub(super) fn read_leaves(blob: &dyn Blob, range: Range<u64>) -> io::Result<Vec<
 }
 
 /// Passes the leaves at these positions to `emit` in ascending order, with their groups' guards.
-/// At most `memory` leaves are held at a time. `inspect` sees every leaf that is emitted, except
-/// the guards.
+/// At most `memory` leaves are held at a time. `select` sees each of them, and says whether
+/// to pass it on.
 pub(super) fn sorted_with_guards(
     (blob, range): (&dyn Blob, Range<u64>),
     (storage, memory): (&dyn Storage, u64),
-    inspect: &mut impl FnMut(Leaf),
+    select: &mut impl FnMut(Leaf) -> bool,
     emit: &mut dyn FnMut(Leaf) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut group: Option<Group> = None;
     let mut emit_with_guards = |leaf: Leaf| {
-        inspect(leaf);
+        if !select(leaf) {
+            return Ok(());
+        }
         if group != Some(leaf.group()) {
             if let Some(previous) = group.replace(leaf.group()) {
                 emit(previous.last_guard())?;
@@ -137,7 +139,7 @@ impl Cursor {
 }
 
 /// Splits a range into consecutive parts of at most `step` positions.
-fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
+pub(super) fn split(range: Range<u64>, step: u64) -> impl Iterator<Item = Range<u64>> {
     let parts = range.end.saturating_sub(range.start).div_ceil(step);
     (0..parts).map(move |part| {
         let start = range.start + part * step;

@@ -59,6 +59,12 @@ pub enum IndexError {
         /// The entry at which the difference showed.
         seq: Seq,
     },
+    /// A run needs an entry that came as a stub. Read on up to its removal.
+    #[error("entry {seq} has expired, but the index has not reached its removal")]
+    AwaitsRemoval {
+        /// The stub.
+        seq: Seq,
+    },
     /// A stored file is damaged.
     #[error("the stored index is damaged: {0}")]
     Corrupt(String),

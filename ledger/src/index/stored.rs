@@ -1,7 +1,8 @@
 //! A run's files, and proofs from them.
 //!
 //! `run-FROM-TO.leaves` holds the sorted leaves. `run-FROM-TO.nodes` holds the tree's complete nodes
-//! from level [`STORED_LEVEL`] up, in the order in which they became complete.
+//! from level [`STORED_LEVEL`] up, in the order in which they became complete. A run with expired
+//! entries has their number after `TO`, so that it does not overwrite the one that it replaces.
 
 use std::io;
 use std::ops::{Range, RangeInclusive};
@@ -25,8 +26,11 @@ const NODE_LEN: u64 = 32;
 pub(super) const FILE_PREFIX: &str = "run-";
 
 /// Returns the names of a run's file of leaves and of its file of nodes.
-pub(super) fn file_names(from: Seq, to: Seq) -> [String; 2] {
-    ["leaves", "nodes"].map(|part| format!("{FILE_PREFIX}{from}-{to}.{part}"))
+pub(super) fn file_names(from: Seq, to: Seq, expired: u64) -> [String; 2] {
+    ["leaves", "nodes"].map(|part| match expired {
+        0 => format!("{FILE_PREFIX}{from}-{to}.{part}"),
+        _ => format!("{FILE_PREFIX}{from}-{to}-{expired}.{part}"),
+    })
 }
 
 /// The files of a run that is being computed.
@@ -36,14 +40,14 @@ pub(super) struct RunWriter {
 }
 
 impl RunWriter {
-    pub(super) fn create(storage: &dyn Storage, from: Seq, to: Seq) -> io::Result<Self> {
+    pub(super) fn create(storage: &dyn Storage, names: [String; 2]) -> io::Result<Self> {
         let create = |name: &str| {
             let mut blob = storage.open(name)?;
             blob.truncate(0)?;
             io::Result::Ok(Buffered::new(blob))
         };
 
-        let [leaves_name, nodes_name] = file_names(from, to);
+        let [leaves_name, nodes_name] = names;
         let leaves = create(&leaves_name);
         let nodes = create(&nodes_name);
         Ok(Self {
@@ -55,8 +59,8 @@ impl RunWriter {
     pub(super) fn finish(self, run: Run) -> io::Result<StoredRun> {
         Ok(StoredRun {
             run,
-            leaves: self.leaves.finish()?,
-            nodes: self.nodes.finish()?,
+            leaves: self.leaves.finish()?.into(),
+            nodes: self.nodes.finish()?.into(),
         })
     }
 }
@@ -75,21 +79,22 @@ impl RunSink for RunWriter {
 }
 
 /// A run whose files are durable.
+#[derive(Clone)]
 pub struct StoredRun {
     run: Run,
-    leaves: Box<dyn Blob>,
-    nodes: Box<dyn Blob>,
+    leaves: Arc<dyn Blob>,
+    nodes: Arc<dyn Blob>,
 }
 
 impl StoredRun {
     pub(super) fn open(storage: &dyn Storage, run: Run) -> Result<Self, IndexError> {
-        let [leaves_name, nodes_name] = file_names(run.from, run.to);
+        let [leaves_name, nodes_name] = file_names(run.from, run.to, run.expired);
         let leaves = storage.open(&leaves_name);
         let nodes = storage.open(&nodes_name);
         let stored = Self {
             run,
-            leaves: leaves?,
-            nodes: nodes?,
+            leaves: leaves?.into(),
+            nodes: nodes?.into(),
         };
 
         let nodes = nodes_of_blocks(run.leaves >> STORED_LEVEL);

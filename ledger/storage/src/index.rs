@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use candor_ledger::index::{Blob, Storage};
+use candor_ledger::index::{Blob, Storage, is_log_file};
 
 use crate::file::{self, AtomicWrite};
 
@@ -27,7 +27,10 @@ impl Directory {
     /// Empties the index, so that it is rebuilt from the ledger. After a crash in between, opening
     /// the index finds it either empty or damaged.
     pub fn clear(&self) -> io::Result<()> {
-        self.remove(&|name| ["cover", "keys", "leaves", "seals"].contains(&name))?;
+        // The marks go first: without the other files, they would pass for an index without expiries.
+        self.remove(&|name| name.starts_with("seals"))?;
+        file::sync_directory(&self.0)?;
+        self.remove(&|name| name == "cover" || is_log_file(name))?;
         file::sync_directory(&self.0)
     }
 }

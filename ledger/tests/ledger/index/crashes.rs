@@ -80,7 +80,7 @@ fn merged_runs_stay_few_and_prove_what_a_scan_finds() {
     }
 
     assert!((3..=4).contains(&most_runs), "{most_runs}");
-    assert_eq!(disk.file_count(), 3 + 2 * builder.cover().runs().len());
+    assert_eq!(disk.file_count(), 4 + 2 * builder.cover().runs().len());
     for tenant in [TENANT, "rare", "unknown"] {
         for name in [
             person("person-1"),

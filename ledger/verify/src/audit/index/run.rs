@@ -29,13 +29,15 @@ pub struct Run {
     pub root: NodeHash,
     /// The number of its entries that had expired before its record, and so have no leaves.
     pub expired: u64,
+    /// The newest removal of any of those, if it comes after `to`.
+    pub removal: Option<Seq>,
 }
 
 /// The record of a run has other fields than the format allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the index record is malformed: expected exactly `from`, `to`, `until`, `leaves`, `root` and \
-     perhaps `expired`, for entries before the record"
+     perhaps `expired` and `removal`, for entries before the record"
 )]
 #[non_exhaustive]
 pub struct MalformedRun;
@@ -51,6 +53,7 @@ impl Run {
             leaves,
             root,
             expired: 0,
+            removal: None,
         }
     }
 
@@ -65,7 +68,8 @@ impl Run {
             return None;
         }
 
-        let run = Self::from_record(&body.record).filter(|run| run.to < entry.seq);
+        let is_earlier = |run: &Self| run.removal.unwrap_or(run.to) < entry.seq;
+        let run = Self::from_record(&body.record).filter(is_earlier);
         Some(run.ok_or(MalformedRun))
     }
 
@@ -79,10 +83,12 @@ impl Run {
             leaves: number("leaves")?,
             root: NodeHash(parse_base64_32(record.get("root")?.as_str()?)?),
             expired: number("expired").unwrap_or(0),
+            removal: number("removal").map(Seq),
         };
 
         // The fields above must be the only ones, and `expired` is left out if it is 0.
-        let fields = 5 + usize::from(run.expired > 0);
+        let has_removal = run.expired > 0 && run.removal > Some(run.to);
+        let fields = 5 + usize::from(run.expired > 0) + usize::from(has_removal);
         (record.len() == fields && run.from <= run.to).then_some(run)
     }
 
@@ -97,6 +103,7 @@ impl Run {
             ("until", self.until.to_string().into()),
         ])
         .with("expired", expired)
+        .with("removal", self.removal.map(|seq| Value::number(seq.0)))
     }
 }
 
