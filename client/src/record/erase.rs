@@ -16,7 +16,7 @@ use self::outcome::{Erasure, ErasurePreview};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
-use crate::record::erasure_request::{ErasureRequest, decision_target, decision_targets};
+use crate::record::erasure_request::{ErasureRequest, decision_target, keyed_decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
 use crate::response::trail::AuditTrail;
@@ -92,7 +92,7 @@ impl Client {
         };
 
         let requests = self.prepare_erasure(target, reason, approver).await?;
-        let outcomes = ErasureRequest::record(&requests, self).await;
+        let outcomes = ErasureRequest::record(&requests, self).await?;
         let is_refused = outcomes
             .iter()
             .all(|outcome| outcome.as_ref().is_err_and(is_refusal));
@@ -234,9 +234,7 @@ impl Client {
         Ok(match subject {
             Subject::Decision(_) if trail.entries.is_empty() && self.key_ring().is_some() => {
                 // One for each key, because a program may still hold only an older one.
-                let mut keyed = decision_targets(subject, self);
-                keyed.retain(|target| *target != unkeyed);
-                keyed
+                keyed_decision_targets(subject, self)
             }
             Subject::Decision(_) => vec![unkeyed],
             Subject::Model(_) if trail.hold().is_some() => vec![unkeyed],

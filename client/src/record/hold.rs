@@ -11,7 +11,7 @@ use candor_ledger::time::Micros;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
 
-use super::erasure_request::{ErasureRequest, decision_targets};
+use super::erasure_request::{ErasureRequest, decision_targets, person_targets};
 use crate::client::Client;
 use crate::error::Error;
 use crate::request::options::ChangeOptions;
@@ -176,7 +176,8 @@ impl Client {
         };
 
         let mut waiting: Vec<WaitingErasure> = Vec::new();
-        for (seq, request) in ErasureRequest::find(self, first.start..lift.seq, applies).await? {
+        for request in ErasureRequest::find(self, first.start..lift.seq, applies).await? {
+            let seq = request.seq;
             let person = targets
                 .get(&request.target)
                 .and_then(|target| target.person.clone());
@@ -232,7 +233,7 @@ impl Client {
             // A record that waited in a journal existed before its entry.
             let since = occurred(entry).min(entry.time);
             for person in tenant::persons_of(&add.record) {
-                for name in self.pseudonyms_under(&state.register, person) {
+                for name in person_targets(self.pseudonyms_under(&state.register, person)) {
                     let target = targets.entry(name).or_insert_with(|| RequestTarget {
                         person: Some(person.to_owned()),
                         since,

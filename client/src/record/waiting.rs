@@ -7,16 +7,17 @@
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
-use candor_ledger::digest::TaggedDigest;
+use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::PERSONS_FIELD;
-use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use tokio::time::Instant;
 
 use super::conceal::normalize_subject;
-use super::erasure_request::{ErasureRequest, decision_target, decision_targets};
+use super::erasure_request::{
+    ErasureRequest, decision_target, decision_targets, person_targets, unnamed_targets,
+};
 use super::person::stated_persons;
 use crate::client::Client;
 use crate::error::Error;
@@ -245,11 +246,12 @@ impl ErasureGuard {
             .iter()
             .flat_map(|person| self.client.pseudonyms_under(&state.register, person))
             .collect();
+        let persons = person_targets(pseudonyms);
 
         // A request about a person also covers those records of the decision that name nobody.
         let decision = decision_target(&record.subject);
-        for pseudonym in &pseudonyms {
-            for request in self.requests.get(pseudonym).cloned().unwrap_or_default() {
+        for person in &persons {
+            for request in self.requests.get(person).cloned().unwrap_or_default() {
                 if record.since <= request.time {
                     self.insert(decision.clone(), request);
                 }
@@ -257,11 +259,10 @@ impl ErasureGuard {
         }
 
         let is_about_another = |request: &ErasureRequest| {
-            request.is_about_a_person()
-                && !pseudonyms.is_empty()
-                && !pseudonyms.contains(&request.target)
+            request.is_about_a_person() && !persons.is_empty() && !persons.contains(&request.target)
         };
-        let targets = decision_targets(&record.subject, &self.client);
+        let mut targets = decision_targets(&record.subject, &self.client);
+        targets.extend(unnamed_targets(&record.subject, &self.client));
         let requests = targets
             .iter()
             .filter_map(|target| self.requests.get(target));
@@ -298,17 +299,24 @@ impl ErasureGuard {
         let covered = page.checkpoint.as_ref().map(|checkpoint| checkpoint.size());
         let newest = page.entries.first().map(|item| item.entry.seq);
 
+        let mut has_new_persons = false;
         'pages: loop {
             for item in &page.entries {
                 if stop_at.is_some_and(|seq| item.seq() <= seq) || item.entry.time < horizon {
                     break 'pages;
                 }
                 if let Some(request) = ErasureRequest::from_entry(&item.entry) {
+                    has_new_persons |= request.is_about_a_person();
                     self.add_request(request).await?;
                 }
             }
             let Some(next) = &page.next else { break };
             page = self.client.find_more(next).await?;
+        }
+
+        // The register says how to spell the persons that wait.
+        if has_new_persons {
+            self.client.inner.fetch_register(None).await?;
         }
 
         self.horizon = horizon;
@@ -320,15 +328,8 @@ impl ErasureGuard {
     /// Stores a request. Erasing a person also erases those records of their decisions that name
     /// nobody.
     async fn add_request(&mut self, request: ErasureRequest) -> Result<(), Error> {
-        if request.is_about_a_person() && TaggedDigest::parse_tagged(&request.target).is_some() {
-            // This also fetches the register, which says how to spell the persons that wait.
-            let pseudonyms = self.client.coverage(&request.target).await?.pseudonyms;
-            for item in self.client.find_pseudonyms(&pseudonyms).await? {
-                if matches!(item.entry.body, Body::RecordAdd(_)) && item.entry.time <= request.time
-                {
-                    self.insert(decision_target(&item.entry.subject), request.clone());
-                }
-            }
+        for case in request.cases_of_person(&self.client).await? {
+            self.insert(decision_target(&case), request.clone());
         }
         self.insert(request.target.clone(), request);
         Ok(())

@@ -19,11 +19,10 @@ pub const RETENTION_REASON: &str = "retention:";
 const LOST_REASON: &str = "lost-in-restore";
 
 /// The decision ids under which Candor's own programs account for what they did.
-const HOUSEKEEPING: [&str; 5] = [
+const HOUSEKEEPING: [&str; 4] = [
     "candor-searches",
     "console-findings",
     "console-tasks",
-    erasure_request::DECISION,
     "retention",
 ];
 const HOUSEKEEPING_PREFIXES: [&str; 2] = ["candor.", "console-webhooks-"];

@@ -4,11 +4,13 @@ use candor_client::{
     ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus, ErasureTarget, Error, NewRecord,
     Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
 };
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_local::Cluster;
 use candor_node::principal::Right;
+use candor_records::json::to_canonical;
 use candor_records::schema_of;
+use candor_records::settings::Section;
 use serde_json::{Value, json};
 
 use crate::common::single_node;
@@ -16,6 +18,7 @@ use crate::common::single_node;
 async fn start() -> (Cluster, Client) {
     let setup = single_node()
         .principal("acme", "officer", &[Right::Audit, Right::Write])
+        .principal("acme", "root", &[Right::Read, Right::Write, Right::Admin])
         .principal("acme", "writer", &[Right::Write]);
     let cluster = setup.bootstrap().await.unwrap();
     let officer = cluster.client("officer").unwrap();
@@ -190,4 +193,61 @@ async fn a_link_that_waited_during_an_erasure_erases_its_decision() {
 
     let read = officer.read_content(inner.seq(), "input").await;
     assert!(read.unwrap_err().is_erased());
+}
+
+/// Returns the fields of each record under a decision.
+async fn fields_under(client: &Client, id: &str) -> Vec<String> {
+    let search = Search {
+        decision: Some(id.to_owned()),
+        ..Search::default()
+    };
+    let found = client.find_all(&search).await.unwrap();
+    let fields = |item: &Recorded| match &item.entry.body {
+        Body::RecordAdd(add) => Some(add.record.to_text()),
+        _ => None,
+    };
+    found.iter().filter_map(fields).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_expiry_a_request_names_nobody_and_still_covers_what_waits() {
+    let (cluster, officer) = start().await;
+    add(&officer, "early", json!({ "person": "c-6" })).await;
+    add(&officer, "loan", json!({ "person": "c-7" })).await;
+    erase(&officer, ErasureTarget::Person("c-6")).await.unwrap();
+
+    let root = cluster.client("root").unwrap();
+    let value = to_canonical(json!({ "expire": true }).as_object().unwrap());
+    let saving = root.record_setting(Section::Retention, 1, value);
+    Box::pin(saving).await.unwrap();
+    officer.read_barrier().await.unwrap();
+    erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+
+    for _ in 0..2 {
+        let originals = Box::pin(officer.hash_erasure_requests()).await.unwrap();
+        assert_eq!(originals.len(), 1);
+    }
+    let open = fields_under(&officer, "erasure-requests").await.concat();
+    let hashed = fields_under(&officer, "candor.erasure-requests").await;
+    assert_eq!(hashed.len(), 4, "one for each person and case: {hashed:?}");
+    for (person, is_open) in [("c-6", true), ("c-7", false)] {
+        let pseudonyms = officer.pseudonyms(person).await.unwrap();
+        assert_eq!(open.contains(&pseudonyms[0]), is_open);
+        assert!(!hashed.concat().contains(&pseudonyms[0]));
+    }
+
+    let mut guard = ErasureGuard::new(officer.clone());
+    guard.refresh(Micros(0)).await.unwrap();
+    for (id, person, since, is_covered) in [
+        ("another", Some("c-7"), 0, true),
+        ("loan", None, 0, true),
+        ("loan", Some("c-8"), 0, false),
+        ("unrelated", None, 0, false),
+        ("later", Some("c-7"), u64::MAX, false),
+    ] {
+        let queued = record(id, "decision", &json!({ "model": "m", "person": person }));
+        let waiting = WaitingRecord::new(&queued, Micros(since));
+        let roles = guard.erased_roles(&waiting).await.unwrap();
+        assert_eq!(roles.is_some(), is_covered, "{id}, {person:?}");
+    }
 }

@@ -47,7 +47,11 @@ const JOURNALED_KINDS: [&str; 12] = [
 /// Checks whether the nodes would take these records from the caller as they do from the gateway.
 pub(super) fn may_journal(call: &ApiCall, records: &[NewRecord]) -> bool {
     let is_plain = |record: &NewRecord| {
-        let reserved = [tenant::DECISION, erasure_request::DECISION];
+        let reserved = [
+            tenant::DECISION,
+            erasure_request::DECISION,
+            erasure_request::HASHED_DECISION,
+        ];
         JOURNALED_KINDS.contains(&record.kind.as_str())
             && matches!(&record.subject, Subject::Decision(id) if !reserved.contains(&id.as_str()))
     };

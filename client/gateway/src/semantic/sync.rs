@@ -88,8 +88,7 @@ pub(crate) async fn follow(matcher: Arc<Matcher>, client: Client, source: String
 impl Synchronizer {
     async fn follow_erasures(&self) {
         let ttl = self.matcher.ttl;
-        let decision = erasure_request::DECISION.to_owned();
-        let mut feed = Feed::new(erasure_request::KIND, Some(decision), ttl);
+        let mut feed = Feed::new(erasure_request::KIND, None, ttl);
         let mut swept_at = Instant::now();
 
         loop {

@@ -105,6 +105,10 @@ impl<'e> Eraser<'e> {
             .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)))
             .map(|item| &item.entry.subject)
             .collect();
+        if self.dry_run.is_none() {
+            let request = ErasureRequest::new(String::new(), &[], self.reason, self.approver);
+            Box::pin(request.record_for_unnamed(&subjects, self.client)).await?;
+        }
         for subject in &subjects {
             self.erase_subject(subject, &[]).await?;
         }
@@ -207,7 +211,7 @@ impl<'e> Eraser<'e> {
                 ErasureRequest::new(decision_target(subject), &[], self.reason, self.approver)
             })
             .collect();
-        for outcome in ErasureRequest::record(&requests, self.client).await {
+        for outcome in ErasureRequest::record(&requests, self.client).await? {
             outcome?;
         }
         Ok(())

@@ -50,7 +50,7 @@ pub(super) async fn check(
         .collect();
     let earlier = Seq(0)..case.newest.unwrap_or_default();
     let applies = |request: &ErasureRequest| targets.contains(&request.target);
-    for (_, request) in ErasureRequest::find(client, earlier, applies).await? {
+    for request in ErasureRequest::find(client, earlier, applies).await? {
         unknown.retain(|role| !request.roles.contains(role));
     }
 

@@ -6,7 +6,6 @@ use std::collections::{BTreeSet, HashMap};
 
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::erasure_request::{DECISION, KIND};
 use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_records::schema::field;
@@ -17,9 +16,10 @@ use super::case::Facet;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
-use crate::record::erasure_request::{ErasureRequest, decision_targets};
-use crate::record::search::NextPage;
-use crate::request::record::{KEY_ROLE, NewRecord, Search};
+use crate::record::erasure_request::{
+    ErasureRequest, decision_targets, person_targets, unnamed_targets,
+};
+use crate::request::record::{KEY_ROLE, NewRecord};
 
 /// The size of the first page of a search, which usually finds nothing new.
 const FIRST_PAGE_SIZE: u32 = 2;
@@ -103,12 +103,7 @@ impl Erasures {
     }
 
     async fn refresh(&mut self, client: &Client) -> Result<(), Error> {
-        let search = Search {
-            decision: Some(DECISION.to_owned()),
-            kind: Some(KIND.to_owned()),
-            ..Search::default()
-        };
-        let mut next = Some(NextPage::new([search]).with_page_size(FIRST_PAGE_SIZE));
+        let mut next = Some(ErasureRequest::search().with_page_size(FIRST_PAGE_SIZE));
         let mut newest = self.newest;
 
         while let Some(request) = next {
@@ -123,6 +118,7 @@ impl Erasures {
 
                 newest = newest.max(Some(seq));
                 if let Some(request) = ErasureRequest::from_entry(&item.entry) {
+                    let seq = request.seq;
                     let time = request.time;
                     let mut roles = request.roles;
                     if roles.is_empty() {
@@ -212,10 +208,12 @@ impl ImportCheck {
         }
 
         let case = self.case(record);
-        let mut persons = self.pseudonyms(record);
+        let subject = normalize_subject(&record.subject);
+        let mut persons = person_targets(self.pseudonyms(record));
         if persons.is_empty() {
             // Erasing a person also erases those records of their decisions that name nobody.
-            persons = case.persons();
+            persons = person_targets(case.persons());
+            persons.extend(unnamed_targets(&subject, &self.client));
         }
 
         let occurred = field::OCCURRED.read(&record.record);
@@ -225,7 +223,7 @@ impl ImportCheck {
                 || first_seq.is_some_and(|seq| seq < erased.seq)
         };
 
-        let decisions = decision_targets(&normalize_subject(&record.subject), &self.client);
+        let decisions = decision_targets(&subject, &self.client);
         self.erasures
             .for_targets(&persons)
             .filter(is_covered)

@@ -145,8 +145,9 @@ impl<E: Env> Api<E> {
         let denial = || {
             let from = period.start();
             let to = period.end();
+            // A denial is logged, and no expiry reaches a log. So it does not name the subject.
             let message = format!(
-                "`{subject}` has entries outside this token's period, {from} to {to}: search for \
+                "the subject has entries outside this token's period, {from} to {to}: search for \
                  its records instead"
             );
             ApiError::new(ErrorCode::PermissionDenied, message)
