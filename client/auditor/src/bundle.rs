@@ -127,6 +127,7 @@ fn to_json(verified: &Verification, trust: &TrustSummary, records: &Records) -> 
         "not_proved": verified.not_proved,
         "coverage": verified.coverage.as_ref().map(candor_report::coverage_json),
         "governed": rating.map(|rating| rating.answer().name()),
+        "expired": verified.expired.as_ref().map(candor_report::Expired::to_json),
         "events": verified.events.as_ref().map(EventTotals::to_json),
         "cases": verified.cases.iter().map(case).collect::<Vec<_>>(),
         "trust": trust.to_json(),

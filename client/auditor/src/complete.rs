@@ -216,6 +216,7 @@ fn to_json(
         "coverage": index.coverage.as_ref().map(candor_report::coverage_json),
         "statement": index.statement,
         "recomputed_by": index.recomputed_by,
+        "expired": index.matches.is_some().then(|| candor_report::expired_json(index.expired)),
         "from": index.from.0,
         "to": index.to.0,
         "until": index.until.map(|time| time.to_string()),

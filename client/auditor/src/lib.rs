@@ -41,7 +41,7 @@ mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
 #[doc(hidden)]
-pub use candor_report::{coverage_json, later_change_warning};
+pub use candor_report::{coverage_json, expired_json, later_change_warning};
 use read::ReadError;
 #[cfg(feature = "watch")]
 #[doc(hidden)]

@@ -58,7 +58,12 @@ impl Client {
         options: &IndexOptions,
     ) -> Result<IndexEvidence, Error> {
         let (names, proofs) = self.query_proofs(query, options).await?;
-        let IndexProofs { to, runs, register } = proofs;
+        let IndexProofs {
+            to,
+            runs,
+            register,
+            expiries,
+        } = proofs;
         let unproven = |problem| Error::Unproven {
             endpoint: options.endpoint.clone(),
             problem,
@@ -67,6 +72,7 @@ impl Client {
         let newest = runs
             .iter()
             .chain(&register)
+            .chain(&expiries)
             .map(|run| run.record)
             .max()
             .ok_or_else(|| unproven(Unproven::Missing("an index run")))?;
@@ -81,13 +87,14 @@ impl Client {
         file.to = to;
         file.runs = runs;
         file.register = register;
+        file.expiries = expiries;
         if file.register.is_empty() {
             drop_unused_clear_names(&mut file);
         }
 
-        let mut entries = self
-            .receipts(referenced_entries(&file), &checkpoint)
-            .await?;
+        let mut seqs = referenced_entries(&file);
+        seqs.extend(self.expiry_entries(&file.expiries).await?);
+        let mut entries = self.receipts(seqs, &checkpoint).await?;
         if file.names.iter().any(Name::is_person) {
             let erasures = self.erasures(&entries, checkpoint.size()).await?;
             entries.append(&mut self.receipts(erasures, &checkpoint).await?);

@@ -2,8 +2,9 @@
 
 use std::ops::RangeInclusive;
 
+use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Name, RunProof, shows_rules_4};
+use candor_ledger::index::{By, Name, ProvedExpiries, RunProof, shows_rules_4};
 use candor_proto::ErrorCode;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
@@ -29,6 +30,8 @@ pub struct IndexProofs {
     pub runs: Vec<RunProof>,
     /// The proof of the tenant's register, if a name is a person's and the ledger has rules 4.
     pub register: Vec<RunProof>,
+    /// The proof of the tenant's expiries, if entries of the ledger have expired.
+    pub expiries: Vec<RunProof>,
 }
 
 impl Client {
@@ -95,6 +98,31 @@ impl Client {
         }
     }
 
+    /// Returns the entries that a proof of the tenant's expiries must show: the records of its runs,
+    /// and what they list from the newest removal on.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    #[doc(hidden)]
+    pub async fn expiry_entries(&self, proofs: &[RunProof]) -> Result<Vec<Seq>, Error> {
+        let bounds = ProvedExpiries::bounds(self.tenant());
+        let mut listed = Vec::new();
+        for slice in proofs.iter().flat_map(|run| &run.slices) {
+            let leaves = slice.leaves.iter().filter(|leaf| bounds.contains(leaf));
+            listed.extend(leaves.map(|leaf| leaf.seq()));
+        }
+
+        let mut seqs: Vec<_> = proofs.iter().map(|run| run.record).collect();
+        while let Some(seq) = listed.pop() {
+            seqs.push(seq);
+            let record = ExpiryRecord::of(&self.entry(seq).await?.entry);
+            if matches!(record, Some(ExpiryRecord::Removal(_))) {
+                break;
+            }
+        }
+        Ok(seqs)
+    }
+
     async fn prove(
         &self,
         names: &[Name],
@@ -112,6 +140,7 @@ impl Client {
             groups: groups.iter().map(|by| by.as_str().to_owned()).collect(),
             register: names.iter().any(Name::is_person),
             events,
+            knows_expiry: true,
             from,
             to: if to == u64::MAX { None } else { Some(to) },
             min_size: self.checkpoint(None).await?.size().0,
@@ -123,6 +152,7 @@ impl Client {
             to: Seq(response.to),
             runs: response.runs.iter().map(Into::into).collect(),
             register: response.register.iter().map(Into::into).collect(),
+            expiries: response.expiries.iter().map(Into::into).collect(),
         };
 
         // Under earlier rules it would prove nothing, and verifiers of 0.1.0 could not read it.

@@ -50,6 +50,9 @@ pub struct ProveRequest {
     /// Events to list after `groups`. A service of 0.1.0 ignores this.
     #[prost(message, optional, tag = "8")]
     pub events: Option<WireEvents>,
+    /// Whether the caller can use runs that leave out expired entries.
+    #[prost(bool, tag = "9")]
+    pub knows_expiry: bool,
 }
 
 /// The events of a period that a [`Selector`] matches.
@@ -133,6 +136,9 @@ pub struct PeriodResponse {
     /// One excerpt for each run, in order.
     #[prost(message, repeated, tag = "2")]
     pub runs: Vec<WireExcerpt>,
+    /// As in [`ProveResponse`].
+    #[prost(message, repeated, tag = "3")]
+    pub expiries: Vec<WireRun>,
 }
 
 /// An [`Excerpt`], with each list concatenated.
@@ -225,6 +231,9 @@ pub struct ProveResponse {
     /// The proof of the register, over all runs. A service of 0.1.0 gives none.
     #[prost(message, repeated, tag = "3")]
     pub register: Vec<WireRun>,
+    /// The proof of the tenant's expiries, over all runs, if any of them leaves out entries.
+    #[prost(message, repeated, tag = "4")]
+    pub expiries: Vec<WireRun>,
 }
 
 /// A [`RunProof`].

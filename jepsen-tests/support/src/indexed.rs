@@ -6,11 +6,12 @@ use candor_ledger::anchoring::LinkedHead;
 use candor_ledger::canonical::Object;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Body, RecordAdd, RulesChange, Subject, reserved};
+use candor_ledger::expiry::{Count, Declaration, ExpiryRecord, Positions, Removal};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{IndexEntry, IndexEvidence, Leaf, Name, Run, RunProof, Slice, names};
 use candor_ledger::policy::Policy;
-use candor_ledger::rules::{AddRecord, Operation, RULES_V2, Request};
+use candor_ledger::rules::{AddRecord, Operation, RULES_V2, RULES_V5, Request};
 use candor_ledger::signing::{HeadKey, WitnessKey};
 use candor_ledger::tree::{Frontier, MemoryNodes, consistency_path, inclusion_path, root_at};
 
@@ -78,6 +79,55 @@ pub fn add(sample: &mut Sample, tenant: &str, id: &str, kind: (&str, &str), reco
         content: add.content,
     };
     sample.push(tenant, add.subject, Body::RecordAdd(Box::new(body)))
+}
+
+/// Starts rules 5, and appends the first expiry of [`TENANT`]: one case of May 2025 with these entries.
+/// Only its form is valid. Returns the removal's position.
+pub fn expire(sample: &mut Sample, entries: &[Seq], model: &str, verdict: &str) -> Seq {
+    let rules = Body::Rules(RulesChange { rules: RULES_V5 });
+    sample.push_by("operator", Subject::Ledger, rules);
+
+    let mut append = |record: ExpiryRecord| {
+        let Subject::Decision(id) = record.subject() else {
+            unreachable!("expiry has only decisions as subjects");
+        };
+        let schema = record.schema();
+        add(
+            sample,
+            TENANT,
+            &id,
+            (record.kind(), &schema),
+            record.to_object(),
+        )
+    };
+    let positions = |seqs: &[Seq]| {
+        let mut positions = Positions::default();
+        assert!(seqs.iter().all(|seq| positions.push(*seq)));
+        positions
+    };
+
+    let list = append(ExpiryRecord::List(positions(entries)));
+    let declaration = Declaration {
+        lists: positions(&[list]),
+        revision: 1,
+        rule: None,
+        entries: entries.len().try_into().unwrap(),
+        digest: [0; 32],
+        floor_ms: 0,
+        counts: vec![Count {
+            model: model.to_owned(),
+            month: "2025-05".to_owned(),
+            verdict: verdict.to_owned(),
+            subjects: 1,
+        }],
+    };
+    let totals = declaration.totals();
+    let declaration = append(ExpiryRecord::Declaration(declaration));
+    append(ExpiryRecord::Removal(Removal {
+        declaration,
+        floor_ms: 0,
+        totals,
+    }))
 }
 
 /// A run in memory, whose leaves a test may falsify.

@@ -222,6 +222,7 @@ fn print(
             "file": path.display().to_string(),
             "matches": matches.len(),
             "erasures": report.erasures.len(),
+            "expired": candor_audit::expired_json(report.expired),
             "from": report.from.0,
             "to": report.to.0,
             "until": report.until.map(|time| time.to_string()),

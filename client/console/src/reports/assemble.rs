@@ -9,6 +9,7 @@ use anyhow::{Context as _, anyhow};
 use candor_client::{AnchorOptions, AuditTrail, Client, Error, ErrorCode, RangeItem};
 use candor_ledger::anchoring::HEADS_MAX;
 use candor_ledger::entry::{Entry, Model, Subject};
+use candor_ledger::expiry::{self, ExpiryRecord};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Name;
@@ -51,9 +52,14 @@ impl Assembler<'_> {
         bundle.completeness = basis.completeness.clone();
         bundle.events_after = basis.events_after.map(|seq| seq.0);
         bundle.set_register(&basis.register);
+        bundle.set_expiries(&basis.expiries);
 
         let mut wanted = self.replicated_entries(basis.last).await?;
         wanted.extend(&basis.entries);
+        if matches!(basis.completeness, Completeness::Missing(_)) {
+            let expiries = expiry_records(self.client, self.scope, basis.last).await?;
+            wanted.extend(expiries.iter().map(|entry| entry.seq));
+        }
         let mut included = BTreeSet::new();
         let mut read_cases = BTreeSet::new();
         let mut cases = self.ids.to_vec();
@@ -175,7 +181,7 @@ impl Assembler<'_> {
         let sql = "SELECT line FROM lifecycle";
         self.tables.each_entry(sql, Vec::new(), add).await?;
 
-        let roles = self.trail(&roles::subject()).await?;
+        let roles = read_trail(self.client, &roles::subject()).await?;
         let with_staff = self.args.disclose.contains(&Disclosure::Mandates);
         let is_private = |entry: &Entry| {
             // The roles name staff too, and no approval can be judged without them.
@@ -219,18 +225,12 @@ impl Assembler<'_> {
     /// Reads the lifecycles of the subjects that have entries. A model that was never registered
     /// has none.
     async fn trails(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<AuditTrail>> {
-        let trails =
-            concurrently(subjects.iter().map(|subject| self.trail(subject)).collect()).await?;
+        let mut reads = Vec::new();
+        for subject in &subjects {
+            reads.push(read_trail(self.client, subject));
+        }
+        let trails = concurrently(reads).await?;
         Ok(trails.into_iter().flatten().collect())
-    }
-
-    async fn trail(&self, subject: &Subject) -> anyhow::Result<Option<AuditTrail>> {
-        let subject = subject.to_string();
-        let trail = match self.client.auditlog(&subject).await {
-            Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => Ok(None),
-            trail => trail.map(Some),
-        };
-        trail.with_context(|| format!("cannot read `{subject}`"))
     }
 
     /// Proves a range, and replaces every entry that is not wanted by its hash.
@@ -319,6 +319,43 @@ impl Assembler<'_> {
         bundle.changes = changes.collect::<Result<_, _>>()?;
         Ok(())
     }
+}
+
+async fn read_trail(client: &Client, subject: &Subject) -> anyhow::Result<Option<AuditTrail>> {
+    let subject = subject.to_string();
+    let trail = match client.auditlog(&subject).await {
+        Err(error) if error.error_code() == Some(ErrorCode::UnknownFingerprint) => Ok(None),
+        trail => trail.map(Some),
+    };
+    trail.with_context(|| format!("cannot read `{subject}`"))
+}
+
+/// Returns the records up to `last` that say what has expired of a scope: for a period all removals
+/// with their declarations, else the newest removal.
+pub(super) async fn expiry_records(
+    client: &Client,
+    scope: &Scope,
+    last: Seq,
+) -> anyhow::Result<Vec<Entry>> {
+    let subject = Subject::Decision(expiry::DECISION.to_owned());
+    let Some(trail) = read_trail(client, &subject).await? else {
+        return Ok(Vec::new());
+    };
+
+    let mut needed = BTreeSet::new();
+    let entries = trail.entries.iter().map(|event| &event.entry);
+    for entry in entries.clone().filter(|entry| entry.seq <= last) {
+        match ExpiryRecord::of(entry) {
+            Some(ExpiryRecord::Removal(removal)) if scope.is_period() => {
+                needed.extend([removal.declaration, entry.seq]);
+            }
+            Some(ExpiryRecord::Removal(_)) => needed = BTreeSet::from([entry.seq]),
+            _ => {}
+        }
+    }
+
+    let records = entries.filter(|entry| needed.contains(&entry.seq));
+    Ok(records.cloned().collect())
 }
 
 /// Groups entries into the ranges that share one proof.

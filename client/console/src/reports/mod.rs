@@ -15,7 +15,8 @@ use candor_ledger::verify::Fault;
 use candor_records::names;
 use candor_records::settings::Settings;
 use candor_report::{
-    Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Gap, Outline, REPORT_LEN_MAX,
+    Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Expired, Gap, Outline,
+    REPORT_LEN_MAX,
 };
 use clap::{Args, ValueEnum};
 use futures::{StreamExt as _, TryStreamExt as _};
@@ -504,7 +505,7 @@ async fn concurrently<T>(
 }
 
 /// Returns the IDs of the cases in scope, newest first, and for a period what its proof needs.
-/// Fails if there is none.
+/// Fails if there is none, unless cases of the period have expired.
 async fn select_cases(
     tables: &Tables,
     events: &PeriodEvents<'_>,
@@ -522,6 +523,17 @@ async fn select_cases(
     }
 
     let last = events.snapshot.checkpoint.size().last().unwrap_or_default();
+    let records = assemble::expiry_records(events.client, scope, last).await?;
+    match Expired::of(scope, &records) {
+        Some(expired) if expired.cases > 0 => return Ok((ids, period_cases)),
+        Some(expired) if !scope.is_period() => bail!(
+            "no records found for {scope}, apart from any among the {} entries that expired: check \
+             that the names are spelled as recorded and that the tenant key is the same",
+            expired.totals.entries
+        ),
+        _ => {}
+    }
+
     if scope.is_period()
         && let Some(strays) = events::describe_open(&events.count(&[], last).await?)
     {

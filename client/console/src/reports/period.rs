@@ -8,7 +8,7 @@ use candor_client::index_wire::{PeriodRequest, WireCase, WireEvents, WireExcerpt
 use candor_client::{Client, ErrorCode, IndexOptions};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{Excerpt, Leaf, Name};
+use candor_ledger::index::{Excerpt, Leaf, Name, RunProof};
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_records::view::{Record, Revision};
@@ -40,6 +40,7 @@ pub(super) enum PeriodProof {
         runs: Vec<(Seq, Excerpt)>,
         /// The entries that the replica lacks.
         fetched: Vec<Seq>,
+        expiries: Vec<RunProof>,
     },
     Missing(Gap),
     /// The service is too old to give excerpts.
@@ -124,6 +125,7 @@ impl PeriodCases {
                     last: Seq(response.to),
                     runs,
                     fetched,
+                    expiries: response.expiries.iter().map(Into::into).collect(),
                 });
             }
         }

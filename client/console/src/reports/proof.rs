@@ -30,6 +30,8 @@ pub(super) struct ProofBasis {
     pub(super) events_after: Option<Seq>,
     /// For a person, the proof of the tenant's register.
     pub(super) register: Vec<RunProof>,
+    /// The proof of the tenant's expiries.
+    pub(super) expiries: Vec<RunProof>,
     /// The entries that the proof itself refers to.
     pub(super) entries: Vec<Seq>,
 }
@@ -43,6 +45,7 @@ impl ProofBasis {
             completeness: Completeness::Missing(gap),
             events_after: None,
             register: Vec::new(),
+            expiries: Vec::new(),
             entries: vec![last],
         }
     }
@@ -79,7 +82,8 @@ impl ProofBasis {
                     last,
                     runs,
                     fetched,
-                } => return Self::from_excerpts(client, last, &runs, fetched).await,
+                    expiries,
+                } => return Self::from_excerpts(client, last, &runs, expiries, fetched).await,
                 PeriodProof::Missing(gap) => return without_proof(gap),
                 PeriodProof::Unsupported => {}
             }
@@ -89,6 +93,7 @@ impl ProofBasis {
             to: last,
             runs,
             register,
+            expiries,
             ..
         } = match request_proofs(client, scope, events_after, &options).await {
             Ok(proofs) => proofs,
@@ -105,19 +110,20 @@ impl ProofBasis {
         }
 
         let register_entries = ProvedRegister::entries(client.tenant(), &register);
-        let records = runs.iter().map(|run| run.record).chain(register_entries);
-        let checkpoint = checkpoint_over(client, records.clone().max()).await?;
+        let mut entries = client.expiry_entries(&expiries).await?;
+        entries.extend(runs.iter().map(|run| run.record).chain(register_entries));
+        let checkpoint = checkpoint_over(client, entries.iter().max().copied()).await?;
 
-        let markers = [seal_before, events_after, Some(last)]
-            .into_iter()
-            .flatten();
+        let markers = [seal_before, events_after, Some(last)];
+        entries.extend(markers.into_iter().flatten());
         Ok(Self {
             checkpoint,
             last,
             completeness: Completeness::index(seal_before, &runs),
             events_after,
-            entries: records.chain(markers).collect(),
             register,
+            expiries,
+            entries,
         })
     }
 
@@ -125,17 +131,20 @@ impl ProofBasis {
         client: &Client,
         last: Seq,
         runs: &[(Seq, Excerpt)],
+        expiries: Vec<RunProof>,
         mut entries: Vec<Seq>,
     ) -> anyhow::Result<Self> {
         let records: Vec<_> = runs.iter().map(|(record, _)| *record).collect();
         let checkpoint = checkpoint_over(client, records.iter().max().copied()).await?;
         entries.extend(records.into_iter().chain([Seq(0), last]));
+        entries.extend(client.expiry_entries(&expiries).await?);
         Ok(Self {
             checkpoint,
             last,
             completeness: Completeness::excerpts(runs),
             events_after: Some(Seq(0)),
             register: Vec::new(),
+            expiries,
             entries,
         })
     }

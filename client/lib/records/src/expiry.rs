@@ -9,6 +9,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::expiry::{CACHED, Count, UNJUDGED};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
+use candor_ledger::index::Event;
 use candor_ledger::rules::{model_of, roles};
 use candor_ledger::time::Micros;
 
@@ -88,7 +89,8 @@ pub fn count<'c, 'e>(
 }
 
 /// Returns the model and the time of a case's last decision, or else of its first model call, or else
-/// of its first record.
+/// of its first record. A later event gives the time instead, so that reports on later periods can
+/// rule the case out.
 fn case_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
     let records = || entries.iter().copied().filter_map(Record::of);
     let record = records()
@@ -97,7 +99,11 @@ fn case_origin(entries: &[&Entry]) -> Option<(Option<String>, Micros)> {
         .or_else(|| records().next())?;
 
     let model = record.get(field::MODEL).map(str::to_owned);
-    Some((model, record.occurred()))
+    let events = entries.iter().copied().filter_map(Event::of);
+    let time = events
+        .map(|event| event.time)
+        .fold(record.occurred(), Ord::max);
+    Some((model, time))
 }
 
 /// Returns the model and the time of a result's last write.

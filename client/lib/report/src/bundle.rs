@@ -58,6 +58,9 @@ pub struct Bundle {
     /// In a report on a person, the proof of the tenant's register.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) register: Vec<RunSlices>,
+    /// The proof of the tenant's expiries, if a run leaves out expired entries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) expiries: Vec<RunSlices>,
     /// The actors whose approvals count. `None` if the producer has no such list.
     pub approvers: Option<BTreeSet<String>>,
     /// The parts that were left out on purpose.
@@ -289,6 +292,7 @@ impl Bundle {
             completeness: Completeness::Missing(Gap::NotRequested),
             events_after: None,
             register: Vec::new(),
+            expiries: Vec::new(),
             approvers: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
@@ -329,6 +333,7 @@ impl Bundle {
     pub(crate) fn needs_layout_3(&self) -> bool {
         let stated = &self.unverified;
         self.has_excerpts()
+            || !self.expiries.is_empty()
             || stated.issuer.is_some()
             || stated.events.is_some()
             || stated.tokens.is_some()
@@ -356,6 +361,20 @@ impl Bundle {
     /// Adds the proof of the tenant's register. The spans must show the entries that it lists.
     pub fn set_register(&mut self, runs: &[RunProof]) {
         self.register = runs.iter().map(RunSlices::pack).collect();
+    }
+
+    /// Adds the proof of the tenant's expiries. The spans must show the entries that it needs.
+    pub fn set_expiries(&mut self, runs: &[RunProof]) {
+        self.expiries = runs.iter().map(RunSlices::pack).collect();
+    }
+
+    /// Returns the positions of the index records that its proofs use.
+    pub(crate) fn index_records(&self) -> Vec<Seq> {
+        let Completeness::Index { runs, .. } = &self.completeness else {
+            return Vec::new();
+        };
+        let runs = runs.iter().chain(&self.register).chain(&self.expiries);
+        runs.map(|run| Seq(run.record)).collect()
     }
 
     /// Returns the bundle as JSON that cannot end the element around it.

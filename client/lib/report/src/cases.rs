@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use candor_ledger::entry::{Body, Entry, Model, Subject, tenant};
 use candor_ledger::ids::Seq;
+use candor_ledger::index::Event;
 use candor_ledger::rules::roles::{self, Role, Roles};
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, quoted};
@@ -18,6 +19,7 @@ use candor_records::view::{Record, Revision, value_text};
 
 use crate::bundle::{Bundle, Content, Topic};
 use crate::entries::Entries;
+use crate::expired::{Expired, is_about_expiry};
 use crate::issuer::LocalZone;
 use crate::strays::EventTotals;
 use crate::{Failure, unreadable};
@@ -88,6 +90,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) contents: BTreeMap<Seq, Vec<&'b Content>>,
     /// The events of the period. Judging counts them, from layout 3 on.
     pub(crate) totals: Option<EventTotals>,
+    /// What has expired, if anything of the tenant has.
+    pub(crate) expired: Option<Expired>,
 }
 
 impl ModelName {
@@ -133,12 +137,18 @@ impl<'b> Selection<'b> {
             roles: Vec::new(),
             contents: contents_by_record(bundle, entries),
             totals: None,
+            expired: None,
         };
+        let expiries = selection.own_entries();
+        let expiries = expiries.filter(|entry| selection.is_about_expiry(entry));
+        selection.expired = Expired::of(&bundle.scope, expiries);
 
         let mut cases: BTreeMap<&str, Case<'_>> = BTreeMap::new();
         for entry in selection.own_entries() {
             match (&entry.subject, cached_for_decision(entry)) {
                 _ if selection.is_register(entry) => {}
+                // Before rules 5, a case could have this ID.
+                _ if selection.is_about_expiry(entry) && Event::of(entry).is_none() => {}
                 _ if selection.is_about_roles(entry) => selection.roles.push(entry),
                 (Subject::Model(model), _) => {
                     selection.lifecycles.entry(model).or_default().push(entry);
@@ -248,6 +258,10 @@ impl<'b> Selection<'b> {
         self.bundle.revision() != Revision::V1 && tenant::is_register(entry)
     }
 
+    fn is_about_expiry(&self, entry: &Entry) -> bool {
+        self.bundle.revision() >= Revision::V3 && is_about_expiry(entry)
+    }
+
     fn is_about_roles(&self, entry: &Entry) -> bool {
         self.bundle.revision() >= Revision::V3 && roles::is_subject(&entry.subject)
     }
@@ -278,6 +292,11 @@ impl<'b> Selection<'b> {
         self.totals.as_ref().is_none_or(EventTotals::adds_up)
     }
 
+    /// Returns the best answer that the expired cases leave possible, if they limit it.
+    pub(crate) fn expired_rating(&self) -> Option<Rating> {
+        self.expired.as_ref()?.rating()
+    }
+
     /// Returns the worst answer of all cases.
     pub(crate) fn governed(&self) -> Rating {
         let mut worst = self.cases.iter().filter_map(Case::governed).max();
@@ -285,6 +304,7 @@ impl<'b> Selection<'b> {
         if self.bundle.withheld.older_cases > 0 || !self.adds_up() {
             worst = worst.max(Some(Rating::NotEvidenced));
         }
+        worst = worst.max(self.expired_rating());
         if worst == Some(Rating::Yes) && self.cases.iter().any(|case| case.rests_on_retraction) {
             return Rating::AsStated;
         }
@@ -359,6 +379,7 @@ impl<'b> Selection<'b> {
             };
             entry.tenant == self.bundle.tenant
                 && !self.is_register(entry)
+                && !self.is_about_expiry(entry)
                 && !names_the_person.unwrap_or_else(|| related.contains(&entry.seq))
         });
         unrelated.map(|entry| entry.seq)

@@ -12,7 +12,9 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{By, Event, Group, LEAF_LEN, Leaf, Name, Selector, starts_rules_4};
+use candor_ledger::index::{
+    By, Event, Group, LEAF_LEN, Leaf, Name, ProvedExpiries, Selector, starts_rules_4,
+};
 use candor_ledger::rules::roles;
 use candor_ledger::verify::Finding;
 use candor_records::view::Revision;
@@ -25,6 +27,29 @@ use crate::{Failure, unreadable};
 
 /// Returns the entries that the index requires, given that its runs are correct.
 pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {
+    let mut required = required_by_scope(selection)?;
+    required.extend(required_by_expiries(selection)?);
+    Ok(required)
+}
+
+/// Checks the proof of the tenant's expiries. A period needs every one of them, for their counts.
+fn required_by_expiries(selection: &Selection<'_>) -> Result<Vec<Seq>, Failure> {
+    let bundle = selection.bundle;
+    let entries = &selection.entries.by_seq;
+    if !bundle.expiries.is_empty() {
+        covering_runs(bundle, &bundle.expiries, entries)?;
+    }
+
+    let proofs = bundle.expiries.iter().map(RunSlices::unpack);
+    let proofs = proofs.collect::<Result<Vec<_>, _>>()?;
+    let used = bundle.index_records();
+    match ProvedExpiries::check(&bundle.tenant, &proofs, entries, &used)? {
+        Some(proved) if bundle.scope.is_period() => Ok(proved.listed),
+        _ => Ok(Vec::new()),
+    }
+}
+
+fn required_by_scope(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {
     let bundle = selection.bundle;
     let Completeness::Index { before, runs } = &bundle.completeness else {
         return Ok(BTreeSet::new());

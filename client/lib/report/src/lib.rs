@@ -19,6 +19,7 @@ mod coverage;
 mod ending;
 mod entries;
 mod evidence;
+mod expired;
 mod issuer;
 mod judge;
 mod listing;
@@ -44,6 +45,8 @@ pub use coverage::coverage_json;
 pub use ending::{Ending, later_change_warning};
 #[doc(hidden)]
 pub use evidence::verify_evidence;
+#[doc(hidden)]
+pub use expired::{Expired, expired_json};
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
 #[doc(hidden)]

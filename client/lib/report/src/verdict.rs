@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use candor_ledger::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
 use candor_ledger::entry::Entry;
 use candor_ledger::entry::tenant::is_register;
-use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::index::{Coverage, is_indexed};
+use candor_ledger::index::{Coverage, is_indexed, not_recomputed, recomputers};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::recovery::Recoveries;
@@ -28,6 +27,7 @@ use crate::cases::{Case, Selection};
 use crate::caveats::{self, OLDER_RULES};
 use crate::ending::Ending;
 use crate::entries::Entries;
+use crate::expired::{Expired, is_about_expiry};
 use crate::judge::judge_cases;
 use crate::scope::Expected;
 use crate::strays::EventTotals;
@@ -67,6 +67,8 @@ pub struct Verification {
     pub rating: Option<Rating>,
     /// For a report on a period, from layout 3 on, how its events add up.
     pub events: Option<EventTotals>,
+    /// What has expired, if anything of the tenant has.
+    pub expired: Option<Expired>,
     /// Whether it is on a period, and of a layout that does not count the period's events.
     pub(crate) is_uncounted: bool,
     /// For a report with an older layout, how the current rules contradict its page. Show it beside
@@ -139,11 +141,7 @@ pub fn verify(
     // The findings after this point do not bear on whether the file was changed.
     let tamper_evident = judge_integrity(&findings, signed.checkpoint.is_some());
 
-    let dates = by_seq
-        .into_iter()
-        .flatten()
-        .filter(|(_, entry)| entry.tenant == bundle.tenant && !is_register(entry))
-        .map(|(seq, entry)| (*seq, entry.time));
+    let dates = by_seq.into_iter().flat_map(|by_seq| dates(bundle, by_seq));
     let outside = (&mut signed.outside, policy);
     check_dates(outside, &signed.note, dates, &mut findings);
 
@@ -153,7 +151,7 @@ pub fn verify(
         findings.extend(compare_with_request(selection, expected, coverage.as_ref()));
     }
 
-    let recomputed_by = check_recomputed(bundle, &signed, expected);
+    let recomputed_by = check_recomputed(bundle, &signed, policy, expected);
     findings.extend(recomputed_by.clone().err().map(|finding| *finding));
     let tests = Tests {
         complete: judge_completeness(&findings, recomputed_by.ok()),
@@ -171,6 +169,7 @@ pub fn verify(
         governed: None,
         rating: None,
         events: None,
+        expired: None,
         is_uncounted: bundle.scope.is_period() && bundle.revision() < Revision::V3,
         outdated: None,
         endings: Vec::new(),
@@ -195,6 +194,15 @@ pub fn verify(
         verification.describe_cases(selection, expected);
     }
     Ok(verification)
+}
+
+/// Returns the dates of the tenant's entries, except for its register and its expiries.
+fn dates(bundle: &Bundle, entries: &BTreeMap<Seq, Entry>) -> Vec<(Seq, Micros)> {
+    let own = entries
+        .values()
+        .filter(|entry| entry.tenant == bundle.tenant);
+    let dated = own.filter(|entry| !is_register(entry) && !is_about_expiry(entry));
+    dated.map(|entry| (entry.seq, entry.time)).collect()
 }
 
 impl Verification {
@@ -234,6 +242,7 @@ impl Verification {
         self.governed = Some(tally(current));
         self.rating = Some(current.governed());
         self.events.clone_from(&selection.totals);
+        self.expired.clone_from(&selection.expired);
         self.as_of = Some(selection.as_of);
         self.endings = endings(current);
 
@@ -413,51 +422,26 @@ fn compare_with_request(
     findings
 }
 
-/// Returns who has recomputed the index. A checker vouches for the records below its head's size.
+/// Returns who has recomputed the index.
 fn check_recomputed(
     bundle: &Bundle,
     signed: &CheckpointVerdict,
+    policy: &Policy,
     expected: &Expected,
 ) -> Result<String, Failure> {
     let unmet = |code, place, problem: String| {
         Box::new(Finding::new(Fault::PolicyNotMet, code, place, problem))
     };
-    let runs = match &bundle.completeness {
-        Completeness::Index { runs, .. } => runs,
-        Completeness::Missing(gap) => {
-            let reason = gap.reason();
-            let problem =
-                format!("the report has no proof that it is complete, and says: {reason}");
-            return Err(unmet("not-complete", "the list of cases", problem));
-        }
-    };
-
-    let runs = || runs.iter().chain(&bundle.register);
-    let covers_runs = |size: TreeSize| runs().all(|run| size.covers(Seq(run.record)));
-    let mut names: Vec<_> = signed
-        .outside
-        .checkers
-        .iter()
-        .filter(|checker| covers_runs(checker.size))
-        .map(|checker| format!("the checker {}", escaped(&checker.name)))
-        .collect();
-
-    let tree = signed
-        .checkpoint
-        .as_ref()
-        .map(|checkpoint| (checkpoint.size, checkpoint.root));
-    if tree.is_some() && expected.index.replayed == tree {
-        names.push(caveats::OWN_REPLAY.to_owned());
+    if let Completeness::Missing(gap) = bundle.completeness {
+        let reason = gap.reason();
+        let problem = format!("the report has no proof that it is complete, and says: {reason}");
+        return Err(unmet("not-complete", "the list of cases", problem));
     }
 
+    let names = recomputers(&bundle.index_records(), signed, policy, &expected.index);
     if names.is_empty() {
-        let problem = "completeness is the operator's word: no checker in the policy has cosigned \
-             this index, and you have not replayed the ledger";
-        return Err(unmet(
-            "index-not-recomputed",
-            "the index",
-            problem.to_owned(),
-        ));
+        let problem = not_recomputed(&expected.index).to_owned();
+        return Err(unmet("index-not-recomputed", "the index", problem));
     }
 
     Ok(format!(
@@ -613,9 +597,15 @@ fn statements(
     } else {
         "under this scope's exact names"
     };
+    let apart = match selection.expired {
+        Some(_) => ", apart from any that expired",
+        None => "",
+    };
     let mut statements = vec![
         (
-            format!("tenant {tenant} has exactly {count} {scope}, as recorded up to {as_of}"),
+            format!(
+                "tenant {tenant} has exactly {count} {scope}{apart}, as recorded up to {as_of}"
+            ),
             verdict(&tests.complete, &tests.complete.reasons.join("; ")),
         ),
         (
@@ -628,6 +618,10 @@ fn statements(
         let judgement = verdict(&tests.complete, "each retraction is an entry of its case");
         statements.push((retractions, judgement));
     }
+    if let Some(expired) = &selection.expired {
+        let judgement = verdict(&tests.complete, "the index lists no other expiry");
+        statements.push((expired.describe(), judgement));
+    }
     if bundle.scope.is_period() {
         statements.push((
             "no approval, withdrawal or evaluation of the models is missing".into(),
@@ -637,7 +631,7 @@ fn statements(
     if let Some(proved) = selection.totals.as_ref().and_then(|totals| totals.proved) {
         let events = page::count(proved, "event");
         statements.push((
-            format!("tenant {tenant} has exactly {events} with a date in this period"),
+            format!("tenant {tenant} has exactly {events} with a date in this period{apart}"),
             verdict(&tests.complete, "the index has that many"),
         ));
     }

@@ -9,7 +9,7 @@ use candor_test_support::indexed::{decide, decide_for, ledger, person, pseudonym
 use candor_test_support::sample::{Sample, TENANT};
 
 /// Appends a seal without signing a checkpoint, which the index does not read.
-fn seal(sample: &mut Sample) {
+pub(super) fn seal(sample: &mut Sample) {
     let keyset = [0; 32];
     let prev_seal = None;
     sample.push("", Subject::Ledger, Body::Seal(Seal { keyset, prev_seal }));
@@ -29,7 +29,7 @@ fn step(builder: &mut Builder, sample: &mut Sample) -> Result<(), IndexError> {
     Ok(())
 }
 
-fn check(disk: &Disk, entries: &[Entry]) -> Result<Checker, IndexError> {
+pub(super) fn check(disk: &Disk, entries: &[Entry]) -> Result<Checker, IndexError> {
     let mut checker = Checker::open(disk.clone())?.with_sort_leaves(1_000);
     for entry in entries {
         checker.push(entry)?;

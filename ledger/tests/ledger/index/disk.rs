@@ -22,7 +22,7 @@ pub(super) struct Disk {
 impl Disk {
     pub(super) fn failing_after(changes: usize) -> Self {
         let disk = Self::default();
-        *disk.fuse.lock().unwrap() = Some(changes);
+        disk.fail_after(changes);
         disk
     }
 
@@ -51,6 +51,21 @@ impl Disk {
         let bytes = &mut file.lock().unwrap().written;
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
+    }
+
+    pub(super) fn fail_after(&self, changes: usize) {
+        *self.fuse.lock().unwrap() = Some(changes);
+    }
+
+    /// Returns whether any file has these bytes.
+    pub(super) fn contains(&self, bytes: &[u8]) -> bool {
+        self.files.lock().unwrap().values().any(|file| {
+            let contents = file.lock().unwrap();
+            contents
+                .written
+                .windows(bytes.len())
+                .any(|part| part == bytes)
+        })
     }
 
     pub(super) fn file_count(&self) -> usize {

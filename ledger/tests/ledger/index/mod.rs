@@ -3,6 +3,7 @@
 mod crashes;
 mod disk;
 mod event_times;
+mod expiry;
 mod lies;
 mod persons;
 mod vectors;

@@ -142,6 +142,11 @@ fn write_headline(
         ));
     }
 
+    if let Some(expired) = &selection.expired
+        && expired.rating().is_some()
+    {
+        text.push(format!("{}.", expired.describe()));
+    }
     text.extend(selection.totals.iter().flat_map(totals::objections));
 
     let has_failed = |topic| remarks(selection, topic).into_iter().any(is_failed_test);
@@ -168,7 +173,8 @@ fn write_headline(
         text.push("Not everything is evidenced: see below.".to_owned());
     }
 
-    let class = if !violations.is_empty() || is_unfair {
+    let has_expired_violation = selection.expired_rating() == Some(Rating::No);
+    let class = if !violations.is_empty() || is_unfair || has_expired_violation {
         "no"
     } else if lacks_evidence || selection.retractions().is_some() {
         "not_evidenced"
@@ -312,6 +318,9 @@ fn write_violations(page: &mut Html, selection: &Selection<'_>, violations: &[Vi
         .filter_map(|question| question_row(violations, question));
     let columns = |first| [first, "What went wrong", "What was done"];
     match violations.len() {
+        0 if selection.expired_rating().is_some() => {
+            page.text("p", "No violation is recorded in the cases that remain.");
+        }
         0 => page.text("p", "No violation is recorded."),
         1..=ITEMS_MAX => page.table("What went wrong", &columns("Case"), by_case),
         _ => page.table("What went wrong", &columns("Cases"), by_question),

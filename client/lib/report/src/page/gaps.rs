@@ -27,6 +27,15 @@ pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
         ));
     }
 
+    if let Some(expired) = &selection.expired
+        && (expired.rating().is_some() || bundle.scope.person.is_some())
+    {
+        gaps.push(format!(
+            "{}. No other figure counts them.",
+            expired.describe()
+        ));
+    }
+
     let omissions = bundle
         .unverified
         .remarks

@@ -121,6 +121,9 @@ pub(super) fn write_source(page: &mut Html, selection: &Selection<'_>) {
         let notice = format!("It leaves out {older}. Request shorter periods to get them.");
         page.text("p class=\"notice\"", &notice);
     }
+    if let Some(expired) = &selection.expired {
+        page.text("p class=\"notice\"", &format!("{}.", expired.describe()));
+    }
     if let others @ 1.. = selection.other_cases.len() {
         let others = count(others, "case");
         let notice = format!(

@@ -106,10 +106,11 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     let subjects = matches.iter().map(|entry| entry.subject.to_string());
     let subjects = join_first(subjects.map(|subject| escaped(&subject).to_string()));
     let answer = format!(
-        "Tenant {} has {count} about {}{}{}{subjects}",
+        "Tenant {} has {count} about {}{}{}{}{subjects}",
         quoted(&report.tenant),
         stated.about.as_ref().unwrap_or(&chosen),
         range,
+        index.apart_from_expired(),
         if matches.is_empty() { "" } else { ": " },
     );
 
@@ -183,6 +184,9 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         let warning = objections.join(" ");
         let warning = warning.trim_end_matches('.').to_owned();
         summary.warnings.insert(0, warning);
+    }
+    if let Some(expired) = &verified.expired {
+        summary.warnings.insert(0, expired.describe());
     }
     if verified.is_uncounted {
         summary.limit("records that are unlabelled, rejected or nearly match");

@@ -7,7 +7,7 @@ use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Body, Entry, RecordAdd, Seal, Subject, reserved};
 use candor_ledger::export::hidden_line;
 use candor_ledger::ids::Seq;
-use candor_ledger::index::{Builder, Event, Leaf, Name, RUN_SCHEMA, Selector};
+use candor_ledger::index::{Builder, Event, Leaf, Name, ProvedExpiries, RUN_SCHEMA, Selector};
 use candor_ledger::rules::roles;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
@@ -626,4 +626,62 @@ fn a_stored_zone_changes_its_offset_to_the_second() {
     ] {
         assert_eq!(stored.wall_time(time(instant)), time(wall));
     }
+}
+
+#[test]
+fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
+    let mut ledger = Ledger::new();
+    ledger.decide("good", &json!({}));
+    let bad = ledger.decide("bad", &json!({"prediction": "denied"}));
+    ledger.finish();
+    let scope = |since: &str, model: &str| Scope {
+        since: Some(since.to_owned()),
+        model: Some(model.to_owned()),
+        ..Scope::default()
+    };
+    let may = scope("2025-05-01", "scorer");
+    let before = ledger.report(&may, &[]);
+    assert_eq!(ledger.verify(&before).rating, Some(Rating::No));
+
+    let sample = &mut ledger.indexed.sample;
+    let removal = indexed::expire(sample, &[bad], "scorer", "no");
+    let declaration = Seq(removal.0 - 1);
+    sample.entries[usize::try_from(bad.0).unwrap()].tenant = String::new();
+    ledger.finish();
+
+    let report = |scope: &Scope, shown: &[Seq]| {
+        let mut bundle = ledger.report(scope, &[bad]);
+        for seq in shown {
+            let at = usize::try_from(seq.0).unwrap();
+            let line = ledger.indexed.sample.lines[at].clone();
+            bundle.spans[0].lines[at] = String::from_utf8(line).unwrap();
+        }
+
+        let bounds = [ProvedExpiries::bounds(TENANT)];
+        let all = Seq(0)..=Seq(u64::MAX);
+        let runs = ledger.builder.cover().prove_between(&bounds, &all, 9);
+        bundle.set_expiries(&runs.unwrap());
+        bundle
+    };
+
+    for (scope, rating, violations) in [
+        (may.clone(), Rating::No, 1),
+        (scope("2025-05-14", "scorer"), Rating::NotEvidenced, 1),
+        (scope("2025-05-01", "other"), Rating::NotEvidenced, 0),
+    ] {
+        let verified = ledger.verify(&report(&scope, &[declaration, removal]));
+        assert_eq!(verified.report.outcome, Outcome::Proved, "{scope}");
+        assert_eq!(verified.rating, Some(rating), "{scope}");
+        let expired = verified.expired.unwrap();
+        assert_eq!(expired.violations, violations, "{scope}");
+        assert_eq!(expired.possible_violations, 1 - violations, "{scope}");
+    }
+
+    let page = report(&may, &[declaration, removal]).render().unwrap();
+    assert!(page.contains("class=\"headline no\""));
+    assert!(page.contains("that have expired: 1; violations among them: 1"));
+
+    assert_eq!(ledger.codes(&report(&may, &[removal])), ["entry-hidden"]);
+    let silent = ledger.report(&may, &[bad]);
+    assert_eq!(ledger.codes(&silent), ["expiries-hidden"]);
 }

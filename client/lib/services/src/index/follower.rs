@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use candor_client::{Client, Diverged, RangeItem, VerifiedCheckpoint};
@@ -10,6 +11,7 @@ use candor_ledger::entry::reserved;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Builder, Cover, IndexError};
 use candor_ledger::replay::ReadEntry;
+use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use candor_storage::index::Directory;
 use prometheus_client::metrics::counter::Counter;
@@ -20,11 +22,22 @@ use tokio::sync::Mutex;
 /// A request gets a new run for an idle ledger only after this long, just to have a current date.
 const IDLE_REUSE_MS: u64 = 60_000;
 
+/// Removals come in rows. The index is rewritten once none has come for this long.
+const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
+
+/// The most pauses before it is rewritten anyway.
+const REMOVAL_PAUSES_MAX: u32 = 60;
+
+/// The attempts to record runs that further removals overtake.
+const ATTEMPTS_MAX: u32 = 5;
+
 /// The condition for recording a run.
 #[derive(Clone, Copy)]
 pub(super) enum Freshness {
     /// An entry with a name is not covered.
     NewEntries,
+    /// Entries have expired.
+    Removals,
     /// A client has seen a checkpoint of this size, and wants an answer as of then.
     Request(TreeSize),
 }
@@ -84,16 +97,32 @@ impl Indexer {
         let indexer = Arc::clone(self);
         let refresh = async move {
             let mut builder = indexer.builder.lock().await;
-            let result = indexer.advance(&mut builder, freshness).await;
+            let result = indexer.advance_patiently(&mut builder, freshness).await;
             match result.as_ref().err().and_then(|error| error.downcast_ref()) {
                 Some(reason @ (IndexError::Corrupt(_) | IndexError::OtherHistory { .. })) => {
                     indexer.discard(reason);
-                    indexer.advance(&mut builder, freshness).await
+                    indexer.advance_patiently(&mut builder, freshness).await
                 }
                 _ => result,
             }
         };
         tokio::spawn(refresh).await?
+    }
+
+    /// Like [`Indexer::advance`], but reads on if a removal has overtaken a run.
+    async fn advance_patiently(
+        &self,
+        slot: &mut Option<Builder>,
+        freshness: Freshness,
+    ) -> anyhow::Result<Cover> {
+        let mut attempts = 1;
+        loop {
+            match self.advance(slot, freshness).await {
+                Err(error) if attempts < ATTEMPTS_MAX && is_overtaken(&error) => attempts += 1,
+                result => return result,
+            }
+            tokio::time::sleep(REMOVAL_PAUSE).await;
+        }
     }
 
     /// Indexes new entries and records a run, as far as `freshness` requires. Returns the runs.
@@ -105,20 +134,27 @@ impl Indexer {
         let mut builder = self.take_builder(slot).await?;
         let min_size = match freshness {
             // No index covers this size, so the ledger is always read.
-            Freshness::NewEntries => TreeSize(u64::MAX),
+            Freshness::NewEntries | Freshness::Removals => TreeSize(u64::MAX),
             Freshness::Request(size) => size,
         };
 
-        if builder.cover().size() < min_size {
-            let checkpoint = self.latest_checkpoint(builder.size(), freshness).await?;
-            builder = self.index_entries(builder, &checkpoint).await?;
+        if builder.cover().size() < min_size || builder.is_outdated() {
+            let sealed;
+            (builder, sealed) = self.read_ledger(builder, freshness).await?;
 
             let until = builder.cover().runs().last().map(|run| run.until);
-            let is_outdated =
-                until.is_none_or(|until| until.plus_millis(IDLE_REUSE_MS) < checkpoint.sealed());
-            let wants_date = matches!(freshness, Freshness::Request(_));
-            if builder.has_new_leaves()? || (wants_date && is_outdated) {
+            let is_old = until.is_none_or(|until| until.plus_millis(IDLE_REUSE_MS) < sealed);
+            let is_due = match freshness {
+                Freshness::NewEntries => builder.has_new_leaves()?,
+                Freshness::Removals => builder.is_outdated(),
+                Freshness::Request(_) => is_old || builder.has_new_leaves()?,
+            };
+            if is_due {
                 builder = self.record_run(builder).await?;
+                // After a removal, the earlier runs come first.
+                while builder.has_new_leaves()? {
+                    builder = self.record_run(builder).await?;
+                }
             }
         }
 
@@ -126,6 +162,29 @@ impl Indexer {
         self.covered.set(i64::try_from(cover.size().0)?);
         self.runs.set(i64::try_from(cover.runs().len())?);
         Ok(cover)
+    }
+
+    /// Reads up to the newest checkpoint, and returns its time. Unless a caller waits, it reads on
+    /// while removals keep coming.
+    async fn read_ledger(
+        &self,
+        mut builder: Builder,
+        freshness: Freshness,
+    ) -> anyhow::Result<(Builder, Micros)> {
+        let mut pauses = 0;
+        loop {
+            let known = builder.newest_removal();
+            let checkpoint = self.latest_checkpoint(builder.size(), freshness).await?;
+            builder = self.index_entries(builder, &checkpoint).await?;
+
+            let may_wait =
+                matches!(freshness, Freshness::NewEntries) && pauses < REMOVAL_PAUSES_MAX;
+            if !may_wait || builder.newest_removal() == known {
+                return Ok((builder, checkpoint.sealed()));
+            }
+            pauses += 1;
+            tokio::time::sleep(REMOVAL_PAUSE).await;
+        }
     }
 
     /// Takes the open builder, or opens the files. A discarded index is cleared first.
@@ -156,7 +215,7 @@ impl Indexer {
         freshness: Freshness,
     ) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
         let passed = match freshness {
-            Freshness::NewEntries => indexed,
+            Freshness::NewEntries | Freshness::Removals => indexed,
             Freshness::Request(size) => size.max(indexed),
         };
         match self
@@ -183,16 +242,31 @@ impl Indexer {
         // The builder compares the entry that it has already, and so notices a restored ledger.
         let first = builder.size().last().unwrap_or(Seq(0));
         let mut range = self.ledger.pages(first, u64::MAX, checkpoint);
+        let mut next = first.0;
         while let Some(page) = range.page().await? {
-            let line = |item| match item {
-                RangeItem::Entry(line) => Ok(line),
-                RangeItem::Hidden(_) => bail!("the index needs a token with the right `audit-all`"),
-            };
-            let lines: Vec<_> = page.into_iter().map(line).collect::<anyhow::Result<_>>()?;
+            let mut lines = Vec::new();
+            let mut stubs = Vec::new();
+            let positions = next..next + u64::try_from(page.len())?;
+            for item in page {
+                match item {
+                    RangeItem::Entry(line) => lines.push(line),
+                    RangeItem::Hidden(_) if range.stub(Seq(next)).is_some() => stubs.push(next),
+                    RangeItem::Hidden(_) => {
+                        bail!("the index needs a token with the right `audit-all`")
+                    }
+                }
+                next += 1;
+            }
+
             builder = blocking(move || {
                 let lines: Vec<&[u8]> = lines.iter().map(|line| &**line).collect();
-                for read in ReadEntry::each(&lines) {
-                    builder.push_read(&read)?;
+                let mut entries = ReadEntry::each(&lines).into_iter();
+                for seq in positions {
+                    if stubs.binary_search(&seq).is_ok() {
+                        builder.push_stub(Seq(seq))?;
+                    } else if let Some(read) = entries.next() {
+                        builder.push_read(&read)?;
+                    }
                 }
                 Ok(builder)
             })
@@ -228,6 +302,10 @@ impl Indexer {
                 let reason = format!("it may lack the names of rules 4: {error}");
                 return Err(IndexError::Corrupt(reason).into());
             }
+            Err(error) if builder.may_lack_expiries() && is_refusal(&error) => {
+                let reason = format!("an earlier release may have ignored expiries: {error}");
+                return Err(IndexError::Corrupt(reason).into());
+            }
             added => added.context("cannot record the index run")?.seq(),
         };
 
@@ -236,6 +314,17 @@ impl Indexer {
         tracing::info!(from, to, record = record.0, "recorded an index run");
         blocking(move || builder.commit(run, record).map(|()| builder)).await
     }
+}
+
+/// Returns whether a run may have failed for a removal that the builder has not read.
+fn is_overtaken(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(IndexError::AwaitsRemoval { .. }))
+        || error.downcast_ref().is_some_and(is_refusal)
+}
+
+/// The nodes refuse a run whose number of expired entries is not current.
+fn is_refusal(error: &candor_client::Error) -> bool {
+    error.error_code() == Some(ErrorCode::InvalidField)
 }
 
 /// Runs file and sorting work outside the runtime's threads.

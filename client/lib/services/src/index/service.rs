@@ -16,7 +16,8 @@ use candor_client::index_wire::{
 };
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
-    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedRegister, is_indexed,
+    By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedExpiries,
+    ProvedRegister, is_indexed,
 };
 use candor_ledger::verify::quoted;
 use candor_proto::ErrorCode;
@@ -97,6 +98,12 @@ async fn prove(
     let cover =
         authorized_cover(indexer, tenants, &request.tenant, request.min_size, token).await?;
 
+    // An earlier client would take such a run for a false one.
+    if has_expired(&cover) && !request.knows_expiry {
+        let message = "entries of this ledger have expired: upgrade the client to get proofs";
+        return Err(Status::failed_precondition(message));
+    }
+
     let last = cover.size().0.saturating_sub(1);
     let to = request.to.map_or(last, |to| to.min(last));
     if cover.size().0 <= request.from || to < request.from {
@@ -139,6 +146,7 @@ async fn prove(
             to,
             runs: runs.iter().map(WireRun::from).collect(),
             register: register.iter().map(WireRun::from).collect(),
+            expiries: prove_expiries(&cover, tenant)?,
         }))
     });
 
@@ -155,6 +163,21 @@ async fn prove(
     let mut response = Response::new(proof);
     response.extensions_mut().insert(Permit { _held: permit });
     Ok(response)
+}
+
+fn has_expired(cover: &Cover) -> bool {
+    cover.runs().any(|run| run.expired > 0)
+}
+
+/// Proves a tenant's expiries, if any run leaves out entries. They may be another tenant's.
+fn prove_expiries(cover: &Cover, tenant: &str) -> Result<Vec<WireRun>, IndexError> {
+    if !has_expired(cover) {
+        return Ok(Vec::new());
+    }
+
+    let bounds = [ProvedExpiries::bounds(tenant)];
+    let runs = cover.prove_between(&bounds, &(Seq(0)..=Seq(u64::MAX)), GROUP_LEAVES_MAX)?;
+    Ok(runs.iter().map(WireRun::from).collect())
 }
 
 /// Serves a request for a period. It can be large, so only a known caller's is read.
@@ -204,6 +227,7 @@ async fn prove_period(
         Ok(PeriodResponse {
             to: cover.size().0.saturating_sub(1),
             runs: runs.collect(),
+            expiries: prove_expiries(&cover, &request.tenant)?,
         })
     });
 
@@ -302,15 +326,18 @@ async fn authorized_cover(
     let to_status = |error| to_status(indexer, &error);
     let covering = |size| indexer.refresh(Freshness::Request(TreeSize(size)));
 
-    // Any index covers size 0, so this reads and records nothing.
+    // Any index covers size 0, so this reads and records nothing, unless a removal is pending.
     let current = covering(0).await.map_err(to_status)?;
     let mut entry = any_entry(&current, tenant).await.map_err(to_status)?;
     if entry.is_none() {
         let found = tenants.any_entry(&indexer.client, tenant, current.size());
         entry = found.await.map_err(|error| to_status(error.into()))?;
     }
-    if let Some(seq) = entry {
-        authorize(indexer, seq, tenant, token).await?;
+    if let Some(seq) = entry
+        && let Err(denial) = authorize(indexer, seq, tenant, token).await
+    {
+        let other = replacement(indexer, tenant, seq).await.ok_or(denial)?;
+        authorize(indexer, other, tenant, token).await?;
     }
 
     let cover = covering(min_size).await.map_err(to_status)?;
@@ -321,6 +348,13 @@ async fn authorized_cover(
         authorize(indexer, seq, tenant, token).await?;
     }
     Ok(cover)
+}
+
+/// Returns another entry of the tenant, if `seq` may have expired since the index was updated.
+async fn replacement(indexer: &Arc<Indexer>, tenant: &str, seq: Seq) -> Option<Seq> {
+    let cover = indexer.refresh(Freshness::Removals).await.ok()?;
+    let entry = any_entry(&cover, tenant).await.ok()?;
+    entry.filter(|other| *other != seq && has_expired(&cover))
 }
 
 async fn any_entry(cover: &Cover, tenant: &str) -> anyhow::Result<Option<Seq>> {

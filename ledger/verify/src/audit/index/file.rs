@@ -19,7 +19,10 @@ pub const INDEX_FORMAT: &str = "candor.index-evidence.v1";
 /// The value of `format` in a file that version 1 cannot express.
 pub const INDEX_FORMAT_V2: &str = "candor.index-evidence.v2";
 
-const FORMATS: [&str; 2] = [INDEX_FORMAT, INDEX_FORMAT_V2];
+/// The value of `format` in a file that proves the tenant's expiries.
+pub const INDEX_FORMAT_V3: &str = "candor.index-evidence.v3";
+
+const FORMATS: [&str; 3] = [INDEX_FORMAT, INDEX_FORMAT_V2, INDEX_FORMAT_V3];
 
 /// Maximum number of names in a file of version 1.
 pub const NAMES_MAX: usize = 16;
@@ -63,6 +66,8 @@ pub struct IndexEvidence {
     pub runs: Vec<RunProof>,
     /// The proof of the tenant's register, from entry 0 on; empty if the file does not show it.
     pub register: Vec<RunProof>,
+    /// The proof of the tenant's expiries, from entry 0 on; empty unless entries have expired.
+    pub expiries: Vec<RunProof>,
 }
 
 /// An entry with its inclusion path.
@@ -108,6 +113,7 @@ impl IndexEvidence {
             entries: Vec::new(),
             runs: Vec::new(),
             register: Vec::new(),
+            expiries: Vec::new(),
         }
     }
 
@@ -129,9 +135,13 @@ impl IndexEvidence {
             entries: file.list("entries", ENTRIES_MAX, read_entry)?,
             runs: file.list("runs", RUNS_MAX, read_run)?,
             register: Vec::new(),
+            expiries: Vec::new(),
         };
 
-        if format == INDEX_FORMAT_V2 {
+        if format == INDEX_FORMAT_V3 {
+            evidence.expiries = file.list("expiries", RUNS_MAX, read_run)?;
+        }
+        if format != INDEX_FORMAT {
             evidence.register = file.list("register", RUNS_MAX, read_run)?;
         } else if evidence.format() != format {
             let problem = "version 1 has at most 16 names, and no `clear-person`";
@@ -146,7 +156,9 @@ impl IndexEvidence {
     /// Returns the oldest format that can express the file, so that most verifiers can read it.
     pub fn format(&self) -> &'static str {
         let has_clear = self.names.iter().any(|name| name.by() == By::ClearPerson);
-        if self.register.is_empty() && self.names.len() <= NAMES_MAX && !has_clear {
+        if !self.expiries.is_empty() {
+            INDEX_FORMAT_V3
+        } else if self.register.is_empty() && self.names.len() <= NAMES_MAX && !has_clear {
             INDEX_FORMAT
         } else {
             INDEX_FORMAT_V2
@@ -187,8 +199,16 @@ impl IndexEvidence {
             ("tenant", self.tenant.as_str().into()),
             ("to", Value::number(self.to.0)),
         ]);
-        let register = (self.format() == INDEX_FORMAT_V2).then(|| list(&self.register, run));
-        Value::from(file.with("register", register)).to_text() + "\n"
+        let register = (self.format() != INDEX_FORMAT).then(|| list(&self.register, run));
+        let expiries = (!self.expiries.is_empty()).then(|| list(&self.expiries, run));
+        let file = file.with("register", register).with("expiries", expiries);
+        Value::from(file).to_text() + "\n"
+    }
+
+    /// Returns the positions of the index records that it uses.
+    pub(super) fn records(&self) -> Vec<Seq> {
+        let runs = self.runs.iter().chain(&self.register).chain(&self.expiries);
+        runs.map(|run| run.record).collect()
     }
 
     /// Checks the constraints between fields.

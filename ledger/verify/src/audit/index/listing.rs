@@ -9,6 +9,7 @@ use super::name::{By, Name, names};
 use super::run::{Run, RunProof, SliceError};
 use crate::audit::verify::entries::{fingerprint_problem, unreadable};
 use crate::audit::verify::{Fault, Finding};
+use crate::entry::expiry::Totals;
 use crate::entry::{Body, Entry};
 use crate::format::ids::Seq;
 use crate::format::time::Micros;
@@ -23,6 +24,8 @@ pub(super) struct Listing {
     listed: BTreeMap<Name, BTreeSet<Seq>>,
     /// The time of the file's last entry, if a run ends there.
     pub(super) until: Option<Micros>,
+    /// What has expired of the tenant, and so is under no name.
+    pub(super) expired: Totals,
 }
 
 impl Listing {

@@ -1,6 +1,7 @@
 //! The verdict on index evidence.
 
 use super::coverage::{Coverage, Shown, UNKNOWN_PSEUDONYM};
+use super::expiries::ProvedExpiries;
 use super::file::IndexEvidence;
 use super::listing::Listing;
 use super::name::{By, Name};
@@ -11,10 +12,11 @@ use crate::audit::anchoring::{AuditOptions, OutsideReport};
 use crate::audit::verify::clock::{Dated, check_dates};
 use crate::audit::verify::known_trees::for_outcome;
 use crate::audit::verify::{
-    Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests, Verdict,
-    mismatches, quoted, verify_checkpoint,
+    CheckpointVerdict, Fault, Finding, Judgement, NOT_AUDITED, NoteReport, Outcome, Report, Tests,
+    Verdict, mismatches, quoted, verify_checkpoint,
 };
 use crate::entry::Entry;
+use crate::entry::expiry::{self, Totals};
 use crate::entry::tenant::is_register;
 use crate::format::escape::escaped;
 use crate::format::ids::{Seq, TreeSize};
@@ -23,9 +25,6 @@ use crate::tree::NodeHash;
 use crate::trust::checkpoint::Checkpoint;
 use crate::trust::note::Note;
 use crate::trust::policy::Policy;
-
-const NOT_RECOMPUTED: &str = "completeness is the operator's word: no checker in the policy has \
-     cosigned this index, and you have not replayed the ledger";
 
 const NOT_RECOMPUTED_CODE: &str = "index-not-recomputed";
 
@@ -54,6 +53,9 @@ pub struct ExpectedIndex {
     /// The size and root of a ledger that the auditor has replayed, recomputing every run. They
     /// count if they are those of the file's checkpoint.
     pub replayed: Option<(TreeSize, NodeHash)>,
+    /// The newest index record that the replay could not recompute, because entries have expired
+    /// since. The replay counts only for later ones.
+    pub unchecked: Option<Seq>,
     /// The findings of that replay, which count against the file.
     pub replay_findings: Vec<Finding>,
 }
@@ -86,6 +88,8 @@ pub struct IndexReport {
     pub matches: Option<Vec<Seq>>,
     /// Erasures of their contents that the file shows. There may be others.
     pub erasures: Vec<Seq>,
+    /// What has expired of the tenant. Any of it may have had these names.
+    pub expired: Totals,
     /// The first entry accounted for.
     pub from: Seq,
     /// The last entry accounted for.
@@ -95,6 +99,11 @@ pub struct IndexReport {
 }
 
 impl IndexReport {
+    /// Returns the clause that follows the number of matches if entries have expired, else nothing.
+    pub fn apart_from_expired(&self) -> String {
+        apart_from(self.expired)
+    }
+
     /// Returns the first lines of the verdict: the statement, and who vouches for it.
     pub fn summary(&self) -> Vec<String> {
         let complete = &self.report.tests.complete;
@@ -129,6 +138,10 @@ pub fn verify_index_evidence(
     let note = file.note.as_bytes();
     let changes = &file.changes;
     let mut signed = verify_checkpoint(note, changes, &file.outside, needed, policy, options);
+    let mut recomputed_by = Vec::new();
+    if signed.checkpoint.is_some() {
+        recomputed_by = recomputers(&file.records(), &signed, policy, expected);
+    }
     let mut findings = signed.findings;
 
     let (listing, register) = match check_proofs(file) {
@@ -147,26 +160,24 @@ pub fn verify_index_evidence(
     findings.extend(unmet_expectations(file, expected, listing.as_ref()));
     findings.extend_from_slice(&selection.findings);
 
-    let mut recomputed_by = Vec::new();
-    if let Some(checkpoint) = signed.checkpoint {
-        let is_replayed = expected.replayed == Some((checkpoint.size, checkpoint.root));
-        recomputed_by = recomputers(file, &signed.outside, is_replayed);
-    }
+    let unvouched = not_recomputed(expected);
     if findings.is_empty() && recomputed_by.is_empty() {
-        findings.push(Finding::new(
-            Fault::PolicyNotMet,
-            NOT_RECOMPUTED_CODE,
-            "the index",
-            NOT_RECOMPUTED,
-        ));
+        let fault = Fault::PolicyNotMet;
+        let code = NOT_RECOMPUTED_CODE;
+        findings.push(Finding::new(fault, code, "the index", unvouched));
     }
 
+    let expired = listing.as_ref().map(|listing| listing.expired);
+    let expired = expired.unwrap_or_default();
     let matches = listing
         .as_ref()
         .map(|listing| listing.matches(&selection.names));
     let erasures = listing
         .zip(matches.as_ref())
         .map(|(listing, matches)| listing.erasures(&file.tenant, matches));
+
+    let mut caveats = caveats(file, &selection, expected);
+    caveats.extend_from_slice(&signed.outside.caveats);
 
     let outcome = Outcome::of(&findings);
     let report = Report {
@@ -176,14 +187,10 @@ pub fn verify_index_evidence(
         subject: selection.subject.clone(),
         size: signed.note.size.unwrap_or(TreeSize(0)),
         claims: Vec::new(),
-        tests: tests(&signed.note, &findings, &recomputed_by),
+        tests: tests(&signed.note, &findings, &recomputed_by, unvouched),
         notes: vec![signed.note],
         findings,
-        caveats: [
-            caveats(file, &selection, expected),
-            signed.outside.caveats.clone(),
-        ]
-        .concat(),
+        caveats,
     };
     if outcome == Outcome::Tampered {
         recomputed_by.clear();
@@ -192,24 +199,27 @@ pub fn verify_index_evidence(
     IndexReport {
         report,
         outside: for_outcome(signed.outside, outcome),
-        statement: statement(file, &selection.subject, matches.as_deref(), until),
+        statement: statement(file, &selection.subject, matches.as_deref(), until)
+            + &apart_from(expired),
         recomputed_by,
         names: selection.names,
         coverage: selection.coverage,
         matches,
         erasures: erasures.unwrap_or_default(),
+        expired,
         from: file.from,
         to: file.to,
         until,
     }
 }
 
-/// Returns the dates of the tenant's entries in the file, except for its register.
+/// Returns the dates of the tenant's entries in the file, except for its register and its expiries.
 fn dates(file: &IndexEvidence) -> impl Iterator<Item = Dated> {
     file.entries
         .iter()
         .filter_map(|entry| Entry::parse(entry.line.as_bytes()).ok())
         .filter(|entry| entry.tenant == file.tenant && !is_register(entry))
+        .filter(|entry| !expiry::is_subject(&entry.subject))
         .map(|entry| (entry.seq, entry.time))
 }
 
@@ -334,8 +344,11 @@ fn check_proofs(file: &IndexEvidence) -> Result<(Listing, Option<ProvedRegister>
         ));
     }
 
-    let listing = Listing::check(file, &checkpoint)?;
+    let mut listing = Listing::check(file, &checkpoint)?;
     let register = ProvedRegister::check(&file.tenant, &file.register, listing.entries(), file.to)?;
+    let used = file.records();
+    let expiries = ProvedExpiries::check(&file.tenant, &file.expiries, listing.entries(), &used)?;
+    listing.expired = expiries.map(|proved| proved.totals).unwrap_or_default();
     Ok((listing, register))
 }
 
@@ -372,24 +385,52 @@ fn unmet_expectations(
     findings
 }
 
-/// A checker vouches for the index records below the size of its head.
-fn recomputers(file: &IndexEvidence, outside: &OutsideReport, is_replayed: bool) -> Vec<String> {
-    let runs = || file.runs.iter().chain(&file.register);
-    let covers_runs = |size: TreeSize| runs().all(|run| size.covers(run.record));
+/// Names those who have recomputed all of these index records. A checker vouches for the records
+/// below the size of its head. Whoever got entries as stubs vouches only for later records.
+#[doc(hidden)]
+pub fn recomputers(
+    records: &[Seq],
+    signed: &CheckpointVerdict,
+    policy: &Policy,
+    expected: &ExpectedIndex,
+) -> Vec<String> {
+    let are_after = |unchecked| records.iter().all(|record| Some(*record) > unchecked);
 
-    let mut names: Vec<_> = outside
-        .checkers
-        .iter()
-        .filter(|checker| covers_runs(checker.size))
-        .map(|checker| format!("the checker {}", escaped(&checker.name)))
-        .collect();
-    if is_replayed {
+    let mut names = Vec::new();
+    for checker in &signed.outside.checkers {
+        let is_covered = records.iter().all(|record| checker.size.covers(*record));
+        if is_covered && are_after(policy.checked_after(&checker.name)) {
+            names.push(format!("the checker {}", escaped(&checker.name)));
+        }
+    }
+
+    if let Some(checkpoint) = &signed.checkpoint
+        && expected.replayed == Some((checkpoint.size, checkpoint.root))
+        && are_after(expected.unchecked)
+    {
         names.push("your own replay of the ledger".to_owned());
     }
     names
 }
 
-fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> Tests {
+/// Says why there are no [`recomputers`].
+#[doc(hidden)]
+pub fn not_recomputed(expected: &ExpectedIndex) -> &'static str {
+    if expected.unchecked.is_some() {
+        "completeness is the operator's word: no checker in the policy has cosigned this index, \
+         and your replay cannot recompute it, because entries have expired since"
+    } else {
+        "completeness is the operator's word: no checker in the policy has cosigned this index, \
+         and you have not replayed the ledger"
+    }
+}
+
+fn tests(
+    note: &NoteReport,
+    findings: &[Finding],
+    recomputed_by: &[String],
+    unvouched: &str,
+) -> Tests {
     let severe = Judgement::of_most_severe(findings);
     let tamper_evident = severe
         .clone()
@@ -406,7 +447,7 @@ fn tests(note: &NoteReport, findings: &[Finding], recomputed_by: &[String]) -> T
 
     let complete = severe.unwrap_or_else(|| {
         let recomputed = match recomputed_by {
-            [] => NOT_RECOMPUTED.to_owned(),
+            [] => unvouched.to_owned(),
             names => format!("the index was recomputed by {}", names.join(" and ")),
         };
         let verdict = if findings.is_empty() {
@@ -457,6 +498,13 @@ fn statement(
     let to = file.to;
     let time = until.map_or(String::new(), |time| format!(", up to {time}"));
     format!("tenant {tenant} has {count} under {subject} among entries {from} to {to}{time}")
+}
+
+fn apart_from(expired: Totals) -> String {
+    match expired.entries {
+        0 => String::new(),
+        count => format!(", apart from {count} of the tenant that expired, under unknown names"),
+    }
 }
 
 fn caveats(file: &IndexEvidence, selection: &Selection, expected: &ExpectedIndex) -> Vec<String> {

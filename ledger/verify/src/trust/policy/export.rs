@@ -68,6 +68,8 @@ impl Policy {
             }
             Role::Witness { .. } => format!("witness {cosigner}"),
         }));
+        let late = self.v2.checked_after.iter();
+        lines.extend(late.map(|(name, seq)| format!("checked-after {name} {seq}")));
         lines.extend(self.quorum_lines());
         lines.extend(self.witnessed().map(|name| format!("witnessed {name}")));
         lines.extend(

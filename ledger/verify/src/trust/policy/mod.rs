@@ -17,6 +17,7 @@
 //! keyset ... until <size>                        a retired key set, valid up to this size
 //! head <vkey>                                    the key that signs heads for witnesses
 //! checker <name> <vkey> [<url>]                  a witness that also replays the ledger
+//! checked-after <checker> <position>             it vouches only for later index records
 //! witnessed <name>                               the witnesses that an audit requires
 //! tsa <name> <base64 certificate>                an RFC 3161 time-stamp authority
 //! retire <algorithm> <YYYY-MM-DD>                its signatures count only for older entries

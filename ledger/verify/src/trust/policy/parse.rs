@@ -6,7 +6,7 @@ use super::algorithms::{ALGORITHMS, date};
 use super::former::FormerMembers;
 use super::third_parties::{TimestampAuthority, Version2};
 use super::{Cosigner, CosignerGroup, Pin, Policy, Role, Threshold};
-use crate::format::ids::{NodeId, TreeSize};
+use crate::format::ids::{NodeId, Seq, TreeSize};
 use crate::format::text::{parse_base64, parse_base64_32, parse_decimal};
 use crate::format::time::Micros;
 use crate::tree::NodeHash;
@@ -135,7 +135,7 @@ pub enum PolicyProblem {
     /// The line starts with an unknown keyword.
     #[error(
         "unknown keyword `{0}`: expected keyset, node, witness, group, quorum, pin or former; \
-         after `candor-policy v2` also head, checker, witnessed, tsa or retire"
+         after `candor-policy v2` also head, checker, checked-after, witnessed, tsa or retire"
     )]
     UnknownItem(String),
     /// A verifier key is invalid.
@@ -210,6 +210,7 @@ impl PolicyParser {
             ["keyset", rest @ .., "until", size] if self.is_v2 => self.retired_keyset(rest, size),
             ["head", rest @ ..] if self.is_v2 => self.head(rest),
             ["checker", rest @ ..] if self.is_v2 => self.checker(rest),
+            ["checked-after", rest @ ..] if self.is_v2 => self.checked_after(rest),
             ["witnessed", rest @ ..] if self.is_v2 => self.witnessed(rest),
             ["tsa", rest @ ..] if self.is_v2 => self.authority(rest),
             ["retire", rest @ ..] if self.is_v2 => self.retire(rest),
@@ -292,6 +293,21 @@ impl PolicyParser {
         };
         self.witness(items)?;
         self.v2.checkers.insert(name.to_owned());
+        Ok(())
+    }
+
+    fn checked_after(&mut self, items: &[&str]) -> Result<(), PolicyProblem> {
+        let form = || PolicyProblem::Form("checked-after <checker> <position>");
+        let &[name, position] = items else {
+            return Err(form());
+        };
+        if !self.v2.checkers.contains(name) {
+            return Err(form());
+        }
+
+        let position = Seq(position.parse().map_err(|_| form())?);
+        let known = self.v2.checked_after.entry(name.to_owned()).or_default();
+        *known = position.max(*known);
         Ok(())
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Pin, Policy, Role, WitnessCosignature};
-use crate::format::ids::TreeSize;
+use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::Micros;
 use crate::tree::NodeHash;
 use crate::trust::checkpoint::{NoteError, check_line, refuse_repeated_lines};
@@ -21,6 +21,8 @@ pub(super) struct Version2 {
     pub(super) head_keys: Vec<VerifierKey>,
     /// The names of the witnesses that are checkers.
     pub(super) checkers: BTreeSet<String>,
+    /// For a checker that came after an expiry, the newest index record that it could not recompute.
+    pub(super) checked_after: BTreeMap<String, Seq>,
     pub(super) witnessed: Option<String>,
     pub(super) authorities: Vec<TimestampAuthority>,
     /// The id and last size of each retired key set, in the order of the key sets.
@@ -177,6 +179,11 @@ impl Policy {
 
     pub(crate) fn is_checker(&self, name: &str) -> bool {
         self.v2.checkers.contains(name)
+    }
+
+    /// Returns the position after which a checker vouches for index records, if not for all.
+    pub(crate) fn checked_after(&self, checker: &str) -> Option<Seq> {
+        self.v2.checked_after.get(checker).copied()
     }
 
     /// Whether these witnesses are enough. Without a `witnessed` line, any one is.

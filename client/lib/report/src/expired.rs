@@ -1,0 +1,149 @@
+//! What has expired of a report's scope.
+//!
+//! A declaration counts its cases by one model and one month, that of the case's last event. A period
+//! selects a case by any of its events. So some counts are surely in the scope, some are near it, and
+//! a violation in any later month may have begun in it.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, Totals, VIOLATION};
+use candor_ledger::time::Micros;
+use candor_records::mandate::Rating;
+use serde_json::{Value, json};
+
+use crate::scope::Scope;
+
+/// The expiries that bear on a report.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Expired {
+    /// Everything that has expired of the tenant.
+    pub totals: Totals,
+    /// For a period, the cases of its months, and of its model if it has one.
+    pub cases: u64,
+    /// The number of those that were violations.
+    pub violations: u64,
+    /// The violations outside those that may have belonged to the scope. For a person, all.
+    pub possible_violations: u64,
+    /// Whether one of `violations` was surely in the scope.
+    is_violated: bool,
+    is_period: bool,
+}
+
+/// Returns whether an entry is under the subject of a tenant's declarations and removals.
+pub(crate) fn is_about_expiry(entry: &Entry) -> bool {
+    matches!(&entry.subject, Subject::Decision(id) if id == expiry::DECISION)
+}
+
+impl Expired {
+    /// Sums up a tenant's declarations and removals, which ascend. A period needs all of them, and
+    /// any other scope only the newest removal. Returns `None` if nothing has expired.
+    pub fn of<'e>(scope: &Scope, entries: impl IntoIterator<Item = &'e Entry>) -> Option<Self> {
+        let period = scope.period()?;
+        let mut expired = Self {
+            is_period: scope.is_period(),
+            ..Self::default()
+        };
+
+        let mut declared = BTreeMap::new();
+        for entry in entries {
+            match ExpiryRecord::of(entry) {
+                Some(ExpiryRecord::Declaration(declaration)) if expired.is_period => {
+                    declared.insert(entry.seq, declaration.counts);
+                }
+                Some(ExpiryRecord::Removal(removal)) => {
+                    expired.totals = removal.totals;
+                    for count in declared.remove(&removal.declaration).unwrap_or_default() {
+                        expired.add(&count, scope, &period);
+                    }
+                }
+                _ => {}
+            }
+        }
+
+        // A case that is shown has not expired, but the person may have had others.
+        if scope.case.is_none() && scope.person.is_some() {
+            expired.possible_violations = expired.totals.violations;
+        }
+        (expired.totals.entries > 0).then_some(expired)
+    }
+
+    fn add(&mut self, count: &Count, scope: &Scope, period: &RangeInclusive<Micros>) {
+        let start = *period.start();
+        let end = *period.end();
+        if count.verdict == CACHED || count.month < month(start) {
+            return;
+        }
+
+        let is_violation = count.verdict == VIOLATION;
+        let violations = if is_violation { count.subjects } else { 0 };
+        let has_model = scope.model.iter().all(|model| *model == count.model);
+        if count.month > month(end) || !has_model {
+            self.possible_violations += violations;
+            return;
+        }
+        self.cases += count.subjects;
+        self.violations += violations;
+
+        let is_whole_month = (start.0 == 0 || month(Micros(start.0 - 1)) < count.month)
+            && (end >= Micros::MAX || count.month < month(Micros(end.0 + 1)));
+        let is_exact = is_whole_month && scope.version.is_none() && scope.category.is_none();
+        self.is_violated |= is_violation && is_exact;
+    }
+
+    /// Returns the best answer that the report can have, if expiry limits it. The counts are the
+    /// operator's word unless a checker saw the cases, so they never support a "yes".
+    pub fn rating(&self) -> Option<Rating> {
+        if self.is_violated {
+            return Some(Rating::No);
+        }
+        (self.cases > 0 || self.possible_violations > 0).then_some(Rating::NotEvidenced)
+    }
+
+    /// Says what has expired, without a full stop.
+    pub fn describe(&self) -> String {
+        let Totals { cases, entries, .. } = self.totals;
+        if !self.is_period {
+            return format!(
+                "Cases of this account that have expired, and whose IDs and persons are no longer \
+                 known: {cases}; entries that have expired: {entries}"
+            );
+        }
+
+        let text = format!(
+            "Cases of this scope's months that have expired: {}; violations among them: {}",
+            self.cases, self.violations
+        );
+        match self.possible_violations {
+            0 => text,
+            more => format!("{text}; other expired violations that may belong here: {more}"),
+        }
+    }
+
+    /// Returns the form that a verdict in JSON has.
+    pub fn to_json(&self) -> Value {
+        json!({
+            "cases": self.is_period.then_some(self.cases),
+            "violations": self.is_period.then_some(self.violations),
+            "possible_violations": self.possible_violations,
+            "tenant": expired_json(self.totals),
+        })
+    }
+}
+
+/// Returns everything that has expired of a tenant, as the JSON output of commands has it.
+pub fn expired_json(totals: Totals) -> Value {
+    json!({
+        "cases": totals.cases,
+        "violations": totals.violations,
+        "results": totals.results,
+        "entries": totals.entries,
+    })
+}
+
+/// Returns `YYYY-MM`, which sorts like the time.
+fn month(time: Micros) -> String {
+    time.to_string().chars().take("YYYY-MM".len()).collect()
+}
