@@ -136,11 +136,12 @@ pub(crate) fn replay_if_requested(
     let mut replay = Replay::new(&policy);
     replay.ignore_clock();
     // Nothing is skipped: recomputing the index is the purpose of this replay.
-    Recomputation::attach(&mut replay, false);
+    let index = Recomputation::attach(&mut replay, false);
 
     let report = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?.report;
     if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
         expected.replayed = Some((size, root));
+        expected.unchecked = index.unchecked();
     }
     expected.replay_findings = report.findings;
     Ok(())

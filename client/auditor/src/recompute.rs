@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use candor_ledger::entry::reserved;
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::Seq;
 use candor_ledger::index::{Checker, IndexError, Run, Summary};
 use candor_ledger::replay::{ReadEntry, Replay};
 use candor_ledger::verify::{Fault, Finding};
@@ -58,6 +59,14 @@ impl Recomputation {
             report.insert("index".to_owned(), index.into());
         }
         report
+    }
+
+    /// Returns the newest index record that could not be recomputed, because entries have expired.
+    pub(crate) fn unchecked(&self) -> Option<Seq> {
+        match &*self.0.borrow() {
+            CheckerState::Checking(checker) => checker.unchecked(),
+            _ => None,
+        }
     }
 
     fn summary(&self) -> Option<Summary> {

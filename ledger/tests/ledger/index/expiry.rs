@@ -1,6 +1,7 @@
 //! Expired entries leave the index, and no proof passes over that in silence.
 
 use candor_ledger::anchoring::AuditOptions;
+use candor_ledger::entry::{Body, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     Builder, Checker, Cover, ExpectedIndex, INDEX_FORMAT_V3, IndexError, IndexEvidence,
@@ -8,11 +9,19 @@ use candor_ledger::index::{
 };
 use candor_ledger::tree::root_at;
 use candor_ledger::verify::Outcome;
-use candor_test_support::indexed::{Indexed, decide, expire, ledger, person, record_run};
+use candor_test_support::indexed::{Indexed, decide, expire, person, record_run};
 use candor_test_support::sample::{ORIGIN, Sample, TENANT};
 
 use super::crashes::{check, seal};
 use super::disk::Disk;
+
+/// Starts a ledger without a checkpoint, which is slow to sign.
+fn ledger() -> Sample {
+    let mut sample = Sample::empty("expiry");
+    let genesis = sample.genesis();
+    sample.push("", Subject::Ledger, Body::Genesis(Box::new(genesis)));
+    sample
+}
 
 /// Indexes all entries, and records runs until they are covered.
 fn index(builder: &mut Builder, sample: &mut Sample) -> Result<(), IndexError> {
@@ -42,7 +51,7 @@ struct Expired {
 
 impl Expired {
     fn new() -> Self {
-        let mut sample = ledger("expiry");
+        let mut sample = ledger();
         let disk = Disk::default();
         let mut builder = Builder::open(disk.clone()).unwrap();
         let ann = decide(&mut sample, "ann");
@@ -193,7 +202,7 @@ fn a_run_that_misstates_what_expired_is_false() {
         |run| run.leaves += 1,
     ];
     for lie in lies {
-        let mut sample = ledger("expiry");
+        let mut sample = ledger();
         let ann = decide(&mut sample, "ann");
         expire(&mut sample, &[ann], "risk", "yes");
         let mut builder = Builder::open(Disk::default()).unwrap();
@@ -211,7 +220,7 @@ fn a_run_that_misstates_what_expired_is_false() {
 #[test]
 fn a_power_failure_in_a_purge_keeps_no_expired_leaf_and_makes_no_false_run() {
     for changes in 0.. {
-        let mut sample = ledger("expiry");
+        let mut sample = ledger();
         let disk = Disk::default();
         let mut builder = Builder::open(disk.clone()).unwrap();
         let ann = decide(&mut sample, "ann");

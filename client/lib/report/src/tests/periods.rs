@@ -646,6 +646,7 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     let sample = &mut ledger.indexed.sample;
     let removal = indexed::expire(sample, &[bad], "scorer", "no");
     let declaration = Seq(removal.0 - 1);
+    // The console no longer has the entry.
     sample.entries[usize::try_from(bad.0).unwrap()].tenant = String::new();
     ledger.finish();
 
