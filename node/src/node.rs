@@ -24,6 +24,7 @@ use crate::cluster::keys::{Keys, KeysError};
 use crate::cluster::members::{Cluster, OwnNode, RaftLog};
 use crate::cluster::monitors::clock::watch_clocks;
 use crate::cluster::monitors::disk::watch_storage;
+use crate::cluster::monitors::forgetting::Forgetting;
 use crate::cluster::monitors::integrity::watch_integrity;
 use crate::cluster::monitors::recovery::finish_recovery;
 use crate::cluster::monitors::removal::watch_removal;
@@ -593,6 +594,12 @@ impl<E: Env> RunningNode<E> {
             repairer: self.repairer.clone(),
             config: config.values,
         };
+        let forgetting = Forgetting {
+            cluster: cluster(),
+            repairer: self.repairer.clone(),
+            storage: self.readiness.storage.clone(),
+        };
+        let forgetting = run_until_stopped(stopping(), forgetting.run());
         let disk = watch_storage(cluster(), config.limits, storage, stopping());
         let retired_keys = delete_retired_keys(cluster());
         let compacting = run_until_stopped(stopping(), compactor::run(cluster()));
@@ -608,6 +615,7 @@ impl<E: Env> RunningNode<E> {
             env.spawn("removal", watch_removal(cluster(), stopping())),
             env.spawn("verifier", run_until_stopped(stopping(), verifier.run())),
             env.spawn("retention", run_until_stopped(stopping(), retention.run())),
+            env.lane("forgetting", move || forgetting),
             env.spawn("storage", disk),
             env.spawn("keys", run_until_stopped(stopping(), retired_keys)),
         ]);

@@ -1,17 +1,19 @@
 //! Counts the bytes that each tenant has written, by following the ledger off the commit path.
 //!
-//! The figures depend on the entries alone, so all nodes agree and a restore brings them back.
+//! The figures depend on the remaining entries alone, so all nodes agree and a restore brings them back.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use candor_ledger::entry::Op;
+use candor_ledger::expiry::{ExpiredSet, Stub};
 use candor_ledger::ids::{Seq, TreeSize};
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use super::saved;
+use crate::data::pages::Pages;
 use crate::data::store::{LedgerReader, StoreError};
 use crate::env::Disk;
 
@@ -33,6 +35,9 @@ pub(super) struct TenantUsage {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(super) struct UsageCounts {
     pub(super) size: u64,
+    /// The number of the ledger's expiries, from the first on, whose entries are left out.
+    #[serde(default)]
+    expiries: usize,
     pub(super) tenants: BTreeMap<String, TenantUsage>,
 }
 
@@ -73,8 +78,8 @@ impl TenantUsage {
 }
 
 impl UsageCounts {
-    fn add(&mut self, line: &[u8]) {
-        self.size += 1;
+    /// Adds an entry to its tenant's figures, or subtracts it.
+    fn change(&mut self, line: &[u8], combine: fn(u64, u64) -> u64) {
         let Ok(PartialEntry { tenant, op, body }) = serde_json::from_slice(line) else {
             return;
         };
@@ -83,16 +88,14 @@ impl UsageCounts {
         }
 
         let used = self.tenants.entry(tenant.into_owned()).or_default();
-        used.entries += 1;
-        used.entry_bytes += u64::try_from(line.len()).unwrap_or_default();
+        let len = u64::try_from(line.len()).unwrap_or_default();
+        used.entries = combine(used.entries, 1);
+        used.entry_bytes = combine(used.entry_bytes, len);
         if op == Op::RecordAdd.as_str() {
-            used.content_bytes += body
-                .content
-                .values()
-                .map(|content| content.len)
-                .sum::<u64>();
+            let lens = body.content.values().map(|content| content.len);
+            used.content_bytes = combine(used.content_bytes, lens.sum());
         } else if op == Op::CacheWrite.as_str() {
-            used.output_bytes += body.output_len;
+            used.output_bytes = combine(used.output_bytes, body.output_len);
         }
     }
 
@@ -119,15 +122,26 @@ impl Usage {
         self.counts.lock()
     }
 
-    /// Counts the next page of the entries before `size`. Returns whether there was one. Only one
-    /// task may call it.
+    /// Counts the next page of the entries before `size`, or subtracts the next expiry. Returns
+    /// whether there was either. Only one task may call it.
     pub(super) async fn count_page<D: Disk>(
         &self,
         ledger: &LedgerReader<D>,
         size: TreeSize,
     ) -> Result<bool, StoreError> {
+        if !self.is_enabled.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+
+        let expired = ledger.expired();
+        let subtracted = self.counts().expiries;
+        if let Some(declaration) = expired.declarations().get(subtracted) {
+            self.subtract_expiry(ledger, &expired, *declaration).await?;
+            return Ok(true);
+        }
+
         let from = self.counts().size;
-        if from >= size.0 || !self.is_enabled.load(Ordering::Relaxed) {
+        if from >= size.0 {
             return Ok(false);
         }
 
@@ -135,8 +149,36 @@ impl Usage {
         let lines = ledger.fetch_entries(page, PAGE_BYTES).await?;
         let mut counts = self.counts();
         for line in &lines {
-            counts.add(line);
+            if expired.expiry_of(Seq(counts.size)).is_none() {
+                counts.change(line, u64::saturating_add);
+            }
+            counts.size += 1;
         }
         Ok(true)
+    }
+
+    /// Takes an expiry's entries out of the figures. If their lines are gone, counting starts again.
+    async fn subtract_expiry<D: Disk>(
+        &self,
+        ledger: &LedgerReader<D>,
+        expired: &ExpiredSet,
+        declaration: Seq,
+    ) -> Result<(), StoreError> {
+        let mut counts = self.counts().clone();
+        let mut pages = Pages::expired_under(expired, &[declaration], TreeSize(counts.size));
+        while let Some(lines) = pages.read(ledger).await? {
+            if lines.iter().any(|line| Stub::parse(line).is_some()) {
+                *self.counts() = UsageCounts::default();
+                return Ok(());
+            }
+            for line in &lines {
+                counts.change(line, u64::saturating_sub);
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+
+        counts.expiries += 1;
+        *self.counts() = counts;
+        Ok(())
     }
 }

@@ -55,12 +55,17 @@ impl Bookmark {
         }
         self.saved_at = now;
 
+        if let Err(error) = self.save(disk, position) {
+            tracing::warn!(problem = %error, file = self.file, "cannot save a position");
+        }
+    }
+
+    /// Saves a position durably.
+    pub(super) fn save(&self, disk: &impl Disk, position: TreeSize) -> std::io::Result<()> {
         let mut body = Writer::default();
         body.u64_le(self.setting).u64_le(position.0);
         let bytes = framed::encode(MAGIC, FORMAT, &body.finish());
-        if let Err(error) = disk.write_durable(self.file, &bytes, MODE_PUBLIC) {
-            tracing::warn!(problem = %error, file = self.file, "cannot save a position");
-        }
+        disk.write_durable(self.file, &bytes, MODE_PUBLIC)
     }
 
     /// Makes the task begin at entry 0 next time.

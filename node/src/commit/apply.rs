@@ -15,7 +15,7 @@ use candor_ledger::checkpoint::{self, Checkpoint, majority};
 use candor_ledger::entry::{Body, Entry, Genesis};
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::Note;
-use candor_ledger::rules::{self, Item, LogState, Operation, Outcome, Request, Ruling};
+use candor_ledger::rules::{self, Item, LogState, Operation, Outcome, Request, Ruling, ValueName};
 use candor_ledger::signature::KeySet;
 use candor_ledger::time::Micros;
 use tokio::sync::watch;
@@ -25,6 +25,7 @@ use crate::commit::applied::{
 };
 use crate::commit::command::{Batch, BatchItem, Command};
 use crate::commit::consensus::{Consensus, Machine, MachineError, Payload, ProposeError};
+use crate::commit::expiry;
 use crate::commit::keyring::{KeySetId, Keyring};
 use crate::commit::manifest::Manifest;
 use crate::commit::marker_queue::MarkerQueue;
@@ -239,15 +240,17 @@ impl<E: Env> LedgerMachine<E> {
 
     async fn apply_batch(&mut self, batch: Batch) -> Result<BatchApplied, ApplyError> {
         self.refuse_foreign_genesis(&batch)?;
-        let (items, values): (Vec<Item>, Vec<Option<Bytes>>) = batch
+        let (items, mut values): (Vec<Item>, Vec<Option<Bytes>>) = batch
             .items
             .into_iter()
             .map(|BatchItem { item, value }| (item, value))
             .unzip();
+        let forgotten = expiry::take_forgotten(&items, &mut values);
 
         let decide = |state: &SharedState| {
             let view = state.read();
-            rules::decide(&*view, &batch.stamp, &items, batch.closes).map_err(ApplyError::from)
+            rules::decide_with(&*view, &batch.stamp, &items, batch.closes, &forgotten)
+                .map_err(ApplyError::from)
         };
         let decision = match decide(&self.state) {
             Ok(decision) => decision,
@@ -257,28 +260,44 @@ impl<E: Env> LedgerMachine<E> {
             }
         };
 
-        self.store_values(&decision, &items, &values)?;
-        self.ledger.erase_values(&decision.erased)?;
-
         let Ruling {
             entries,
             outcomes,
             changes,
             seal,
+            values: needed,
+            erased,
             ..
         } = decision;
         let first = entries.first().map(|(entry, _)| entry.seq);
         let mut lines = Vec::with_capacity(entries.len());
+        let mut removals = Vec::new();
         let mut unindexed = UnindexedEntries::default();
         for (entry, line) in entries {
+            removals.extend(expiry::removal_in(&entry));
             unindexed.push(entry, &line);
             lines.push(Bytes::from(line));
         }
-        self.ledger.append(&lines)?;
+
+        let state = self.state.clone();
+        let applied = {
+            let _writing = state.lock_writes();
+            self.store_values(&needed, &items, &values)?;
+            self.ledger.erase_values(&erased)?;
+            self.ledger.append(&lines)?;
+
+            // Under rules without expiry, such a record has no positions, and removes nothing.
+            for ((declaration, removal), positions) in removals.into_iter().zip(changes.expired()) {
+                self.ledger.expire(declaration, removal, positions)?;
+                // The node forgets the entries only after a marker.
+                self.since_draft = DRAFT_EVERY;
+            }
+            state.apply_entries(&changes, unindexed)
+        };
 
         let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         self.appended = self.appended.saturating_add(count);
-        if let Err(error) = self.state.apply_entries(&changes, unindexed) {
+        if let Err(error) = applied {
             // The entries are already in the ledger, so the rebuilt state includes them.
             self.rebuild_if_store_failed(error.into()).await?;
         }
@@ -334,11 +353,11 @@ impl<E: Env> LedgerMachine<E> {
     /// node holds. Lookups withhold a value that is missing.
     fn store_values(
         &mut self,
-        decision: &Ruling,
+        names: &[ValueName],
         items: &[Item],
         values: &[Option<Bytes>],
     ) -> Result<(), ApplyError> {
-        if decision.values.is_empty() {
+        if names.is_empty() {
             return Ok(());
         }
 
@@ -354,7 +373,7 @@ impl<E: Env> LedgerMachine<E> {
 
         let mut by_tenant: BTreeMap<&str, Vec<HashedValue<'_>>> = BTreeMap::new();
         let reader = self.ledger.reader();
-        for needed in &decision.values {
+        for needed in names {
             if let Some(value) = supplied.get(&needed.output_hash) {
                 by_tenant.entry(&needed.tenant).or_default().push(*value);
             } else if !reader.has_value(&needed.tenant, &needed.output_hash) {

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::expiry::Positions;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{
     self, HOLD_KIND, HoldFact, Holds, Index, Key, LegalHold, Prefix, RULES_V2, ViewError,
@@ -77,6 +78,11 @@ impl HoldIndex {
         }
     }
 
+    /// Forgets the entries that a removal has ended.
+    pub(super) fn forget(&mut self, positions: &Positions) {
+        self.holds.forget(positions);
+    }
+
     /// Looks a value up, after a bounded amount of loading.
     pub(super) fn lookup<D: Disk>(
         &mut self,
@@ -123,6 +129,10 @@ impl EntryScan {
         ledger: &LedgerReader<D>,
         tenant: &str,
     ) -> Result<(Vec<Entry>, Option<Self>), HoldError> {
+        // The indexes name expired entries until the store is rewritten.
+        let expired = ledger.expired();
+        let remains = |seq: &Seq| expired.expiry_of(*seq).is_none();
+
         match self {
             Self::Indexed(by, name, after) => {
                 let after = after.map(|seq| Key::Indexed {
@@ -133,21 +143,26 @@ impl EntryScan {
                 });
 
                 let prefix = Prefix::indexed(tenant, *by, name);
-                let mut entries = Vec::new();
+                let mut seqs = Vec::new();
                 for key in state.keys(&prefix, after.as_ref(), PAGE_LEN)? {
                     if let Key::Indexed { seq, .. } = key {
-                        entries.push(read_entry(ledger, seq)?);
+                        seqs.push(seq);
                     }
                 }
 
+                let remaining = seqs.iter().copied().filter(remains);
+                let entries = remaining.map(|seq| read_entry(ledger, seq));
+                let entries = entries.collect::<Result<_, _>>()?;
+
                 // Only a full page can have a successor.
-                let last = entries.get(PAGE_LEN - 1);
-                let rest = last.map(|last| Self::Indexed(*by, name.clone(), Some(last.seq)));
+                let last = seqs.get(PAGE_LEN - 1);
+                let rest = last.map(|last| Self::Indexed(*by, name.clone(), Some(*last)));
                 Ok((entries, rest))
             }
             Self::Lifecycle(subject, next) => {
                 let newest = rules::lifecycle(state, tenant, subject)?;
-                let Some(seq) = next.or(newest.map(|newest| newest.last)) else {
+                let next = next.or(newest.map(|newest| newest.last));
+                let Some(seq) = next.filter(remains) else {
                     return Ok((Vec::new(), None));
                 };
 

@@ -3,6 +3,7 @@
 mod aliases;
 mod cache;
 pub(crate) mod holds;
+pub(crate) mod pages;
 pub mod position;
 pub mod queries;
 pub mod shared_state;

@@ -1,16 +1,18 @@
 //! The live state behind a lock: apply writes it, and the rest of the node reads it.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{Changes, ViewError};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::data::holds::{HoldError, HoldIndex, Protection};
 use crate::data::state::{
-    Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError, UnindexedEntries,
+    Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError, StoreRewrite,
+    UnindexedEntries,
 };
 use crate::data::store::LedgerReader;
 use crate::env::Disk;
@@ -36,6 +38,12 @@ struct SharedStateInner {
     ended: AtomicBool,
     /// Notified when a batch is flushed, or flushing has ended.
     flushed: Notify,
+    /// See [`SharedState::lock_writes`].
+    writes: Mutex<()>,
+    /// See [`SharedState::lock_marks`].
+    marks: tokio::sync::Mutex<()>,
+    /// See [`SharedState::forgotten_expiries`].
+    forgotten_expiries: AtomicUsize,
 }
 
 impl SharedState {
@@ -50,6 +58,9 @@ impl SharedState {
             deferred_batches: Mutex::default(),
             ended: AtomicBool::new(false),
             flushed: Notify::new(),
+            writes: Mutex::default(),
+            marks: tokio::sync::Mutex::default(),
+            forgotten_expiries: AtomicUsize::new(0),
         }))
     }
 
@@ -76,7 +87,40 @@ impl SharedState {
         for fact in changes.hold_facts() {
             holds.observe(fact);
         }
+        for positions in changes.expired() {
+            holds.forget(positions);
+        }
         Ok(())
+    }
+
+    /// Apply holds this lock from storing a command's values until the state has its entries.
+    pub(crate) fn lock_writes(&self) -> MutexGuard<'_, ()> {
+        self.0.writes.lock()
+    }
+
+    /// A task holds this lock from marking values until it has swept them, because all tasks share
+    /// one set of marks.
+    pub(crate) async fn lock_marks(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.0.marks.lock().await
+    }
+
+    /// Returns how many of the ledger's expiries, from the first on, have left no trace in the
+    /// state's files or among the outputs.
+    pub(crate) fn forgotten_expiries(&self) -> usize {
+        self.0.forgotten_expiries.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_forgotten_expiries(&self, count: usize) {
+        self.0.forgotten_expiries.store(count, Ordering::Release);
+    }
+
+    /// Begins to replace the store with a copy that names none of these entries.
+    pub(crate) fn rewrite_store(
+        &self,
+        expired: Arc<ExpiredSet>,
+    ) -> Result<StoreRewrite<'_>, StateStoreError> {
+        let begin = self.read().prepare_rewrite(self.0.engine.as_ref(), expired);
+        begin()
     }
 
     /// Returns whether a value is under a legal hold. Do not call it while holding a guard.

@@ -27,6 +27,12 @@ impl<E: Env> Api<E> {
         Ok(read.await?.into())
     }
 
+    /// Returns the declaration under which an entry has expired. Its line may still be readable, but
+    /// no longer by its tenant.
+    pub(super) fn expiry_of(&self, seq: Seq) -> Option<Seq> {
+        self.ledger.reader.expired().expiry_of(seq)
+    }
+
     /// Reads the first entries of a range, from the archive if necessary.
     pub(super) async fn read_entries(
         &self,

@@ -8,6 +8,7 @@
 use bytes::Bytes;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::{Entry, ReadAsOf, Subject};
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{self, Effective, Operation, Past, PastBuilder, PastError};
@@ -143,12 +144,19 @@ impl<E: Env> Api<E> {
             return Err(ApiError::field("time", message));
         }
 
-        // Binary search for the first later entry. Timestamps never decrease.
+        // Binary search for the first later entry. Timestamps never decrease. An expired entry has
+        // lost its own, and takes that of the next one that remains.
+        let expired = self.ledger.reader.expired();
         let mut low = 0;
         let mut high = present.0;
         while low < high {
             let middle = low.midpoint(high);
-            if self.entry(call, Seq(middle)).await?.time <= time {
+            if self
+                .entry(call, first_remaining(&expired, middle))
+                .await?
+                .time
+                <= time
+            {
                 low = middle + 1;
             } else {
                 high = middle;
@@ -302,6 +310,18 @@ impl<E: Env> Api<E> {
     async fn entry(&self, call: &Call, seq: Seq) -> Result<Entry, ApiError> {
         parse_entry(&self.read_entry(call, seq).await?)
     }
+}
+
+/// Returns the first position from `from` on that has not expired.
+fn first_remaining(expired: &ExpiredSet, from: u64) -> Seq {
+    let mut next = from;
+    for (run, _) in expired.runs_in(from..u64::MAX) {
+        if run.start > next {
+            break;
+        }
+        next = run.end;
+    }
+    Seq(next)
 }
 
 /// Applied entries can always be replayed, so a failure is a bug.

@@ -3,9 +3,9 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
+use candor_ledger::expiry::{ExpiredSet, leaf_of};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::rules::{self, Answer};
-use candor_ledger::tree::leaf_hash;
 use candor_proto::audit_v1::audit_service_server::AuditService;
 use candor_proto::audit_v1::{
     Acknowledgement, AttestRequest, AttestResponse, GetCheckpointRequest, GetCheckpointResponse,
@@ -94,7 +94,11 @@ impl<E: Env> Api<E> {
     ) -> Result<GetEntryResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = self.read_visible_entry(call, seq).await?;
+        let line = if call.principal.may(Right::AuditAll) && self.expiry_of(seq).is_some() {
+            self.read_entry(call, seq).await?
+        } else {
+            self.read_visible_entry(call, seq).await?
+        };
         self.seal_for_reader(Some(seq), call.deadline).await;
 
         let known = TreeSize(request.known_size);
@@ -205,6 +209,10 @@ impl<E: Env> Api<E> {
             }
 
             let line = self.read_entry(call, seq).await?;
+            if self.expiry_of(seq).is_some() {
+                return Err(no_entries());
+            }
+
             let entry = parse_entry(&line)?;
             if !is_own && entry.tenant == tenant && !is_visible(&call.principal, &entry) {
                 return Err(no_entries());
@@ -378,9 +386,10 @@ impl<E: Env> Api<E> {
 
         let read = u64::try_from(lines.len()).unwrap_or(u64::MAX);
         let end = TreeSize(request.start.saturating_add(read));
-        let items = lines
-            .into_iter()
-            .map(|line| range_item_for(call, line))
+        let expired = self.ledger.reader.expired();
+        let items = (request.start..)
+            .zip(lines)
+            .map(|(seq, line)| range_item_for(call, &expired, Seq(seq), line))
             .collect::<Result<_, _>>()?;
 
         let reader = &self.ledger.reader;
@@ -393,7 +402,7 @@ impl<E: Env> Api<E> {
         })
     }
 
-    /// Reads an entry if the caller may see it (see [`is_visible`]).
+    /// Reads an entry if it has not expired, and the caller may see it (see [`is_visible`]).
     pub(super) async fn read_visible_entry(
         &self,
         call: &Call,
@@ -404,8 +413,14 @@ impl<E: Env> Api<E> {
         }
 
         let line = self.read_entry(call, seq).await?;
-        if call.principal.may(Right::AuditAll) || is_visible(&call.principal, &parse_entry(&line)?)
-        {
+        let sees_all = call.principal.may(Right::AuditAll);
+        if let Some(declaration) = self.expiry_of(seq) {
+            let tenant = parse_entry(&self.read_entry(call, declaration).await?)?.tenant;
+            if sees_all || tenant == call.principal.tenant {
+                let message = format!("entry {seq} has expired, as entry {declaration} declares");
+                return Err(ApiError::new(ErrorCode::EntryNotFound, message));
+            }
+        } else if sees_all || is_visible(&call.principal, &parse_entry(&line)?) {
             return Ok(line);
         }
 
@@ -419,22 +434,31 @@ fn no_entries() -> ApiError {
     ApiError::new(ErrorCode::UnknownFingerprint, "the subject has no entries")
 }
 
-/// A range shows the caller's own tenant's entries and the log's own entries. With `audit-all` it
-/// shows all.
-fn is_shown_in_range(call: &Call, line: &[u8]) -> Result<bool, ApiError> {
+/// A range shows the caller's own tenant's entries and the log's own entries, unless they have
+/// expired. With `audit-all` it shows every line, stubs included.
+fn is_shown_in_range(call: &Call, line: &[u8], has_expired: bool) -> Result<bool, ApiError> {
     if call.principal.may(Right::AuditAll) {
         return Ok(true);
     }
+    if has_expired {
+        return Ok(false);
+    }
+
     let entry = parse_entry(line)?;
     let is_own = entry.tenant == call.principal.tenant && period::allows(&call.principal, &entry);
     Ok(is_own || entry.tenant.is_empty())
 }
 
-fn range_item_for(call: &Call, line: Vec<u8>) -> Result<RangeItem, ApiError> {
-    let item = if is_shown_in_range(call, &line)? {
+fn range_item_for(
+    call: &Call,
+    expired: &ExpiredSet,
+    seq: Seq,
+    line: Vec<u8>,
+) -> Result<RangeItem, ApiError> {
+    let item = if is_shown_in_range(call, &line, expired.expiry_of(seq).is_some())? {
         range_item::Item::Entry(Bytes::from(line))
     } else {
-        range_item::Item::LeafHash(Bytes::copy_from_slice(&leaf_hash(&line).0))
+        range_item::Item::LeafHash(Bytes::copy_from_slice(&leaf_of(&line).0))
     };
     Ok(RangeItem { item: Some(item) })
 }

@@ -465,6 +465,7 @@ impl<E: Env> super::Service<E> {
         if let Ok(codes) = codes.join(",").parse() {
             response.metadata_mut().insert(header::ALARM_CODES, codes);
         }
+        self.0.add_expiry_headers(response.metadata_mut());
         Ok(response)
     }
 }

@@ -20,6 +20,8 @@ pub mod call;
 mod cluster;
 mod convert;
 mod erasure;
+mod expiry;
+mod expiry_status;
 mod freshness;
 mod health;
 mod keys;
@@ -143,6 +145,13 @@ impl<E: Env> Api<E> {
 
         let seq =
             seq.ok_or_else(|| ApiError::new(ErrorCode::Internal, "the outcome has no entry"))?;
+        // The removal of a very large expiry leaves its requests remembered.
+        if outcome::is_replay(&outcome) && self.expiry_of(seq).is_some() {
+            let message = "the request's entry has expired";
+            let error = ApiError::at(ErrorCode::RequestIdStale, "request_id", message);
+            return Err(error.with(error_metadata::LEDGER_TIME, ledger_time));
+        }
+
         let proof = self.proof(seq, line, base)?;
         let acknowledgement = match proof.size {
             0 => Acknowledgement::Committed,

@@ -1,12 +1,13 @@
 //! Limits a token to the entries that its tenant recorded within a period.
 //!
 //! The period goes by ledger time, which no writer can choose. The log's own entries, the reserved
-//! records, and the tenant's register, roles, settings and model events stay readable, because proofs
-//! and verdicts need them.
+//! records, and the tenant's register, roles, settings, expiries and model events stay readable,
+//! because proofs and verdicts need them.
 
 use std::cmp::Ordering;
 
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
+use candor_ledger::expiry;
 use candor_ledger::index::Event;
 use candor_ledger::rules::{self, Index, privileged, roles, settings};
 
@@ -38,8 +39,14 @@ const METHODS: [&str; 14] = [
 
 const MODEL_KIND: &str = "model";
 
-/// The decision ids of a tenant's roles and settings.
-const GOVERNING_SUBJECTS: [&str; 2] = [roles::DECISION, settings::DECISION];
+/// The decision ids of a tenant's roles, settings and expiries.
+const GOVERNING_SUBJECTS: [&str; 5] = [
+    roles::DECISION,
+    settings::DECISION,
+    expiry::DECISION,
+    expiry::LISTS_DECISION,
+    expiry::CONFIRMATIONS_DECISION,
+];
 
 /// The kinds of model events, roles and settings.
 const GOVERNING_KINDS: [&str; 3] = [MODEL_KIND, roles::KIND, settings::KIND];
@@ -99,7 +106,7 @@ fn governs_cases(entry: &Entry) -> bool {
 /// Returns whether a search with these filters is for the entries that [`governs_cases`] accepts.
 pub(super) fn is_for_governing_entries(filters: &[(Index, String)]) -> bool {
     filters.iter().any(|(by, name)| match by {
-        Index::Kind => GOVERNING_KINDS.contains(&name.as_str()),
+        Index::Kind => GOVERNING_KINDS.contains(&name.as_str()) || expiry::is_kind(name),
         Index::Decision => GOVERNING_SUBJECTS.contains(&name.as_str()),
         _ => false,
     })

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::tenant;
+use candor_ledger::expiry;
 use candor_ledger::rules::{HOLD_KIND, Operation, Request, erasure_request, roles, settings};
 use candor_proto::error_metadata;
 use tokio::time::Instant;
@@ -181,6 +182,7 @@ fn adds_data(operation: &Operation) -> bool {
             let is_duty = [HOLD_KIND, tenant::KIND, roles::KIND, settings::KIND]
                 .contains(&add.kind.as_str())
                 || RETENTION_KINDS.contains(&add.kind.as_str())
+                || expiry::is_kind(&add.kind)
                 || erasure_request::is_request(&add.subject, &add.kind);
             !is_duty
         }

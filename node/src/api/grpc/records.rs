@@ -20,10 +20,12 @@ use candor_proto::record_v1::{
 use super::cache::{ProofOptions, check_batch_size, is_proved, item_error, require_local_leader};
 use super::call::Call;
 use super::convert::{FieldPrefix, parse_entry};
+use super::expiry::needs_admission;
 use super::proofs::not_sealed;
 use super::roles::needs_role;
 use super::search::{Budget, SearchQuery};
 use super::sign_in::changes_role_of_user;
+use super::submission::{PendingOperation, Submission};
 use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Right;
@@ -49,25 +51,33 @@ impl<E: Env> Api<E> {
             roles = Box::pin(self.read_roles(call)).await?;
         }
 
+        let mut admitted = BTreeMap::new();
+        if request.items.iter().any(needs_admission) {
+            admitted = Box::pin(self.admit_expiry_records(call, &request.items)).await?;
+        }
+
         let log = self.log_state();
         let len_max = self.value_len_max();
-        let queue = |number, item: RecordItem| {
+        let mut queue = |number: usize, item: RecordItem| {
             let at = FieldPrefix::Items(number);
             let request_id = item.request_id.clone();
-            let (operation, contents) = parse_record(item, len_max.clone()?, at)?;
+            let (operation, value) = parse_record(item, len_max.clone()?, at)?;
             self.authorize_kind(call, &operation)?;
             if !changes_role_of_user(&call.principal, &operation) {
                 self.authorize_record(call, &operation)?;
                 self.authorize_role(call, &operation, &roles)?;
             }
-            self.queue(
-                call,
-                &log,
-                &request_id,
-                (operation, contents),
-                options.stage,
-                at,
-            )
+
+            let (value, precondition) = match admitted.remove(&number).transpose()? {
+                Some(admitted) => (admitted.value.or(value), Some(admitted.precondition)),
+                None => (value, None),
+            };
+            let submission = Submission {
+                operation,
+                value,
+                precondition,
+            };
+            self.queue_submission(call, &log, &request_id, submission, options.stage, at)
         };
 
         // The caller sends a postponed record again, so later ones must not overtake it.
@@ -87,8 +97,17 @@ impl<E: Env> Api<E> {
             queued.push(result);
         }
 
+        self.respond_to_add(call, &options, queued).await
+    }
+
+    async fn respond_to_add(
+        &self,
+        call: &Call,
+        options: &ProofOptions,
+        queued: Vec<Result<PendingOperation, ApiError>>,
+    ) -> Result<BatchAddResponse, ApiError> {
         let decided = self.wait_for_outcomes(call, queued).await;
-        let base = self.sealed_base(call, &options, &decided).await?;
+        let base = self.sealed_base(call, options, &decided).await?;
         let mut proved = false;
         let results: Vec<_> = decided
             .into_iter()
@@ -112,7 +131,7 @@ impl<E: Env> Api<E> {
         });
         Ok(BatchAddResponse {
             results: results.collect(),
-            checkpoint: self.proof_if(proved, base, &options)?,
+            checkpoint: self.proof_if(proved, base, options)?,
         })
     }
 

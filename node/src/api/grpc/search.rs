@@ -173,6 +173,11 @@ impl<E: Env> Api<E> {
 
                 after = Some(seq);
                 budget.scanned += 1;
+                // The indexes name expired entries until the store is rewritten.
+                if self.expiry_of(seq).is_some() {
+                    continue;
+                }
+
                 let line = self.read_entry(call, seq).await?;
                 let relative_to_period =
                     period::compare_to_period(&call.principal, &line, is_governing)?;

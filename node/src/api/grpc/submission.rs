@@ -16,9 +16,17 @@ use super::{Api, convert};
 use crate::api::access::BATCH_ADD;
 use crate::api::principal::Principal;
 use crate::commit::outcome;
+use crate::commit::precondition::{Precondition, Refusal};
 use crate::commit::proposer::{Pending, WaitsFor};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
+
+/// An operation with all that its command needs.
+pub(super) struct Submission {
+    pub(super) operation: Operation,
+    pub(super) value: Option<Bytes>,
+    pub(super) precondition: Option<(Precondition, Refusal)>,
+}
 
 /// An operation that is waiting for its outcome.
 pub(super) struct PendingOperation {
@@ -106,6 +114,29 @@ impl<E: Env> Api<E> {
         waits_for: WaitsFor,
         at: FieldPrefix,
     ) -> Result<PendingOperation, ApiError> {
+        let submission = Submission {
+            operation,
+            value,
+            precondition: None,
+        };
+        self.queue_submission(call, log, request_id, submission, waits_for, at)
+    }
+
+    /// Like [`Self::queue`], for an operation that may have a precondition.
+    pub(super) fn queue_submission(
+        &self,
+        call: &Call,
+        log: &Result<LogState, ApiError>,
+        request_id: &str,
+        submission: Submission,
+        waits_for: WaitsFor,
+        at: FieldPrefix,
+    ) -> Result<PendingOperation, ApiError> {
+        let Submission {
+            operation,
+            value,
+            precondition,
+        } = submission;
         let request_id = RequestId::parse(request_id)
             .map_err(|cause| ApiError::field(format!("{at}request_id"), cause.to_string()))?;
         let Principal { tenant, actor, .. } = &call.principal;
@@ -149,10 +180,13 @@ impl<E: Env> Api<E> {
 
         // Each item of a batch is an operation with its own request ID.
         let span = tracing::debug_span!("operation", op, %request_id);
-        let pending = match self.first_use_precondition(call, &request) {
+        let precondition = precondition
+            .or_else(|| self.first_use_precondition(call, &request))
+            .or_else(|| self.index_precondition(&request, at));
+        let pending = match precondition {
             Some(condition) => self.cluster.proposer.enqueue(
                 Item::Client(request),
-                None,
+                value,
                 Some(condition),
                 waits_for,
             ),

@@ -5,12 +5,13 @@ use candor_ledger::canonical::{Object, Value};
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::{self, PERSONS_FIELD, Register};
+use candor_ledger::expiry;
 use candor_ledger::fingerprint::FingerprintFields;
 use candor_ledger::rules::register::{is_keyed, is_under_a_usable_key, requires_keys};
 use candor_ledger::rules::roles::{self, RoleChange};
 use candor_ledger::rules::settings;
 use candor_ledger::rules::{
-    AddRecord, Key, Operation, RULES_V4, Record, Request, Set, StateView as _, ViewError,
+    AddRecord, Key, Operation, RULES_V4, RULES_V5, Record, Request, Set, StateView as _, ViewError,
 };
 use candor_schemas::Verdict;
 use candor_schemas::personal::{CONTENT_DIGESTS, is_person_alias};
@@ -26,6 +27,7 @@ const NOT_KEYED: &str = "is not under a registered tenant key, although the tena
     write with a client that has the tenant's current key";
 const RESERVED_FOR_ROLES: &str = "is reserved for the tenant's roles: use another id";
 const RESERVED_FOR_SETTINGS: &str = "is reserved for the tenant's settings: use another id";
+const RESERVED_FOR_EXPIRY: &str = "is reserved for expiry: use another id";
 /// The role of the content that holds the key of a record's other contents.
 const KEY_ROLE: &str = "key";
 
@@ -151,6 +153,18 @@ impl Validator<'_> {
             return refuse(field, problem);
         }
 
+        // The rules check the form of these records, which have no field of a client's choice.
+        if expiry::is_kind(&add.kind) || expiry::is_subject(&add.subject) {
+            let field = if expiry::is_kind(&add.kind) {
+                "kind"
+            } else {
+                "subject"
+            };
+            let problem = "is reserved for expiry, which requires version 5 of the ledger's rules: \
+                run `candor cluster upgrade`";
+            return require(self.rules >= RULES_V5, field, problem);
+        }
+
         check_role_change(add)?;
         check_setting(add)?;
         check_persons(&add.record)?;
@@ -215,6 +229,11 @@ impl Validator<'_> {
         }
         if set.told.decision.as_deref() == Some(settings::DECISION) {
             return refuse("told.decision", RESERVED_FOR_SETTINGS);
+        }
+        if let Some(id) = &set.told.decision
+            && expiry::is_subject(&Subject::Decision(id.clone()))
+        {
+            return refuse("told.decision", RESERVED_FOR_EXPIRY);
         }
         if !requires_keys(self.register) {
             return Ok(());

@@ -21,8 +21,8 @@ use crate::error::{ApiError, ErrorCode};
 const CACHE_BRIEFLY: &str = "max-age=1";
 /// `Cache-Control` for public data that never changes.
 const CACHE_PUBLIC: &str = "public, max-age=31536000, immutable";
-/// `Cache-Control` for data that never changes and that shared caches must not store.
-const CACHE_PRIVATE: &str = "private, max-age=31536000, immutable";
+/// `Cache-Control` for entries, which may expire, and then must be in no cache.
+const CACHE_NEVER: &str = "no-store";
 
 /// Handles `/checkpoint`, which returns the latest checkpoint.
 pub(super) async fn newest_checkpoint<E: Env>(State(api): State<Arc<Api<E>>>) -> Response {
@@ -94,7 +94,7 @@ pub(super) async fn tile<E: Env>(
     };
 
     let cache_control = match kind {
-        TileKind::Entries => CACHE_PRIVATE,
+        TileKind::Entries => CACHE_NEVER,
         TileKind::Hashes(_) => CACHE_PUBLIC,
     };
     let headers = [

@@ -1,11 +1,13 @@
 //! Background monitors. They keep a node from leading if its files or keys ([`integrity`]), its
 //! disk ([`disk`]) or its clock ([`clock`]) are unhealthy, or if it has been removed ([`removal`]).
 //! They also complete single-node recovery ([`recovery`]) and delete expired outputs
-//! ([`retention`]) and retired keys.
+//! ([`retention`]), the traces of expired entries, and retired keys.
 
 pub mod clock;
 pub mod disk;
+pub(crate) mod forgetting;
 pub mod integrity;
+mod orphans;
 pub mod recovery;
 pub mod removal;
 pub mod retention;

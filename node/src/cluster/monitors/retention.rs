@@ -103,6 +103,7 @@ impl<E: Env> Retention<E> {
         };
 
         while from < applied.size {
+            let _marks = self.cluster.ledger.state.lock_marks().await;
             let (marked, until) = self.mark(&mut pass, from, applied.size).await?;
             if marked > 0 {
                 self.unmark_retained(&pass, until).await?;

@@ -26,6 +26,8 @@ pub struct FlushBatch {
     pub(super) last_indexed: Option<Seq>,
     /// The number of entries after `from` that did.
     pub(super) indexed: usize,
+    /// Whether it has a removal of expired entries, which cannot be finished before it is stored.
+    pub(super) has_removal: bool,
 }
 
 impl FlushBatch {
@@ -44,7 +46,10 @@ impl FlushBatch {
             .map_or(0, |claim| claim.size.0);
         let size = batches.last().map_or(0, |last| last.to.size.0);
 
-        changes >= BUSY_CHANGES && size.saturating_sub(stored_size) < HELD_ENTRIES_MAX
+        let has_removal = batches.iter().any(|batch| batch.has_removal);
+        !has_removal
+            && changes >= BUSY_CHANGES
+            && size.saturating_sub(stored_size) < HELD_ENTRIES_MAX
     }
 
     /// Derives the index keys of the entries so far, which otherwise the next search would do.

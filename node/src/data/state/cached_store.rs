@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{Index, Key, Prefix, ViewError};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::checksums::{Checksums, IndexChecksum};
+use super::copy::PartialCopy;
 use super::filter::{BitPositions, BloomFilter};
 use super::index_buffer::{IndexBuffer, IndexKeys};
 use super::packing::{PRESENT, index_key, pack, unpack};
@@ -26,7 +27,10 @@ type RecordCache = Cache<SharedBytes, Option<SharedBytes>>;
 /// The first error is permanent: every later read fails, because a record that is wrongly absent
 /// would make this node decide differently from the others.
 pub(super) struct CachedStore {
-    store: Arc<dyn StateStore>,
+    /// Written only when a complete copy takes its place. Locked after `flushed`.
+    store: RwLock<Arc<dyn StateStore>>,
+    /// The copy that is being made. Held throughout a flush, and locked before all others.
+    copy: Mutex<Option<PartialCopy>>,
     /// The index keys that the next flushes add.
     pub(super) index: IndexBuffer,
     /// Records as the store holds them, and their absence. A key in the write buffer is never read
@@ -66,7 +70,8 @@ impl CachedStore {
     /// Wraps an empty store.
     pub(super) fn new(store: Arc<dyn StateStore>, limits: &MemoryLimits) -> Self {
         Self {
-            store,
+            store: RwLock::new(store),
+            copy: Mutex::default(),
             index: IndexBuffer::default(),
             cache: Mutex::new(Cache::new(limits.cache_bytes)),
             filter: BloomFilter::new(limits.filter_bytes),
@@ -185,6 +190,7 @@ impl CachedStore {
         last_indexed: Option<Seq>,
         to: &Claim,
     ) -> Result<(), StateStoreError> {
+        let mut copy = self.copy.lock();
         let keys = self.index.keys().select(|seq| Some(seq) <= last_indexed);
         let contents = self
             .content_changes(&keys, changes)
@@ -215,7 +221,54 @@ impl CachedStore {
         written.map_err(|error| StateStoreError(error.0))?;
         self.update_cache(changes);
         self.update_cache(&contents);
+
+        if let Some(Err(error)) = copy.as_ref().map(|copy| copy.follow(&stored, to)) {
+            tracing::warn!(problem = %error, "cannot write the copy of the state store");
+            *copy = None;
+        }
         Ok(())
+    }
+
+    /// Starts or gives up a copy.
+    pub(super) fn set_copy(&self, copy: Option<PartialCopy>) {
+        let earlier = std::mem::replace(&mut *self.copy.lock(), copy);
+        drop(earlier);
+    }
+
+    /// Copies up to `limit` records, and returns whether more remain. If none does, the copy has
+    /// taken the place of the store, which is closed.
+    pub(super) fn extend_copy(&self, limit: usize) -> Result<bool, StateStoreError> {
+        let mut guard = self.copy.lock();
+        let (Some(copy), Some(claim)) = (guard.as_mut(), self.flushed_claim()) else {
+            return Err(StateStoreError("the copy was given up".to_owned()));
+        };
+
+        let (changes, has_more) = self
+            .guarded(|store| copy.read(store, limit))
+            .map_err(|error| StateStoreError(error.0))?;
+        copy.store.keep(&changes, &claim)?;
+        if has_more {
+            return Ok(true);
+        }
+
+        let index = self.flushed.lock().index.unwrap_or_default();
+        let index = index.without(copy.dropped);
+        copy.store.keep(&[index.to_change()], &claim)?;
+        copy.store.sync()?;
+
+        let mut flushed = self.flushed.lock();
+        let original = std::mem::replace(&mut *self.store.write(), Arc::clone(&copy.store));
+        flushed.index = Some(index);
+        // Their sums include keys that are gone now.
+        for progress in flushed.scans.iter().filter_map(Weak::upgrade) {
+            *progress.lock() = ScanProgress::default();
+        }
+        drop(flushed);
+
+        *guard = None;
+        drop(guard);
+        drop(original);
+        Ok(false)
     }
 
     /// Returns the changes that leave a key for each content that is not erased.
@@ -402,7 +455,8 @@ impl CachedStore {
         if let Some(error) = self.failed() {
             return Err(ViewError(error.0));
         }
-        operation(self.store.as_ref()).map_err(|error| ViewError(self.fail(error).0))
+        let store = self.store.read();
+        operation(&**store).map_err(|error| ViewError(self.fail(error).0))
     }
 }
 

@@ -71,6 +71,11 @@ impl IndexChecksum {
         self.0 = self.0.wrapping_add(term(key));
     }
 
+    /// Returns the checksum without the keys of another.
+    pub(super) fn without(self, other: Self) -> Self {
+        Self(self.0.wrapping_sub(other.0))
+    }
+
     pub(super) fn change(&mut self, delta: &Delta) {
         if delta.before.is_some() {
             self.0 = self.0.wrapping_sub(term(&delta.key));

@@ -6,6 +6,7 @@
 //! restart finds the store either before or after the flush.
 
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use fjall::compaction::Leveled;
@@ -68,11 +69,8 @@ impl<D: Disk> FjallEngine<D> {
             ingested_changes_min: INGESTED_CHANGES_MIN,
         })
     }
-}
 
-impl<D: Disk> Engine for FjallEngine<D> {
-    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
-        let path = self.dir.current()?;
+    fn open_in(&self, path: PathBuf) -> Result<Arc<dyn StateStore>, StateStoreError> {
         catch_panic(|| {
             let database = Database::builder(path)
                 .cache_size(self.cache_bytes)
@@ -89,9 +87,23 @@ impl<D: Disk> Engine for FjallEngine<D> {
             Ok::<_, fjall::Error>(store)
         })
     }
+}
+
+impl<D: Disk> Engine for FjallEngine<D> {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        self.open_in(self.dir.current()?)
+    }
 
     fn wipe(&self) -> Result<(), StateStoreError> {
         self.dir.wipe()
+    }
+
+    fn begin_copy(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        self.open_in(self.dir.begin_copy()?)
+    }
+
+    fn end_copy(&self, is_complete: bool) -> Result<(), StateStoreError> {
+        self.dir.end_copy(is_complete)
     }
 }
 
@@ -218,6 +230,11 @@ impl StateStore for FjallStore {
 
     fn is_atomic(&self) -> bool {
         true
+    }
+
+    /// Tables are synced when they are written, so only the journal remains.
+    fn sync(&self) -> Result<(), StateStoreError> {
+        catch_panic(|| self.database.persist(PersistMode::SyncAll))
     }
 
     /// Empties the memtable, which the next start would otherwise fill from the journal.

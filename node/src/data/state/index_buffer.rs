@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
-use candor_ledger::rules::{Key, Prefix, names};
+use candor_ledger::rules::{Index, Key, Prefix, RULES_V5, names};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::packing::{PRESENT, index_key};
@@ -47,10 +47,21 @@ pub(super) struct IndexKeys {
     pub(super) contents: BTreeMap<SharedBytes, Seq>,
 }
 
+/// Returns the index keys of the `ledger.rules` entries that changed to a version with expiry.
+pub(crate) fn upgrades_with_expiry() -> Prefix {
+    Prefix::indexed("", Index::Kind, "ledger.rules")
+}
+
+fn is_upgrade_with_expiry(entry: &Entry) -> bool {
+    matches!(&entry.body, Body::Rules(change) if change.rules >= RULES_V5)
+}
+
 impl UnindexedEntries {
     /// Adds the next entry, given with its bytes, unless it is of a kind that no index lists.
     pub(crate) fn push(&mut self, entry: Entry, line: &[u8]) {
-        if matches!(entry.body, Body::RecordAdd(_) | Body::Write(_)) {
+        if matches!(entry.body, Body::RecordAdd(_) | Body::Write(_))
+            || is_upgrade_with_expiry(&entry)
+        {
             let values = memchr::memchr_iter(b',', line).count();
             self.bytes += line.len() + values * VALUE_OVERHEAD_BYTES;
             self.entries.push(entry);
@@ -134,8 +145,10 @@ impl IndexKeys {
     }
 
     fn add(&mut self, entry: &Entry) {
-        for (by, name) in names(entry) {
-            let prefix = Prefix::indexed(&entry.tenant, by, &name);
+        let names = names(entry).into_iter();
+        let prefixes = names.map(|(by, name)| Prefix::indexed(&entry.tenant, by, &name));
+        let upgrade = is_upgrade_with_expiry(entry).then(upgrades_with_expiry);
+        for prefix in prefixes.chain(upgrade) {
             match self.lists.get_mut(prefix.as_bytes()) {
                 // An entry can have one name in several fields.
                 Some(seqs) if seqs.last() == Some(&entry.seq) => {}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Subject;
 use candor_ledger::entry::tenant::Register;
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
     self, Changes, Key, Prefix, Record, StateDigest, StateView, ViewError, register,
@@ -20,7 +21,8 @@ use super::store::{Change, Delta, Lookup, lower_bound};
 use super::windows::{WindowLookup, Windows};
 use super::write_buffer::WriteBuffer;
 use super::{
-    Claim, FlushBatch, MemoryLimits, Pair, SharedBytes, StateStore, StateStoreError, StoreScan,
+    Claim, Engine, FlushBatch, MemoryLimits, Pair, SharedBytes, StateStore, StateStoreError,
+    StoreRewrite, StoreScan,
 };
 
 /// The number of records per store read when extending a window.
@@ -42,6 +44,8 @@ pub struct LiveState {
     last_indexed: Option<Seq>,
     /// The number of entries that did since the last flush batch.
     indexed: usize,
+    /// Whether expired entries were removed since then.
+    pub(super) has_removal: bool,
     pub(super) size: TreeSize,
     head: ChainHash,
     digest: StateDigest,
@@ -59,6 +63,7 @@ impl LiveState {
             last_batch: None,
             last_indexed: None,
             indexed: 0,
+            has_removal: false,
             size: TreeSize(0),
             head: ChainHash::EMPTY,
             digest: StateDigest::default(),
@@ -130,6 +135,7 @@ impl LiveState {
             self.size = log.size;
             self.head = log.head;
         }
+        self.has_removal |= !changes.expired().is_empty();
         self.digest.change_all(deltas.iter().map(Delta::parts));
 
         let registers = self.registers.get_mut();
@@ -203,7 +209,7 @@ impl LiveState {
         self.store.is_verified()
     }
 
-    /// Returns whether anything was ever recorded about a subject.
+    /// Returns whether a subject has entries that have not expired.
     ///
     /// # Errors
     /// [`ViewError`] if the store cannot be read.
@@ -244,6 +250,22 @@ impl LiveState {
         StoreScan::new(Arc::clone(&self.store))
     }
 
+    /// Returns the ledger size that the store has reached.
+    pub(crate) fn flushed_size(&self) -> TreeSize {
+        let claim = self.store.flushed_claim();
+        claim.map_or(TreeSize(0), |claim| claim.size)
+    }
+
+    /// Returns a function that begins a [`StoreRewrite`]. It opens a store, so call it without a lock.
+    pub(crate) fn prepare_rewrite<'a>(
+        &self,
+        engine: &'a dyn Engine,
+        expired: Arc<ExpiredSet>,
+    ) -> impl FnOnce() -> Result<StoreRewrite<'a>, StateStoreError> + use<'a> {
+        let store = Arc::clone(&self.store);
+        move || StoreRewrite::begin(store, engine, expired)
+    }
+
     /// Returns the memory limits.
     pub fn limits(&self) -> MemoryLimits {
         self.limits
@@ -267,6 +289,7 @@ impl LiveState {
             changes,
             last_indexed: self.last_indexed,
             indexed: std::mem::take(&mut self.indexed),
+            has_removal: std::mem::take(&mut self.has_removal),
         }
     }
 

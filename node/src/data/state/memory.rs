@@ -30,6 +30,10 @@ impl Engine for MemoryEngine {
     fn wipe(&self) -> Result<(), StateStoreError> {
         Ok(())
     }
+
+    fn begin_copy(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        self.open()
+    }
 }
 
 impl StateStore for MemoryStore {

@@ -1,10 +1,12 @@
 //! Opens the state: loads the store if it matches the ledger, and otherwise replays the ledger.
 
 use candor_ledger::entry::{Entry, EntryError};
+use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{EvolveError, ViewError, evolve_all};
+use candor_ledger::rules::{EvolveError, Overlay, ViewError, evolve_stub, evolve_with};
 
 use super::check::PROGRESS_INTERVAL;
+use super::replay::ReplayedExpiries;
 use super::store::unreadable;
 use super::upgrade::upgrade;
 use super::{Engine, FlushBatch, LiveState, MemoryLimits, StateStoreError, UnindexedEntries};
@@ -70,40 +72,40 @@ pub fn open<D: Disk>(
     ledger: &LedgerReader<D>,
     marker: &Marker,
 ) -> Result<(LiveState, StateOrigin), StateError> {
-    let (mut rebuild, origin) = match load_if_valid(engine, limits, ledger, marker.size) {
+    let why = match load_if_valid(engine, limits, ledger, marker.size) {
         Ok(state) => {
-            let origin = StateOrigin::Loaded { size: state.size };
-            let rebuild = Rebuild {
-                state,
-                ledger: ledger.clone(),
-                durable: marker.size,
-                until: marker.size,
-            };
-            (rebuild, origin)
-        }
-        Err(why) => {
-            let why = why.0;
-            // A new node has nothing to rebuild.
-            if marker.size.0 > 0 {
-                tracing::warn!(%why, entries = %marker.size, "rebuilding the state from the first entry");
+            let size = state.size;
+            let mut rebuild = Rebuild::resume(state, ledger, marker.size, marker.size);
+            match rebuild.run_blocking() {
+                Ok(()) => return Ok((rebuild.finish(), StateOrigin::Loaded { size })),
+                // The store has a part of an expiry, and the rest is no longer as it was then.
+                Err(StateError::Fold(error)) if rebuild.expiries.is_any() => {
+                    format!("entries have expired since it was saved: {error}")
+                }
+                Err(error) => return Err(error),
             }
-            let rebuild = Rebuild::start(engine, limits, ledger, marker.size, marker.size)?;
-            (rebuild, StateOrigin::Rebuilt { why })
         }
+        Err(why) => why.0,
     };
 
-    while rebuild.step_blocking()? {}
-    if matches!(origin, StateOrigin::Rebuilt { .. }) && marker.size.0 > 0 {
+    // A new node has nothing to rebuild.
+    if marker.size.0 > 0 {
+        tracing::warn!(%why, entries = %marker.size, "rebuilding the state from the first entry");
+    }
+    let mut rebuild = Rebuild::start(engine, limits, ledger, marker.size, marker.size)?;
+    rebuild.run_blocking()?;
+    if marker.size.0 > 0 {
         // Flush now: if the node applied nothing more, the next start would repeat the rebuild.
         rebuild.flush()?;
     }
-    Ok((rebuild.finish(), origin))
+    Ok((rebuild.finish(), StateOrigin::Rebuilt { why }))
 }
 
 /// An incremental replay of the ledger into a state.
 pub struct Rebuild<D: Disk> {
     state: LiveState,
     ledger: LedgerReader<D>,
+    expiries: ReplayedExpiries,
     /// Nothing beyond this size is flushed.
     durable: TreeSize,
     until: TreeSize,
@@ -123,12 +125,23 @@ impl<D: Disk> Rebuild<D> {
         until: TreeSize,
     ) -> Result<Self, StateError> {
         engine.wipe()?;
-        Ok(Self {
-            state: LiveState::empty(engine.open()?, limits),
+        let state = LiveState::empty(engine.open()?, limits);
+        Ok(Self::resume(state, ledger, durable, until))
+    }
+
+    fn resume(
+        state: LiveState,
+        ledger: &LedgerReader<D>,
+        durable: TreeSize,
+        until: TreeSize,
+    ) -> Self {
+        Self {
+            expiries: ReplayedExpiries::new(ledger, state.size, until),
+            state,
             ledger: ledger.clone(),
             durable,
             until,
-        })
+        }
     }
 
     /// Replays a few megabytes of entries, and returns whether more remain.
@@ -146,9 +159,10 @@ impl<D: Disk> Rebuild<D> {
         self.replay_page(&lines)
     }
 
-    /// Like [`Rebuild::step`], but blocks the thread for archived entries.
-    fn step_blocking(&mut self) -> Result<bool, StateError> {
-        self.replay_page(&self.ledger.blocking(|| self.next_page())?)
+    /// Takes all steps, and blocks the thread for archived entries.
+    fn run_blocking(&mut self) -> Result<(), StateError> {
+        while self.replay_page(&self.ledger.blocking(|| self.next_page())?)? {}
+        Ok(())
     }
 
     fn next_page(&self) -> Result<Vec<Vec<u8>>, StoreError> {
@@ -176,24 +190,31 @@ impl<D: Disk> Rebuild<D> {
     }
 
     fn replay<B: AsRef<[u8]>>(&mut self, lines: &[B]) -> Result<(), StateError> {
-        let mut entries = Vec::with_capacity(lines.len());
+        let mut view = Overlay::new(&self.state);
+        let mut unindexed = UnindexedEntries::default();
         for (seq, line) in (self.state.size.0..).zip(lines) {
             let seq = Seq(seq);
-            let entry =
-                Entry::parse(line.as_ref()).map_err(|error| StateError::Entry { seq, error })?;
-            entries.push((entry, line.as_ref()));
+            let line = line.as_ref();
+            if let Some(stub) = Stub::parse(line) {
+                view.apply(evolve_stub(&view, &stub)?);
+                continue;
+            }
+
+            let entry = Entry::parse(line).map_err(|error| StateError::Entry { seq, error })?;
+            if let Some(stub) = self.expiries.stub_of(&entry, line) {
+                view.apply(evolve_stub(&view, &stub)?);
+            } else {
+                let context = self.expiries.context(&self.ledger, &entry)?;
+                view.apply(evolve_with(&view, &entry, line, &context)?);
+                unindexed.push(entry, line);
+            }
         }
 
-        let borrowed = entries.iter().map(|(entry, line)| (entry, *line));
-        let changes = evolve_all(&self.state, borrowed)?;
-
-        let mut unindexed = UnindexedEntries::default();
-        for (entry, line) in entries {
-            unindexed.push(entry, line);
-        }
+        let changes = view.into_changes();
         self.state.apply_entries(&changes, unindexed)?;
 
-        if self.state.needs_flush() && self.state.size <= self.durable {
+        let is_due = self.state.needs_flush() || self.state.has_removal;
+        if is_due && self.state.size <= self.durable {
             self.flush()?;
         }
         Ok(())

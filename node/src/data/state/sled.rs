@@ -6,6 +6,7 @@
 //! One tree holds the records, and the claim under the key 0x00, which is a prefix of no other key.
 
 use std::ops::Bound;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Claim;
@@ -40,12 +41,10 @@ impl<D: Disk> SledEngine<D> {
             batch_max: BATCH_MAX,
         })
     }
-}
 
-impl<D: Disk> Engine for SledEngine<D> {
-    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+    fn open_in(&self, path: PathBuf) -> Result<Arc<dyn StateStore>, StateStoreError> {
         let config = ::sled::Config::new()
-            .path(self.dir.current()?)
+            .path(path)
             .cache_capacity(self.cache_bytes)
             .flush_every_ms(None);
         Ok(Arc::new(SledStore {
@@ -53,9 +52,23 @@ impl<D: Disk> Engine for SledEngine<D> {
             batch_max: self.batch_max,
         }))
     }
+}
+
+impl<D: Disk> Engine for SledEngine<D> {
+    fn open(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        self.open_in(self.dir.current()?)
+    }
 
     fn wipe(&self) -> Result<(), StateStoreError> {
         self.dir.wipe()
+    }
+
+    fn begin_copy(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        self.open_in(self.dir.begin_copy()?)
+    }
+
+    fn end_copy(&self, is_complete: bool) -> Result<(), StateStoreError> {
+        self.dir.end_copy(is_complete)
     }
 }
 

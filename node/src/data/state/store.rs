@@ -69,6 +69,24 @@ pub trait Engine: Send + Sync + 'static {
     /// # Errors
     /// [`StateStoreError`] if the store cannot be deleted.
     fn wipe(&self) -> Result<(), StateStoreError>;
+
+    /// Creates an empty store beside the open one, to copy that into. A restart deletes it, unless
+    /// [`Engine::end_copy`] has made it the current one.
+    ///
+    /// # Errors
+    /// [`StateStoreError`] if it cannot be created.
+    fn begin_copy(&self) -> Result<Arc<dyn StateStore>, StateStoreError> {
+        Err(unreadable("this engine cannot copy its store"))
+    }
+
+    /// Durably deletes the original if the copy is complete, and otherwise the copy. Close that
+    /// store first.
+    ///
+    /// # Errors
+    /// [`StateStoreError`], after which a restart finds either of them.
+    fn end_copy(&self, _is_complete: bool) -> Result<(), StateStoreError> {
+        Ok(())
+    }
 }
 
 /// An ordered key-value store. It is not trusted: every read verifies the record's checksum, and
@@ -148,6 +166,15 @@ pub trait StateStore: Send + Sync + 'static {
     /// then may startup leave the comparison with the digest to the background.
     fn is_atomic(&self) -> bool {
         false
+    }
+
+    /// Makes all writes so far durable. Only an atomic store must, because any other is verified at
+    /// startup.
+    ///
+    /// # Errors
+    /// [`StateStoreError`] if that fails.
+    fn sync(&self) -> Result<(), StateStoreError> {
+        Ok(())
     }
 
     /// Makes the next opening cheap. Called after the last write before the node stops.

@@ -10,16 +10,18 @@ use candor_ledger::digest::{ChainHash, TaggedDigest, sha3_256};
 use candor_ledger::entry::{
     Body, ClusterId, Entry, Genesis, LogKeys, Member, Metadata, Nonce, RecordAdd, Subject,
 };
+use candor_ledger::expiry::Forgotten;
 use candor_ledger::fingerprint::{ExactFields, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::rules::{
     Changes, Get, Item, Key, Operation, Params, Prefix, RULES_V1, Record, Request, Ruling, Set,
-    Stamp, StateDigest, StateView, decide,
+    Stamp, StateDigest, StateView, decide_with,
 };
 use candor_ledger::time::Micros;
 
 mod check;
 mod crash;
+mod expiry;
 mod indexes;
 mod large;
 mod layers;
@@ -80,13 +82,22 @@ impl<D: Disk> Node<D> {
 
     /// Decides and applies one command.
     fn execute(&mut self, items: &[Item], rules: u32) -> Ruling {
+        self.execute_with(items, rules, &BTreeMap::new())
+    }
+
+    fn execute_with(
+        &mut self,
+        items: &[Item],
+        rules: u32,
+        forgotten: &BTreeMap<usize, Forgotten>,
+    ) -> Ruling {
         let stamp = Stamp {
             time: self.now(),
             seed: sha3_256(&self.commands.to_be_bytes()),
             rules,
         };
         let closes = self.commands % 10 == 9;
-        let decision = decide(&*self.shared.read(), &stamp, items, closes).unwrap();
+        let decision = decide_with(&*self.shared.read(), &stamp, items, closes, forgotten).unwrap();
         let lines: Vec<&[u8]> = decision.entries.iter().map(|(_, line)| &line[..]).collect();
         self.ledger.append(&lines).unwrap();
 

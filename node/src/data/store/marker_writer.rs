@@ -131,8 +131,8 @@ impl<D: Disk> MarkerWriter<D> {
         self.stopped = true;
         if self.files.is_compact {
             cover_packs(&self.files, &mut self.newest);
-            self.files.dirty.take().sync(&self.files.disk)?;
         }
+        self.files.dirty.take().sync(&self.files.disk)?;
 
         for _ in 0..2 {
             let mut next = self.newest.clone();

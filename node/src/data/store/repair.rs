@@ -105,7 +105,12 @@ impl<D: Disk> Repairer<D> {
 
     /// Marks every local value for [`Repairer::remove_marked_value`]. Storing a value clears its mark.
     pub fn mark_values(&self) {
-        self.files.values.mark_all();
+        self.mark_values_if(&|_| true);
+    }
+
+    /// Marks exactly those local values that `is_wanted` accepts.
+    pub(crate) fn mark_values_if(&self, is_wanted: &dyn Fn(&ValueId) -> bool) {
+        self.files.values.mark_all(is_wanted);
     }
 
     /// Marks one value; `false` if it is not stored.

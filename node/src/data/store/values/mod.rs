@@ -345,14 +345,15 @@ impl<D: Disk> Values<D> {
         self.marked.read().iter().take(count).cloned().collect()
     }
 
-    /// Marks every value of the readable local packs for removal.
-    pub(super) fn mark_all(&self) {
+    /// Marks the wanted values of the readable local packs for removal.
+    pub(super) fn mark_all(&self, is_wanted: &dyn Fn(&ValueId) -> bool) {
         let mut marked = BTreeSet::new();
         for (tenant, lengths) in self.packs.lengths() {
             let span = Position::default()..packs::end_position(&lengths);
             drop(self.packs.scan(&tenant, &span, &mut |_, hash| {
-                if hash != ERASED_HASH {
-                    marked.insert((tenant.clone(), hash));
+                let id = (tenant.clone(), hash);
+                if hash != ERASED_HASH && is_wanted(&id) {
+                    marked.insert(id);
                 }
                 Ok(())
             }));
