@@ -1,7 +1,7 @@
 //! Candor's fault tests and benchmarks.
 //!
 //! - [`harness`] runs clusters of real node processes and injects faults into them.
-//! - [`workload`] and [`sustained`] generate load.
+//! - [`workload`], [`sustained`] and [`expiry`] generate load.
 //! - [`recording`] records what clients observe as a [`history`], which the checkers in [`check`]
 //!   verify. The simulation uses these three as well.
 //! - [`faults`] has the fault tests, and [`benchmarks`] the benchmarks.
@@ -11,6 +11,7 @@
 
 pub mod benchmarks;
 pub mod check;
+pub mod expiry;
 pub mod faults;
 pub mod harness;
 pub mod history;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use candor_jepsen::recording::complete_lines;
-use candor_ledger::digest::sha3_256;
+use candor_ledger::expiry::{Stub, hashes_of};
 use candor_node::env::sim::SimDisk;
 use candor_node::env::{Disk as _, DiskFile as _, OpenMode};
 
@@ -64,7 +64,8 @@ impl LedgerAgreement {
             let mut bytes = vec![0; usize::try_from(len - cursor.offset)?];
             file.read_exact_at(&mut bytes, cursor.offset)?;
             for line in complete_lines(&bytes) {
-                let digest = sha3_256(line);
+                let (_, head) = hashes_of(line);
+                let digest = head.0;
                 match self.entries.get(cursor.seq) {
                     None => self.entries.push(digest),
                     Some(known) => anyhow::ensure!(
@@ -116,7 +117,43 @@ fn read(disk: &SimDisk) -> std::io::Result<Files> {
     let mut names = Vec::new();
     list_recursively(disk, "ledger", &mut names);
     let read = |name: String| disk.read(&name).map(|bytes| (name, bytes));
-    names.into_iter().map(read).collect()
+    let mut contents = names
+        .into_iter()
+        .map(read)
+        .collect::<std::io::Result<Files>>()?;
+
+    // A node pads a stub to the length of the line that it replaces, if it ever had that.
+    for name in files(disk)? {
+        let bytes = disk.read(&name)?.unwrap_or_default();
+        if complete_lines(&bytes).any(|line| Stub::parse(line).is_some()) {
+            let unpadded =
+                |line: &[u8]| Stub::parse(line).map_or(line.to_vec(), |stub| stub.encode());
+            let lines: Vec<_> = complete_lines(&bytes).map(unpadded).collect();
+            contents.remove(&name.replace(".jsonl", ".offsets"));
+            contents.insert(name, Some(lines.join(&b'\n')));
+        }
+    }
+    Ok(contents)
+}
+
+/// Returns a file of the disk that has this text, if there is one.
+pub(crate) fn file_with(disk: &SimDisk, text: &str) -> std::io::Result<Option<String>> {
+    let mut names = Vec::new();
+    for entry in disk.list("")? {
+        if entry.is_dir {
+            list_recursively(disk, &entry.name, &mut names);
+        } else {
+            names.push(entry.name);
+        }
+    }
+
+    for name in names {
+        let bytes = disk.read(&name)?.unwrap_or_default();
+        if String::from_utf8_lossy(&bytes).contains(text) {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 /// Lists the entry files on a node's disk, in order.

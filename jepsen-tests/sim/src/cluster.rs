@@ -2,6 +2,7 @@
 //! them at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_client::operator::is_settled;
 use candor_client::{Client, Environment, Operator};
+use candor_jepsen::expiry::{self, Access, Expirer};
 use candor_jepsen::harness::bootstrap;
 use candor_jepsen::recording::{
     ClientPlan, Clients, Leaders, Membership, Recorder, TIMEOUT, TRY_TIMEOUT, execute_change,
@@ -19,8 +21,8 @@ use candor_ledger::signature::KeySet;
 use candor_node::principal::{Right, token_line};
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, MutexGuard};
-use rand::Rng as _;
 use rand::rngs::Xoshiro256PlusPlus as Rng;
+use rand::{Rng as _, RngExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -46,7 +48,13 @@ pub(crate) const ACTOR: &str = "service-a";
 const TENANT: &str = "acme";
 const TOKEN: &str = "a token of service-a, which only has to be long";
 const OPERATOR_TOKEN: &str = "a token of the operator, which only has to be long";
+const EXPIRY_TOKENS: [&str; 2] = [
+    "a token of the author of the retention settings, which only has to be long",
+    "a token of the officer who confirms them, which only has to be long",
+];
 
+/// The pause between two rounds of expiry. Nodes forget some rounds alone, and others together.
+const EXPIRY_PAUSE_MS: Range<u64> = 0..4_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,6 +77,8 @@ pub(crate) struct Progress {
     pub(crate) settled: AtomicUsize,
     /// The result of comparing the settled nodes' files; `None` until they are compared.
     pub(crate) compared: Mutex<Option<Result<(), String>>>,
+    /// The number of removals of expired entries.
+    pub(crate) expiries: AtomicUsize,
     /// The trust policy's text.
     pub(crate) policy: Mutex<String>,
     pub(crate) membership: Membership,
@@ -203,8 +213,12 @@ pub(crate) struct ClientHost {
 /// Returns the token file for every node.
 pub(crate) fn tokens() -> String {
     use Right::{Audit, AuditAll, Operate, Read, Write};
-    token_line(TOKEN, TENANT, ACTOR, &[Read, Write, Audit])
-        + &token_line(OPERATOR_TOKEN, "ops", "operator", &[Operate, AuditAll])
+    let mut lines = token_line(TOKEN, TENANT, ACTOR, &[Read, Write, Audit])
+        + &token_line(OPERATOR_TOKEN, "ops", "operator", &[Operate, AuditAll]);
+    for (token, actor) in EXPIRY_TOKENS.into_iter().zip(expiry::ACTORS) {
+        lines += &token_line(token, expiry::TENANT, actor, &expiry::RIGHTS);
+    }
+    lines
 }
 
 impl ClientHost {
@@ -220,7 +234,6 @@ impl ClientHost {
             .context("cannot initialize the cluster")?;
 
         let mut pollers = JoinSet::new();
-        let mut polled = BTreeSet::new();
         let membership = &self.progress.membership;
         membership.set_initial_members(&nodes);
 
@@ -228,6 +241,29 @@ impl ClientHost {
         *self.progress.policy.lock() = policy;
         self.progress.initialized.store(true, Ordering::SeqCst);
 
+        let ((), expirer) =
+            tokio::try_join!(self.follow_members(&mut pollers), self.expire(&nodes))?;
+
+        clients.finish().await?;
+        tokio::time::sleep(LAST_EXPIRY).await;
+        let members: Vec<u64> = membership.members().into_iter().collect();
+        if let Some(expirer) = expirer {
+            for node in &members {
+                expirer.wait_until_finished(*node).await?;
+            }
+        }
+
+        // Stop observing first, so that no recorded checkpoint exceeds the settled size.
+        pollers.shutdown().await;
+        let settled = self.settle(&members).await?;
+        self.progress.settled.store(settled, Ordering::SeqCst);
+        self.compare().await
+    }
+
+    /// Observes every member and makes the planned changes of members, until the clients may stop.
+    async fn follow_members(&self, pollers: &mut JoinSet<()>) -> anyhow::Result<()> {
+        let membership = &self.progress.membership;
+        let mut polled = BTreeSet::new();
         while !self.progress.may_stop.load(Ordering::SeqCst) || membership.next().is_some() {
             for node in membership.members() {
                 if polled.insert(node) {
@@ -243,16 +279,39 @@ impl ClientHost {
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+        Ok(())
+    }
 
-        clients.finish().await?;
-        tokio::time::sleep(LAST_EXPIRY).await;
-        let members: Vec<u64> = membership.members().into_iter().collect();
+    /// Lets cases and results expire until the clients may stop, if the seed says so.
+    async fn expire(&self, nodes: &[u64]) -> anyhow::Result<Option<Expirer>> {
+        if !self.swarm.has_expiry {
+            return Ok(None);
+        }
 
-        // Stop observing first, so that no recorded checkpoint exceeds the settled size.
-        pollers.shutdown().await;
-        let settled = self.settle(&members).await?;
-        self.progress.settled.store(settled, Ordering::SeqCst);
-        self.compare().await
+        let calls = self.calls.clone();
+        let clock = self.clock.clone();
+        let access = Access {
+            nodes: nodes.to_vec(),
+            connect: Box::new(move |node| {
+                Ok(dial(&Endpoint::from_shared(uri(node))?, calls.clone()))
+            }),
+            tokens: EXPIRY_TOKENS.map(str::to_owned),
+            now: Box::new(move || clock.wall()),
+        };
+
+        let mut rng = stream(self.swarm.seed, "expiry pauses");
+        let mut expirer = Expirer::start(access).await?;
+        loop {
+            expirer.write().await?;
+            expirer.expire().await?;
+            self.progress.expiries.fetch_add(1, Ordering::SeqCst);
+
+            let pause = Duration::from_millis(rng.random_range(EXPIRY_PAUSE_MS));
+            tokio::time::sleep(pause).await;
+            if self.progress.may_stop.load(Ordering::SeqCst) {
+                return Ok(Some(expirer));
+            }
+        }
     }
 
     /// Waits until the driver finds all members' ledgers identical.

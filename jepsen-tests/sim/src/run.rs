@@ -9,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
 use candor_jepsen::check::{self, CheckResult, Coverage, Requirements, Run, Verdict};
+use candor_jepsen::expiry::EXPIRING;
 use candor_jepsen::history::EventKind;
 use candor_jepsen::recording::{Recorder, Recording, RunFiles, TIMEOUT, complete_lines};
 use candor_ledger::signature::SigningKeys;
@@ -85,6 +86,7 @@ pub(crate) struct Report {
     pub(crate) operations: u64,
     pub(crate) answered: u64,
     pub(crate) entries: u64,
+    pub(crate) expiries: u64,
     pub(crate) archived_objects: u64,
     pub(crate) leader_changes: u64,
     pub(crate) tally: FaultCounts,
@@ -204,6 +206,7 @@ fn simulate(
         operations: count_invocations(&recording),
         answered: count_responses(&recording),
         entries: u64::try_from(invariants.ledger.len())?,
+        expiries: u64::try_from(progress.expiries.load(Ordering::SeqCst))?,
         archived_objects: u64::try_from(archive.objects.names().len())?,
         leader_changes: u64::try_from(progress.observations.leaders.changes())?,
         tally: FaultCounts {
@@ -267,7 +270,7 @@ fn drive(
         let now = sim.elapsed();
         clock.advance(now);
         if finished {
-            return Ok(());
+            return check_names_are_gone(swarm, nemesis, progress);
         }
 
         ensure!(now < swarm.length + EXTRA_TIME_MAX, "the run did not end");
@@ -370,6 +373,31 @@ fn check_invariants(
             .filter(|(node, _)| members.contains(node))
             .map(|(node, machine)| (*node, &machine.disk));
         *progress.compared.lock() = Some(agreement::compare(disks));
+    }
+    Ok(())
+}
+
+/// Checks that no member's file has a name or a value that has expired.
+fn check_names_are_gone(
+    swarm: &Swarm,
+    nemesis: &Nemesis,
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    // A misdirected write can copy a name to a place that no node ever reads.
+    let corrupts = [Kind::Corrupt, Kind::Rot];
+    if !swarm.has_expiry || corrupts.iter().any(|kind| swarm.faults.contains(kind)) {
+        return Ok(());
+    }
+
+    let members = progress.membership.members();
+    for (node, machine) in &nemesis.machines {
+        if members.contains(node)
+            && let Some(file) = agreement::file_with(&machine.disk, EXPIRING)?
+        {
+            return Err(anyhow!(
+                "`{file}` of node {node} has something that has expired"
+            ));
+        }
     }
     Ok(())
 }

@@ -93,6 +93,8 @@ pub(crate) struct Swarm {
     pub(crate) purge_bytes: u64,
     /// The age at which values move to the archive; `None` in a run without an archive.
     pub(crate) values_after_s: Option<u64>,
+    /// Whether a second tenant lets cases and results expire throughout the run.
+    pub(crate) has_expiry: bool,
 }
 
 /// Overrides for the seed's choices.
@@ -179,6 +181,7 @@ impl Swarm {
             heartbeat_ms: rng.random_range(50..=150),
             purge_bytes: 65_536 << rng.random_range(0..3),
             values_after_s: archives.then(|| archive_rng.random_range(1..=2)),
+            has_expiry: stream(seed, "expiry").random(),
         };
 
         // The pace is drawn even if it is overridden, so that the later draws stay the same.

@@ -54,6 +54,7 @@ const SUMS: &[(&str, Count)] = &[
     ("operations", |report| report.operations),
     ("verified responses", |report| report.answered),
     ("ledger entries", |report| report.entries),
+    ("expiries", |report| report.expiries),
     ("archived objects", |report| report.archived_objects),
     ("leader changes", |report| report.leader_changes),
     ("process crashes", |report| report.tally.crashes),

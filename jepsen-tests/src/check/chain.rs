@@ -1,10 +1,12 @@
 //! L2, L3: each node has one gap-free hash chain, and all have the same one. A removed node has a
-//! prefix of it.
+//! prefix of it. L21: exactly the entries that a removal ends are stubs.
 //!
 //! Reads the nodes' files without the product's parser. It does not check that the entries are
 //! correct (`ledger_order`) or signed (`signatures`).
 
 use std::collections::BTreeMap;
+
+use serde_json::Value;
 
 use super::record::Record;
 use super::{CheckResult, Findings, Run};
@@ -23,6 +25,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
             findings.violated(format!("node {node} has no entries"));
         }
         check_links(*node, chain, &mut findings);
+        check_stubs(*node, chain, &mut findings);
         compare(run, *node, chain, &mut findings);
         check_length(run, *node, chain, &mut findings);
     }
@@ -42,6 +45,11 @@ fn check_links(node: u64, chain: &[Record], findings: &mut Findings) {
 
     for (seq, record) in (0_u64..).zip(chain) {
         findings.count_item();
+        if record.expiry().is_some() {
+            prev = record.digest();
+            continue;
+        }
+
         let here = || format!("node {node}, entry {seq}");
         findings.require(record.seq() == Some(seq), || {
             format!("{}: has the sequence number {:?}", here(), record.seq())
@@ -81,13 +89,55 @@ fn check_links(node: u64, chain: &[Record], findings: &mut Findings) {
     }
 }
 
-/// Compares a chain with the longest one.
+/// Checks that each removed entry is a stub that names its declaration, and that no other is a stub.
+fn check_stubs(node: u64, chain: &[Record], findings: &mut Findings) {
+    let field = |seq: u64, kind: &str, key: &str| {
+        let record = chain.get(usize::try_from(seq).ok()?)?;
+        record.record_field(kind, key)
+    };
+
+    let mut expired = BTreeMap::new();
+    for record in chain {
+        let declaration = record.record_field("candor.expiry.removal", "declaration");
+        let Some(declaration) = declaration.and_then(Value::as_u64) else {
+            continue;
+        };
+        for list in positions(field(declaration, "candor.expiry.declaration", "lists")) {
+            let listed = positions(field(list, "candor.expiry.list", "positions"));
+            expired.extend(listed.into_iter().map(|seq| (seq, declaration)));
+        }
+    }
+
+    for (seq, record) in (0_u64..).zip(chain) {
+        let expected = expired.get(&seq).copied();
+        let found = record.expiry();
+        findings.require(found == expected, || {
+            format!("node {node}, entry {seq}: expired under {found:?}, and not under {expected:?}")
+        });
+    }
+}
+
+/// Expands `[gap, length, ..]`.
+fn positions(runs: Option<&Value>) -> Vec<u64> {
+    let numbers = runs.and_then(Value::as_array).into_iter().flatten();
+    let numbers: Vec<_> = numbers.filter_map(Value::as_u64).collect();
+
+    let mut positions = Vec::new();
+    let mut end = 0_u64;
+    for [gap, length] in numbers.as_chunks::<2>().0 {
+        let start = end + gap;
+        end = start + length;
+        positions.extend(start..end);
+    }
+    positions
+}
+
+/// Compares a chain with the longest one. Stubs may differ in their padding.
 fn compare(run: &Run, node: u64, chain: &[Record], findings: &mut Findings) {
     let ledger = run.ledger();
-    let differs = chain
-        .iter()
-        .zip(ledger)
-        .position(|(record, reference)| record.line != reference.line);
+    let differs = chain.iter().zip(ledger).position(|(record, reference)| {
+        record.line != reference.line && record.leaf() != reference.leaf()
+    });
     if let Some(seq) = differs {
         findings.violated(format!(
             "entry {seq} of node {node} differs from that of another node: forked"

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use candor_ledger::digest::sha3_256;
 
 use super::describe;
-use super::merkle::{Hash, Tree, leaf};
+use super::merkle::{Hash, Tree};
 use super::note::{ParsedCheckpoint, ParsedReceipt};
 use super::{CheckResult, Findings, Record, Run};
 
@@ -27,7 +27,7 @@ pub(super) fn check(run: &Run) -> CheckResult {
     let mut waiting = by_size.iter().peekable();
     let mut tree = Tree::default();
     for (size, record) in (1_u64..).zip(run.ledger()) {
-        tree.push(leaf(record.line.as_bytes()));
+        tree.push(record.leaf());
         while let Some((_, checkpoint)) =
             waiting.next_if(|(checkpoint_size, _)| **checkpoint_size == size)
         {

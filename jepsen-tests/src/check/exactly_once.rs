@@ -49,6 +49,10 @@ type Requests<'a> = BTreeMap<&'a str, Vec<&'a Record>>;
 fn requests<'a>(run: &'a Run, findings: &mut Findings) -> Requests<'a> {
     let mut requests = Requests::new();
     for record in run.ledger() {
+        if record.is_of_expiry_workload() {
+            continue;
+        }
+
         let actor = record.str("actor").unwrap_or_default();
         let op = record.op();
         let description = || format!("entry {:?}, `{op}` of `{actor}`", record.seq());

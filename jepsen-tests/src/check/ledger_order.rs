@@ -111,6 +111,10 @@ struct TrackedResult {
 fn replay(ledger: &[Record], findings: &mut Findings) {
     let mut models: BTreeMap<String, TrackedResult> = BTreeMap::new();
     for (seq, record) in (0_u64..).zip(ledger) {
+        if record.is_of_expiry_workload() {
+            continue;
+        }
+
         let op = record.op();
         let is_unmodelled =
             op == "model.supersede" || record.body_str("pattern") == Some("result-only");

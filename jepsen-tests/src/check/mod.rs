@@ -3,7 +3,7 @@
 //! | checker | property | input |
 //! | --- | --- | --- |
 //! | `well_formed` | processes and a nemesis could have produced the history | history |
-//! | `chain` | L2, L3: one gap-free chain, the same on all nodes | ledgers |
+//! | `chain` | L2, L3, L21: one gap-free chain, the same on all nodes, with stubs for its expired entries | ledgers |
 //! | `ledger_order` | L1, L8: the ledger's order explains every response and respects real time | history, ledger |
 //! | `wgl` | L8: the history is linearizable | history |
 //! | `set_full` | L1, L12: acknowledged operations are on every node; unknown ones on all or none | history, ledgers |
@@ -20,7 +20,7 @@
 //!
 //! A verdict is `true`, `false` or `unknown`, and a run is valid only if all are `true`. A checker
 //! with nothing to check returns `unknown`, so an empty run cannot pass. `README.md` defines the
-//! properties L1 to L20.
+//! properties L1 to L21.
 
 mod alarms;
 mod cache_validity;

@@ -2,10 +2,13 @@
 //!
 //! Fields are read from plain JSON on demand. The checker that needs a missing field reports it.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::time::Micros;
 use serde_json::Value;
 
+use super::merkle::{Hash, leaf};
+use crate::expiry;
 use crate::history::{Invocation, Miss, OpResult, hex_of, key_of};
 
 /// An entry.
@@ -28,7 +31,42 @@ impl Record {
 
     /// Returns the tagged SHA3-256 of the line, which is the next entry's `prev`.
     pub fn digest(&self) -> String {
-        format!("sha3-256:{}", hex::encode(sha3_256(self.line.as_bytes())))
+        let stated = self.stub_hash("chain");
+        let hash = stated.unwrap_or_else(|| sha3_256(self.line.as_bytes()));
+        format!("sha3-256:{}", hex::encode(hash))
+    }
+
+    /// Returns the leaf hash of the entry at the line's position.
+    pub(super) fn leaf(&self) -> Hash {
+        let stated = self.stub_hash("leaf");
+        stated.unwrap_or_else(|| leaf(self.line.as_bytes()))
+    }
+
+    /// Returns the position of the declaration, if the line is the stub of an expired entry.
+    pub(super) fn expiry(&self) -> Option<u64> {
+        if self.int("v") == Some(2) {
+            self.int("expiry")
+        } else {
+            None
+        }
+    }
+
+    /// Whether the line belongs to the workload that expires, whose requests are in no history.
+    pub(super) fn is_of_expiry_workload(&self) -> bool {
+        self.expiry().is_some() || self.str("tenant") == Some(expiry::TENANT)
+    }
+
+    /// Returns a field of the record, if the entry adds one of this kind.
+    pub(super) fn record_field(&self, kind: &str, key: &str) -> Option<&Value> {
+        if self.body_str("kind") != Some(kind) {
+            return None;
+        }
+        self.json.get("body")?.get("record")?.get(key)
+    }
+
+    fn stub_hash(&self, key: &str) -> Option<Hash> {
+        self.expiry()?;
+        BASE64_STANDARD.decode(self.str(key)?).ok()?.try_into().ok()
     }
 
     /// Returns a string field.

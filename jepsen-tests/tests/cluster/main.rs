@@ -7,6 +7,7 @@ mod clocks;
 mod common;
 mod crashes;
 mod damage;
+mod expiry;
 mod harness;
 mod heal;
 mod history;

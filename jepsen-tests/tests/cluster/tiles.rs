@@ -106,7 +106,7 @@ impl Node {
             let response = self.get(&tile.to_string(), Some(token));
             assert_eq!(response.status, 200);
             assert_eq!(response.kind, "application/octet-stream");
-            assert_eq!(response.cache, format!("private, {IMMUTABLE}"));
+            assert_eq!(response.cache, "no-store");
             let bundled = bundle_entries(&response.body, tile.width).unwrap();
             entries.extend(bundled.into_iter().map(<[u8]>::to_vec));
         }
