@@ -14,6 +14,7 @@ that does not hold and `why`. Exits 0 when every export holds, else 1.
 """
 
 import base64
+import contextlib
 import copy
 import json
 import pathlib
@@ -41,6 +42,7 @@ DIGESTED = ["README.txt", "checkpoint", "genesis.receipt", "policy.txt"]
 KEYS = "files format from frontier origin path size tenant to".split()
 HASHES_MAX = 64
 EXPORT_LEN_MAX = 64 * 1024
+STUB_KEYS = {"chain", "expiry", "leaf", "v"}
 HIDDEN = re.compile(rb'\{"leaf":"sha-256:([0-9a-f]{64})"\}')
 
 
@@ -110,6 +112,61 @@ def check_genesis(receipt, note, checkpoint, origin):
     want(entry["body"]["origin"] == origin, "genesis-contradicted", "its origin")
 
 
+def parse_stub(line):
+    """The leaf and the declaration that a stub states, or None for any other line."""
+    if not line.startswith(b'{"chain":"'):
+        return None
+    try:
+        stub = parse_canonical(line)
+        for key in {"chain", "erased"} & set(stub):
+            unbase64(stub[key], 32)
+        leaf = unbase64(stub["leaf"], 32)
+        is_padding = not stub.pop("pad", "").strip(" ")
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return None
+    has_keys = set(stub) in (STUB_KEYS, STUB_KEYS | {"erased", "tenant"})
+    is_stub = has_keys and is_padding and stub["v"] == 2 and type(stub["expiry"]) is int
+    return (leaf, stub["expiry"]) if is_stub and stub["expiry"] >= 0 else None
+
+
+def runs_of(numbers):
+    """The ranges that a list `[gap, length, ..]` stands for."""
+    runs, end = [], 0
+    for gap, length in zip(numbers[::2], numbers[1::2], strict=False):
+        runs.append(range(end + gap, end + gap + length))
+        end += gap + length
+    return runs
+
+
+def is_in(seq, runs):
+    return any(seq in run for run in runs)
+
+
+class Expiries:
+    """The stubs of an export, and the removals that it shows."""
+
+    def __init__(self):
+        self.stubs, self.lists, self.declared, self.removed = {}, {}, {}, []
+
+    def push(self, entry):
+        if entry["op"] != "record.add" or not entry["subject"].startswith("decision:candor.expiry"):
+            return
+        kind, record = entry["body"]["kind"], entry["body"]["record"]
+        # Before version 5 of the rules, such a record may have any fields.
+        with contextlib.suppress(KeyError, TypeError):
+            if kind == "candor.expiry.list":
+                self.lists[entry["seq"]] = runs_of(record["positions"])
+            elif kind == "candor.expiry.declaration":
+                cited = runs_of(record["lists"])
+                lists = [runs for seq, runs in self.lists.items() if is_in(seq, cited)]
+                self.declared[entry["seq"]] = [run for runs in lists for run in runs]
+            elif kind == "candor.expiry.removal":
+                runs = self.declared.pop(record["declaration"])
+                self.removed += runs
+                if all(is_in(seq, runs) for seq in self.stubs[record["declaration"]]):
+                    del self.stubs[record["declaration"]]
+
+
 class Range:
     """The lines of an export, in turn."""
 
@@ -117,7 +174,7 @@ class Range:
         self.export, self.checkpoint, self.policy = export, checkpoint, policy
         self.seq, self.shown, self.hidden = export.first, 0, 0
         self.first = self.last = self.broken = None
-        self.row = Row()
+        self.row, self.expiries = Row(), Expiries()
         try:
             self.frontier = Frontier(export.first, export.frontier)
         except ValueError as error:
@@ -132,6 +189,12 @@ class Range:
             self.hidden += 1
             self.last = None
             self.frontier.append(bytes.fromhex(hidden[1].decode()))
+        elif stub := parse_stub(line):
+            leaf, declaration = stub
+            self.expiries.stubs.setdefault(declaration, []).append(self.seq)
+            self.hidden += 1
+            self.last = None
+            self.frontier.append(leaf)
         else:
             self.push_entry(line)
             self.frontier.append(leaf_hash(line))
@@ -148,6 +211,7 @@ class Range:
         except Refused as broken:
             # The cluster's doing where the line is committed, and beside the point where it is not.
             self.broken = self.broken or broken
+        self.expiries.push(entry)
         self.shown += 1
         self.last = entry["time"]
         if self.seq == self.export.first:
@@ -155,6 +219,9 @@ class Range:
 
     def check_rules(self, entry, line):
         named, last = entry["subject_prev"], self.row.last_of(entry)
+        if entry["n"] == 1 and last is not None and is_in(last, self.expiries.removed):
+            del self.row.subjects[entry["tenant"], entry["subject"]]
+            last = None
         start = self.export.first if last is None else last + 1
         missing = named is not None and start <= named < self.seq
         want(not missing, "entry-hidden", f"{named}, which entry {self.seq} names")
@@ -175,6 +242,8 @@ class Range:
         want(is_consistent(*roots, self.export.path), "range-not-committed", "the path")
         if self.broken:
             raise self.broken
+        ends_early = self.seq < self.checkpoint.size
+        want(ends_early or not self.expiries.stubs, "stub-without-expiry", "no removal is shown")
         want(self.shown, "entries-not-shown", "nothing but hashes")
 
 

@@ -16,6 +16,7 @@ use candor_client::{AnchorOptions, Client, RangeItem, VerifiedCheckpoint};
 use candor_ledger::anchoring::OutsideProofs;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::leaf_of;
 use candor_ledger::export::check::{Bound, ExpectedExport, ExportCheck, ExportReport};
 use candor_ledger::export::{
     CHECKPOINT_FILE, DIGESTED_FILES, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, MEMBERS_FILE,
@@ -26,7 +27,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
-use candor_ledger::tree::{Frontier, leaf_hash};
+use candor_ledger::tree::Frontier;
 use candor_storage::file;
 use clap::Args;
 use serde_json::json;
@@ -248,7 +249,7 @@ impl Renewal {
         let mut frontier = Frontier::from_nodes(TreeSize(old.from.0), old.frontier.clone())?;
         for line in BufReader::new(File::open(&path)?).split(b'\n') {
             let line = line?;
-            frontier.push(parse_hidden(&line).unwrap_or_else(|| leaf_hash(&line)));
+            frontier.push(parse_hidden(&line).unwrap_or_else(|| leaf_of(&line)));
         }
 
         let range = Head::new(&old.origin, frontier.size(), frontier.root());
@@ -501,12 +502,14 @@ async fn download_entries(
 
     let progress = output::progress_bar(to.0 - from.0 + 1, "entries");
     let mut has_hidden = false;
+    let mut positions = (from.0..).map(Seq);
     while let Some(page) = range.page().await? {
         progress.inc(u64::try_from(page.len()).unwrap_or(0));
-        for item in page {
-            let written = match item {
-                RangeItem::Entry(line) => file.write_all(&line),
-                RangeItem::Hidden(leaf) => {
+        for (item, seq) in page.into_iter().zip(&mut positions) {
+            let written = match (item, range.stub(seq)) {
+                (RangeItem::Entry(line), _) => file.write_all(&line),
+                (RangeItem::Hidden(_), Some(stub)) => file.write_all(&stub.encode()),
+                (RangeItem::Hidden(leaf), None) => {
                     has_hidden = true;
                     file.write_all(hidden_line(leaf).as_bytes())
                 }
@@ -552,6 +555,13 @@ fn verify(folder: &Path, export: Export, policy: &Policy) -> anyhow::Result<Expo
             break;
         }
     }
+
+    if check.has_met_removal() {
+        bail!(
+            "entries expired while they were being read: try again, and if this error stays, run \
+             `candor audit ledger`"
+        );
+    }
     Ok(check.finish(&ExpectedExport::default()))
 }
 
@@ -586,7 +596,8 @@ fn report_text(report: &ExportReport, out: &Path, digest: &str) -> String {
 
     let hidden = match report.hidden {
         0 => "none hidden".to_owned(),
-        hidden => format!("{hidden} of other tenants as hashes only"),
+        hidden if report.tenant.is_empty() => format!("{hidden} expired ones as hashes only"),
+        hidden => format!("{hidden} expired or of other tenants as hashes only"),
     };
     text.push(format_args!(
         "included   {} entries, {hidden}",
@@ -612,11 +623,11 @@ fn readme(export: &Export, checkpoint: &VerifiedCheckpoint) -> String {
     let origin = escaped(&export.origin);
     let sealed = checkpoint.sealed();
     let scope = if export.tenant.is_empty() {
-        "All entries in the range are included.".to_owned()
+        "All entries in the range are included. Of an expired one, only hashes remain.".to_owned()
     } else {
         format!(
             "The entries of tenant {} and the log's own entries are included. Every other entry is\n\
-             replaced by its hash, so that no position is skipped.",
+             replaced by its hash, so that no position is skipped. So is an expired entry.",
             escaped(&export.tenant)
         )
     };

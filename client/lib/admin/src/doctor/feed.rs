@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use candor_client::Source;
 use candor_ledger::canonical::Value;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::expiry::Stub;
 use candor_ledger::ids::Seq;
 use candor_node::cluster::events;
 
@@ -60,7 +61,9 @@ async fn fetch(source: &Source, start: u64, end: u64) -> anyhow::Result<Vec<Entr
         let page = source.entries(Seq(next)).await?;
         ensure!(!page.is_empty(), "the node that responded lags behind");
         for (seq, line) in (next..end).zip(page) {
-            entries.push(Entry::parse(&line)?);
+            if Stub::parse(&line).is_none() {
+                entries.push(Entry::parse(&line)?);
+            }
             next = seq + 1;
         }
     }

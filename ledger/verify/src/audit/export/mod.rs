@@ -4,7 +4,7 @@
 //! README.txt        a human-readable description
 //! checkpoint        the signed note that covers the range
 //! entries.jsonl     a line for each position of the range, LF after each: the entry, or
-//!                   {"leaf":"sha-256:<hex>"} if it is not disclosed
+//!                   {"leaf":"sha-256:<hex>"} if it is not disclosed, or its stub if it has expired
 //! export.json       canonical JSON and a LF:
 //!   { "files": { "README.txt": "sha3-256:<hex>", .. }, "format": "candor.export.v1",
 //!     "from": seq, "frontier": ["<base64>", ..], "origin": .., "path": ["<base64>", ..],
@@ -17,9 +17,9 @@
 //!
 //! `frontier` holds the complete subtrees before `from`. Together with the lines they give the root
 //! at size `to + 1`, and `path` proves that the signed root is consistent with it. The range
-//! therefore needs one proof, not one per entry. If `tenant` is `""`, every entry is disclosed.
-//! Otherwise that tenant's entries and the log's own are disclosed and the rest are given as leaf
-//! hashes, so no position is omitted.
+//! therefore needs one proof, not one per entry. If `tenant` is `""`, every entry is disclosed
+//! unless it has expired. Otherwise that tenant's entries and the log's own are disclosed and the rest
+//! are given as leaf hashes, so no position is omitted.
 //!
 //! `entries.jsonl` is not listed in `files`, because the tree commits to each of its lines.
 //!

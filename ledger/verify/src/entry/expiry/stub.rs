@@ -1,7 +1,7 @@
 //! The line that takes the place of an expired entry.
 //!
-//! A stub only states its hashes. It proves nothing until its expiry accounts for it, so receipts,
-//! evidence and exports never accept one.
+//! A stub only states its hashes. It proves nothing until its expiry accounts for it, so receipts
+//! and evidence never accept one, and an export counts it as hidden.
 
 use crate::entry::{Body, ENTRY_LEN_MAX, Entry};
 use crate::format::canonical::{self, Object, Value};

@@ -28,6 +28,11 @@ impl ExportCheck<'_> {
         let committed = self.check_committed();
         if committed {
             self.findings.append(&mut self.broken_rules);
+            let unaccounted = self.unaccounted_stub();
+            if unaccounted.is_none() {
+                self.caveats.extend(self.expiries.caveats());
+            }
+            self.findings.extend(unaccounted);
         }
 
         self.check_genesis();
@@ -297,6 +302,13 @@ impl ExportCheck<'_> {
         }
 
         let hidden = self.hidden;
+        if hidden > 0 && self.export.tenant.is_empty() {
+            let reason = format!(
+                "{hidden} positions are given only as the hashes of expired entries, and only an \
+                 audit of the whole ledger shows whether those were due"
+            );
+            return Judgement::new(Verdict::NotProved, reason);
+        }
         if hidden > 0 {
             let tenant = quoted(&self.export.tenant);
             let reasons = vec![

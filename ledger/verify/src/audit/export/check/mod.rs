@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! the checkpoint      policy: three signatures, quorum
-//! each line           a canonical entry with the right position and tenant, or a leaf hash
+//! each line           a canonical entry with the right position and tenant, a leaf hash, or a stub
 //! each pair of lines  chain, time and lifecycles, if both entries are disclosed
 //! at the end          frontier + lines -> root at `to + 1` -> path -> the signed root
 //! ```
@@ -25,6 +25,7 @@ use crate::audit::verify::lifecycle::{LifecycleCheck, chain_broken};
 use crate::audit::verify::notes::CheckedNote;
 use crate::audit::verify::{CheckpointAudit, Fault, Finding, NoteReport, Outcome, Tests, quoted};
 use crate::entry::Entry;
+use crate::entry::expiry::Stub;
 use crate::format::digest::{ChainHash, TaggedDigest, sha3_256};
 use crate::format::ids::{Seq, TreeSize};
 use crate::format::time::{Micros, TimeError};
@@ -34,6 +35,9 @@ use crate::trust::note::Note;
 use crate::trust::policy::{GENESIS_SIZE, Pin, Policy};
 
 mod end;
+mod expiries;
+
+use expiries::Expiries;
 
 // Former names.
 #[doc(hidden)]
@@ -142,6 +146,9 @@ pub struct ExportCheck<'p> {
     /// The time of the newest disclosed entry.
     time: Option<Micros>,
     lifecycles: BTreeMap<(String, String), LifecycleCheck>,
+    expiries: Expiries,
+    /// Whether the lines show some entries of an expiry although it has taken effect.
+    shows_expired: bool,
     shown: u64,
     hidden: u64,
     first: Option<Micros>,
@@ -194,6 +201,8 @@ impl<'p> ExportCheck<'p> {
             previous_hash: None,
             time: None,
             lifecycles: BTreeMap::new(),
+            expiries: Expiries::default(),
+            shows_expired: false,
             shown: 0,
             hidden: 0,
             first: None,
@@ -268,14 +277,35 @@ impl<'p> ExportCheck<'p> {
             return false;
         }
 
-        match parse_hidden(line) {
-            Some(leaf) => self.push_hidden(seq, leaf),
-            None => match Entry::parse(line) {
+        if let Some(leaf) = parse_hidden(line) {
+            self.push_hidden(seq, leaf);
+        } else if let Some(stub) = Stub::parse(line) {
+            self.expiries.push_stub(seq, stub.expiry);
+            self.push_hash(stub.leaf);
+        } else {
+            match Entry::parse(line) {
                 Ok(entry) => self.push_entry(seq, &entry, line),
                 Err(error) => self.stop(unreadable(seq, &error)),
-            },
+            }
         }
         !self.stopped
+    }
+
+    /// Returns whether the lines look as if they were read during a removal. Call this after the last.
+    /// An exporter then reads them again, since some verifiers would take that for tampering.
+    #[doc(hidden)]
+    pub fn has_met_removal(&self) -> bool {
+        self.shows_expired || self.unaccounted_stub().is_some()
+    }
+
+    /// Nodes serve a stub only once a checkpoint covers its removal, so a range that ends with the
+    /// checkpoint has that.
+    fn unaccounted_stub(&self) -> Option<Finding> {
+        if self.export.size.last() == Some(self.export.to) {
+            self.expiries.unaccounted()
+        } else {
+            None
+        }
     }
 
     /// Adds a finding made by the caller.
@@ -343,6 +373,10 @@ impl<'p> ExportCheck<'p> {
             self.findings.push(finding);
         }
 
+        self.push_hash(leaf);
+    }
+
+    fn push_hash(&mut self, leaf: NodeHash) {
         self.hidden += 1;
         self.previous_hash = None;
         self.push_leaf(leaf);
@@ -358,6 +392,7 @@ impl<'p> ExportCheck<'p> {
         self.check_tenant(entry);
         self.check_against_previous(entry);
         self.check_lifecycle(entry);
+        self.expiries.push(entry);
         self.silences.push(entry);
         self.check_date(entry);
 
@@ -419,12 +454,22 @@ impl<'p> ExportCheck<'p> {
         let key = (entry.tenant.clone(), entry.subject.to_string());
         let lifecycle = self.lifecycles.entry(key).or_default();
 
+        // After its expiry, a subject starts again.
+        if entry.n == 1
+            && let Some(last) = lifecycle.last()
+            && self.expiries.has_removed(last)
+        {
+            self.shows_expired = true;
+            *lifecycle = LifecycleCheck::default();
+        }
+
         // The subject's previous event is inside the range, but did not come as a disclosed entry.
         if let Some(missing) = entry.subject_prev
             && missing >= self.export.from
             && missing < entry.seq
             && lifecycle.last() < Some(missing)
         {
+            self.shows_expired |= self.expiries.has_stub(missing);
             let problem = format!(
                 "only the entry's hash is given, but it must be disclosed because entry {} \
                      of the same subject refers to it",
