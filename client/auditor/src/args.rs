@@ -220,6 +220,11 @@ pub struct LedgerArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_unwitnessed: Option<Duration>,
 
+    /// With a `checker` in your policy: take the operator's word for expiries that no checker saw,
+    /// if they took effect before this entry. The verdict says so.
+    #[arg(long, value_name = "SEQ")]
+    pub(crate) accept_expiries_before: Option<u64>,
+
     /// Reject a ledger whose latest checkpoint is older than this by the local clock, such as `10m`
     /// or `2h`. An active log signs at least one checkpoint per minute.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]

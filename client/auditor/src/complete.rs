@@ -16,6 +16,7 @@ use clap::{Args as _, FromArgMatches as _};
 use serde_json::{Value, json};
 
 use crate::args::{LedgerArgs, Output, VerifyArgs};
+use crate::expiry::ExpiryAudit;
 use crate::read::ReadError;
 use crate::recompute::Recomputation;
 use crate::records::{RecordCheck, Records};
@@ -133,12 +134,20 @@ pub(crate) fn replay_if_requested(
             .map_err(|error| ReadError::new(&source.trust.policy, error))?
     };
 
-    let mut replay = Replay::new(&policy);
-    replay.ignore_clock();
-    // Nothing is skipped: recomputing the index is the purpose of this replay.
-    let index = Recomputation::attach(&mut replay, false);
+    let mut expiries = ExpiryAudit::default();
+    let (report, index) = loop {
+        let mut replay = Replay::new(&policy);
+        replay.ignore_clock();
+        // Nothing is skipped: recomputing the index is the purpose of this replay.
+        let index = Recomputation::attach(&mut replay, false);
 
-    let report = ledger::audit_source(source, replay, &mut Records::new(Output::Text))?.report;
+        let mut records = Records::new(Output::Text);
+        let audit = ledger::audit_source(source, replay, &mut records, &mut expiries)?;
+        if !expiries.must_repeat {
+            break (audit.report, index);
+        }
+    };
+
     if report.outcome == Outcome::Proved && report.origin == Some(origin) && report.size >= size {
         expected.replayed = Some((size, root));
         expected.unchecked = index.unchecked();

@@ -27,6 +27,10 @@ const INDEX_DIGITS: usize = 12;
 const LEVEL_DIGITS: usize = 2;
 const SIZE_DIGITS: usize = 16;
 
+/// An empty file in `archived`. It makes earlier auditors say that they cannot check the directory,
+/// where they would report its compressed files as missing.
+const COMPRESSION_MARKER: &str = "000000000000-.index";
+
 /// About how many times longer the lines of a compressed file are.
 const COMPRESSION_RATIO: u64 = 4;
 
@@ -123,6 +127,10 @@ impl LedgerDir {
         }
 
         for name in self.file_names("archived")? {
+            if name == COMPRESSION_MARKER {
+                continue;
+            }
+
             if let Some(stem) = name.strip_suffix(".index")
                 && let Some((first, root)) = stem.split_once('-')
                 && root.bytes().all(|byte| byte.is_ascii_hexdigit())

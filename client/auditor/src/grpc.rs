@@ -14,6 +14,8 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use tokio::runtime::Runtime;
 
+use crate::expiry::ExpiryAudit;
+use crate::pages::Page;
 use crate::progress::Progress;
 use crate::read::ReadError;
 use crate::records::{RecordCheck, Records};
@@ -41,10 +43,12 @@ pub(crate) fn audit(
     node: &Node,
     mut replay: Replay<'_>,
     records: &mut Records,
+    expiries: &mut ExpiryAudit,
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let newest = node.call(node.source.newest_note())?;
     let size = stated_size(&newest).map_err(|error| node.read_error(error))?;
 
+    let read_page = |start| node.read_page(start, size);
     let progress = Progress::for_entries(size.0);
     // A running node prunes old checkpoints during the audit.
     replay.excuse_unkept();
@@ -60,7 +64,8 @@ pub(crate) fn audit(
         replay.prefetch(&entries);
         for entry in &entries {
             // Entries that were not sealed when the audit began are out of scope.
-            if replay.size() == size || !replay.push_read(entry, &mut |_, _, _| ()) {
+            if replay.size() == size || !expiries.push(&mut replay, entry, read_page, |_, _, _| ())
+            {
                 break;
             }
             progress.advance(1);
@@ -80,6 +85,7 @@ pub(crate) fn audit(
             replay.push_beyond(NEWEST, &newest);
         }
     }
+    expiries.end_pass(&replay, read_page)?;
     Ok(replay.finish_with_outside())
 }
 
@@ -149,6 +155,15 @@ impl Node {
             thread::sleep(RETRY_DELAY);
         }
         self.call(self.source.entries(Seq(size.0)))
+    }
+
+    /// Reads the page at `start` of a ledger of this size.
+    fn read_page(&self, start: Seq, size: TreeSize) -> Result<Page, ReadError> {
+        if !size.covers(start) {
+            return Ok(Page::new());
+        }
+        let page = self.fetch_entries(TreeSize(start.0))?;
+        Ok(page.iter().map(|line| line.as_ref().to_vec()).collect())
     }
 
     fn read_error(&self, error: impl Into<Box<dyn std::error::Error>>) -> ReadError {

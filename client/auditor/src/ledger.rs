@@ -10,6 +10,7 @@ use candor_ledger::entry::Params;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::NOTE_LEN_MAX;
+use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Mode, ReadEntry, Replay};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::NodeHash;
@@ -25,6 +26,8 @@ use crate::directory::{
     tree_file,
 };
 use crate::entries::{Chunk, End, Entries, Next, Opener};
+use crate::expiry::{self, ExpiryAudit};
+use crate::pages::{self, Cursor};
 use crate::progress::Progress;
 use crate::read::{self, ReadError};
 use crate::recompute::Recomputation;
@@ -54,38 +57,30 @@ pub(crate) fn run(args: &LedgerArgs, output: Output) -> CommandResult {
 /// Audits a ledger, and treats its verdict like that on a file.
 pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) -> CommandResult {
     let (policy, trust) = TrustSummary::read(&args.trust)?;
-    let mode = if args.no_fast_path {
-        Mode::Plain
-    } else {
-        Mode::Fast
+    let since = args.since.as_deref().map(saved_heads::read_note);
+    let since = since.transpose()?;
+
+    let mut expiries = ExpiryAudit::default();
+    let (audit, index, records) = loop {
+        let mut replay = start_replay(args, &policy, since.as_ref())?;
+        let index = Recomputation::attach(&mut replay, args.skip_index);
+        let mut records = Records::new(output);
+        let anchors = args.anchors.load(&mut replay, now())?;
+
+        let mut audit = audit_source(args, replay, &mut records, &mut expiries)?;
+        if let Some(anchors) = anchors {
+            anchors.finish(&mut audit.report, audit.outside.founded);
+        }
+        if !expiries.must_repeat {
+            break (audit, index, records);
+        }
     };
-
-    let mut replay = Replay::with_mode(&policy, mode);
-    if let Some(since) = &args.since {
-        let (place, note) = saved_heads::read_note(since)?;
-        replay.since(&place, &note);
-    }
-
-    saved_heads::push_heads(&args.heads, &mut replay)?;
-    if let Some(tail) = args.max_unwitnessed {
-        replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
-    }
-    if let Some(max_age) = args.max_age {
-        replay.require_sealed_since(before_now(max_age));
-        replay.require_sealed_until(now().plus_millis(FUTURE_TOLERANCE_MS));
-    }
-
-    let index = Recomputation::attach(&mut replay, args.skip_index);
-    let mut records = Records::new(output);
-    let anchors = args.anchors.load(&mut replay, now())?;
     let SourceAudit {
         mut report,
         outside,
         compared,
-    } = audit_source(args, replay, &mut records)?;
-    if let Some(anchors) = anchors {
-        anchors.finish(&mut report, outside.founded);
-    }
+    } = audit;
+    report.caveats.extend(index.caveat());
 
     // The `--max-age` of this command goes by the ledger's clock, so the age must too.
     let witnesses = if args.max_age.is_some() {
@@ -96,17 +91,51 @@ pub(crate) fn run_with(args: &LedgerArgs, verdict: VerdictArgs, output: Output) 
     let age = Age::of_checkpoint(report.newest.as_slice(), witnesses);
     verdict.require_age(&age, &mut report.findings, &mut report.outcome);
 
-    let mut summary = summary::for_ledger(&report, &outside, age);
+    let mut summary = summary::for_ledger(&report, &outside, age, &expiries.removed);
     summary.warnings.extend(records.warnings());
     let details = || {
         let compared = index.add_to_text(compared);
         report::ledger_details(&report, &outside, &trust, &compared, &records.to_text())
     };
     let json = || {
-        let json = report::ledger_json(&report, &outside, &trust, &records.to_json());
+        let mut json = report::ledger_json(&report, &outside, &trust, &records.to_json());
+        if let Some(json) = json.as_object_mut() {
+            json.insert("expiries".to_owned(), expiry::to_json(&expiries.removed));
+        }
         index.add_to_json(json)
     };
     Ok(verdict.print(&summary, output, details, json))
+}
+
+/// Prepares a replay with the auditor's options. `since` is the note of `--since`, after its name.
+fn start_replay<'p>(
+    args: &LedgerArgs,
+    policy: &'p Policy,
+    since: Option<&(String, Vec<u8>)>,
+) -> Result<Replay<'p>, ReadError> {
+    let mode = if args.no_fast_path {
+        Mode::Plain
+    } else {
+        Mode::Fast
+    };
+
+    let mut replay = Replay::with_mode(policy, mode);
+    if let Some((place, note)) = since {
+        replay.since(place, note);
+    }
+
+    saved_heads::push_heads(&args.heads, &mut replay)?;
+    if let Some(tail) = args.max_unwitnessed {
+        replay.allow_unwitnessed(u64::try_from(tail.as_millis()).unwrap_or(u64::MAX));
+    }
+    if let Some(size) = args.accept_expiries_before {
+        replay.accept_expiries_before(TreeSize(size));
+    }
+    if let Some(max_age) = args.max_age {
+        replay.require_sealed_since(before_now(max_age));
+        replay.require_sealed_until(now().plus_millis(FUTURE_TOLERANCE_MS));
+    }
+    Ok(replay)
 }
 
 /// Returns the local time minus `age`.
@@ -136,13 +165,14 @@ pub(crate) fn audit_source(
     args: &LedgerArgs,
     replay: Replay<'_>,
     records: &mut Records,
+    expiries: &mut ExpiryAudit,
 ) -> AuditResult {
     let source = args.dir.to_string_lossy();
     if URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
         let message = "cannot read from a URL: this program was built without the `online` feature";
         return Err(ReadError::new(&args.dir, message));
     }
-    audit_directory(args, replay, records)
+    audit_directory(args, replay, records, expiries)
 }
 
 #[cfg(feature = "online")]
@@ -150,10 +180,11 @@ pub(crate) fn audit_source(
     args: &LedgerArgs,
     replay: Replay<'_>,
     records: &mut Records,
+    expiries: &mut ExpiryAudit,
 ) -> AuditResult {
     let source = args.dir.to_string_lossy();
     if !URL_SCHEMES.iter().any(|scheme| source.starts_with(scheme)) {
-        return audit_directory(args, replay, records);
+        return audit_directory(args, replay, records, expiries);
     }
 
     let over_grpc = source.starts_with("grpc");
@@ -180,7 +211,7 @@ pub(crate) fn audit_source(
     let (report, outside) = if over_grpc {
         let node = grpc::Node::new(&source, token.as_deref(), tls)?;
         compared = "chain, tree, rules (stored tree and offsets are not available over gRPC)";
-        grpc::audit(&node, replay, records)?
+        grpc::audit(&node, replay, records, expiries)?
     } else {
         let remote = tiles::Remote::new(&source, token, tls.as_ref())?;
         if args.hashes_only {
@@ -188,7 +219,7 @@ pub(crate) fn audit_source(
             tiles::rebuild(&remote, replay)?
         } else {
             compared = "chain, tree, rules, hash tiles";
-            tiles::audit(&remote, replay, records)?
+            tiles::audit(&remote, replay, records, expiries)?
         }
     };
     Ok(SourceAudit {
@@ -198,7 +229,12 @@ pub(crate) fn audit_source(
     })
 }
 
-fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records) -> AuditResult {
+fn audit_directory(
+    args: &LedgerArgs,
+    replay: Replay<'_>,
+    records: &mut Records,
+    expiries: &mut ExpiryAudit,
+) -> AuditResult {
     let folder = LedgerDir::open(&args.dir)?;
     let archive = match (&args.archive, folder.archived.values().next()) {
         (Some(location), _) => Some(Arc::new(Archive::open(location)?)),
@@ -213,7 +249,8 @@ fn audit_directory(args: &LedgerArgs, replay: Replay<'_>, records: &mut Records)
         }
     };
 
-    let (mut report, outside) = replay_directory(&folder, archive.as_ref(), replay, records);
+    let (mut report, outside) =
+        replay_directory(&folder, archive.as_ref(), replay, records, expiries)?;
     for finding in &mut report.findings {
         if let Some(archive) = &archive
             && let Some(seq) = finding.seq
@@ -236,7 +273,8 @@ fn replay_directory<'a>(
     archive: Option<&'a Arc<Archive>>,
     replay: Replay<'a>,
     records: &'a mut Records,
-) -> Reports {
+    expiries: &'a mut ExpiryAudit,
+) -> Result<Reports, ReadError> {
     let files = folder.entry_files.iter().map(|first| -> Opener {
         let path = folder.path(&entry_file(*first));
         match folder.archived.get(first).cloned().zip(archive.cloned()) {
@@ -250,6 +288,8 @@ fn replay_directory<'a>(
         entries: Entries::open(files, replay.mode()),
         replay,
         records,
+        expiries,
+        cursor: None,
         tree: StoredTree::default(),
         checkpoints: folder.checkpoints.iter().copied().peekable(),
         progress: Progress::new(folder.entry_bytes()),
@@ -263,7 +303,8 @@ fn replay_directory<'a>(
     audit.resolve_deferred_findings();
     audit.progress.finish();
     audit.remark_on_unknown_files();
-    audit.replay.finish_with_outside()
+    audit.end_pass()?;
+    Ok(audit.replay.finish_with_outside())
 }
 
 /// The state of one pass over a ledger directory.
@@ -272,7 +313,10 @@ struct DirectoryAudit<'a, I: Iterator<Item = u64>> {
     archive: Option<&'a Archive>,
     replay: Replay<'a>,
     records: &'a mut Records,
+    expiries: &'a mut ExpiryAudit,
     entries: Entries,
+    /// For the lines that are read a second time.
+    cursor: Option<Cursor>,
     tree: StoredTree,
     checkpoints: std::iter::Peekable<I>,
     progress: Progress,
@@ -400,12 +444,17 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
         let mut differences = Vec::new();
         let tree = &mut self.tree;
         let folder = self.folder;
-        let mut compare = |level, index, hash| {
+        let compare = |level: u8, index: u64, hash: NodeHash| {
             tree.compare_next(folder, per_file, level, index, hash, |name, difference| {
                 differences.push((name, difference, last_covered(level, index)));
             });
         };
-        if !self.replay.push_read(entry, &mut compare) {
+        let read_page =
+            |start| pages::from_directory(folder, self.archive, start, &mut self.cursor);
+        if !self
+            .expiries
+            .push(&mut self.replay, entry, read_page, compare)
+        {
             return;
         }
 
@@ -542,6 +591,12 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
         let remark = "a node appended to the directory during the audit: the verdict is as of the \
                       newest checkpoint when it began";
         self.replay.remark(remark.to_owned());
+    }
+
+    fn end_pass(&mut self) -> Result<(), ReadError> {
+        let read_page =
+            |start| pages::from_directory(self.folder, self.archive, start, &mut self.cursor);
+        self.expiries.end_pass(&self.replay, read_page)
     }
 
     fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {

@@ -12,6 +12,7 @@ mod bundle;
 mod complete;
 mod directory;
 mod entries;
+mod expiry;
 mod export;
 #[cfg(feature = "online")]
 pub mod file;
@@ -21,6 +22,7 @@ mod index_args;
 mod ledger;
 mod mandates;
 mod misbehaviour;
+mod pages;
 mod parallel;
 mod policy;
 mod progress;

@@ -69,6 +69,14 @@ impl Recomputation {
         }
     }
 
+    /// Says which index records could not be recomputed, if any.
+    pub(crate) fn caveat(&self) -> Option<String> {
+        let seq = self.unchecked()?;
+        Some(format!(
+            "the index records up to entry {seq} were not all recomputed: their entries have expired"
+        ))
+    }
+
     fn summary(&self) -> Option<Summary> {
         match &*self.0.borrow() {
             CheckerState::Checking(checker) => Some(checker.summary()),

@@ -196,6 +196,10 @@ pub(crate) fn export_details(
         "disclosed",
         match report.hidden {
             0 => format!("all {}", format_entry_count(report.shown)),
+            hidden if report.tenant.is_empty() => format!(
+                "{}; {hidden} expired ones as hashes only",
+                format_entry_count(report.shown)
+            ),
             hidden => format!(
                 "{} of tenant {} and of the log itself; {hidden} others as hashes only",
                 format_entry_count(report.shown),

@@ -1,6 +1,7 @@
 //! Prints a verdict: its summary, or with `--verbose` all its details.
 
 use candor_ledger::anchoring::OutsideReport;
+use candor_ledger::expiry::Expiry;
 use candor_ledger::export::check::{Bound, ExportReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome, quoted};
@@ -11,8 +12,8 @@ use candor_runtime::now;
 use serde_json::{Value, json};
 
 use crate::args::{ExportArgs, Output, VerdictArgs};
-use crate::read;
 use crate::report::TextReport;
+use crate::{expiry, read};
 
 impl VerdictArgs {
     /// Applies `--max-age`. It overrides success, but not a more severe outcome.
@@ -143,14 +144,21 @@ pub(crate) fn for_export(
     let basis = Basis::new(report.outcome, remarks, notes, outside);
     let mut summary = Summary::new(question, answer, export_age(report, outside), basis);
     summary.unstated = query.warning(&report.tenant);
-    if report.hidden > 0 {
+    if report.hidden > 0 && report.tenant.is_empty() {
+        summary.limit("whether the expired entries were due");
+    } else if report.hidden > 0 {
         summary.limit("whether the hashes stand only for other tenants' entries");
     }
     summary.limit("entries outside this range");
     summary
 }
 
-pub(crate) fn for_ledger(report: &LedgerReport, outside: &OutsideReport, age: Age) -> Summary {
+pub(crate) fn for_ledger(
+    report: &LedgerReport,
+    outside: &OutsideReport,
+    age: Age,
+    expiries: &[Expiry],
+) -> Summary {
     let origin = match &report.origin {
         Some(origin) => format!(" {}", quoted(origin)),
         None => String::new(),
@@ -158,7 +166,10 @@ pub(crate) fn for_ledger(report: &LedgerReport, outside: &OutsideReport, age: Ag
     let question = format!("Is the whole ledger{origin} unchanged, and does it follow the rules?");
 
     let last = report.size.0.saturating_sub(report.unsealed + 1);
-    let answer = format!("Yes: entries 0 to {last} were all replayed, and none is missing");
+    let answer = match expiry::describe(expiries) {
+        Some(expired) => format!("Yes: of entries 0 to {last}, none is missing but {expired}"),
+        None => format!("Yes: entries 0 to {last} were all replayed, and none is missing"),
+    };
 
     let remarks = (&*report.findings, &*report.caveats);
     let basis = Basis::new(report.outcome, remarks, report.newest.as_slice(), outside);

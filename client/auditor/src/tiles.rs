@@ -15,7 +15,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::note::{NOTE_LEN_MAX, Note};
 use candor_ledger::replay::{LedgerReport, ReadEntry, Replay};
 use candor_ledger::tile::{
-    BUNDLE_LEN_MAX, TILE_LEVELS, TILE_WIDTH, TileId, TileKind, bundle_entries,
+    BUNDLE_LEN_MAX, TILE_LEVELS, TILE_WIDTH, TileId, TileKind, bundle_entries, bundle_of,
 };
 use candor_ledger::tree::NodeHash;
 use candor_ledger::verify::{Fault, Finding};
@@ -24,6 +24,8 @@ use reqwest::Url;
 use reqwest::redirect::Policy;
 use tokio::runtime::Runtime;
 
+use crate::expiry::ExpiryAudit;
+use crate::pages::Page;
 use crate::progress::Progress;
 use crate::read::ReadError;
 use crate::records::{RecordCheck, Records};
@@ -51,6 +53,7 @@ pub(crate) fn audit(
     remote: &Remote,
     replay: Replay<'_>,
     records: &mut Records,
+    expiries: &mut ExpiryAudit,
 ) -> Result<(LedgerReport, OutsideReport), ReadError> {
     let (size, note) = remote.fetch_newest_note()?;
     let mut audit = TileAudit::new(remote, replay, size);
@@ -62,7 +65,7 @@ pub(crate) fn audit(
             break;
         };
         let bundle = remote.get_required(&tile.to_string(), BUNDLE_LEN_MAX)?;
-        if !audit.replay_bundle(tile, &bundle, records)? {
+        if !audit.replay_bundle(tile, &bundle, records, expiries)? {
             break;
         }
     }
@@ -72,6 +75,7 @@ pub(crate) fn audit(
         audit.replay.push_checkpoint("checkpoint", &note);
     }
     audit.progress.finish();
+    expiries.end_pass(&audit.replay, |start| remote.read_page(start, size))?;
     Ok(audit.replay.finish_with_outside())
 }
 
@@ -161,6 +165,22 @@ impl Remote {
         let note = self.get_required("checkpoint", NOTE_LEN_MAX)?;
         let size = stated_size(&note).map_err(|message| self.read_error("checkpoint", &message))?;
         Ok((size, note))
+    }
+
+    /// Reads the rest of the bundle that has `start`, in a ledger of this size.
+    fn read_page(&self, start: Seq, size: TreeSize) -> Result<Page, ReadError> {
+        let Some(tile) = TileId::at(TileKind::Entries, bundle_of(start), size) else {
+            return Ok(Page::new());
+        };
+
+        let path = tile.to_string();
+        let bundle = self.get_required(&path, BUNDLE_LEN_MAX)?;
+        let lines =
+            bundle_entries(&bundle, tile.width).map_err(|error| self.read_error(&path, &error))?;
+        let wanted = (tile.first()..)
+            .zip(lines)
+            .filter(|(seq, _)| *seq >= start.0);
+        Ok(wanted.map(|(_, line)| line.to_vec()).collect())
     }
 
     fn fetch_hash_tile(&self, tile: TileId) -> Result<Vec<NodeHash>, ReadError> {
@@ -289,6 +309,7 @@ impl<'a> TileAudit<'a> {
         tile: TileId,
         bundle: &[u8],
         records: &mut Records,
+        expiries: &mut ExpiryAudit,
     ) -> Result<bool, ReadError> {
         let entries = match bundle_entries(bundle, tile.width) {
             Ok(entries) => entries,
@@ -300,8 +321,9 @@ impl<'a> TileAudit<'a> {
         self.replay.prefetch(&entries);
         for entry in &entries {
             let mut completed = Vec::new();
-            let mut collect = |level, _, hash| completed.push((level, hash));
-            if !self.replay.push_read(entry, &mut collect) {
+            let collect = |level, _, hash| completed.push((level, hash));
+            let read_page = |start| self.remote.read_page(start, self.size);
+            if !expiries.push(&mut self.replay, entry, read_page, collect) {
                 break;
             }
             self.pending_tiles.add_nodes(completed);

@@ -15,7 +15,7 @@ Examples:
 
 Exit status:
   0  stopped by a signal; with --once, the ledger is verified up to its newest checkpoint
-  1  with --once: the log misbehaved, now or earlier
+  1  with --once: the log misbehaved, now or earlier, or removed an entry without an expiry
   2  usage error
   3  the watcher's own files failed; with --once, also an unreachable or faulty source
   4  with --once: your trust policy does not accept the ledger";
@@ -29,8 +29,8 @@ Exit status:
 /// replayed them, and the heads of other logs (--log, --logs) if they extend the earlier ones. It
 /// also serves /metrics.
 ///
-/// On a fork, a broken rule or a false index, it stops cosigning that log and writes a file for
-/// `candor-audit misbehaviour`.
+/// On a fork, a broken rule, a false index or a false expiry, it stops cosigning that log and writes
+/// a file for `candor-audit misbehaviour`.
 #[derive(Debug, clap::Args)]
 #[command(after_long_help = AFTER_HELP)]
 #[command(group = clap::ArgGroup::new("work").required(true).multiple(true))]
@@ -87,6 +87,11 @@ pub struct WatchArgs {
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = |text: &str| duration::parse_or_seconds(text).and_then(duration::positive))]
     pub(crate) interval: Duration,
+
+    /// Cosign as a checker although the index before this entry cannot be recomputed, because entries
+    /// expired before the watcher saw them.
+    #[arg(long, value_name = "SEQ", requires = "sources")]
+    pub(crate) accept_expiries_before: Option<u64>,
 
     /// Verify the ledger up to its newest checkpoint, and exit.
     #[arg(long, requires = "sources", conflicts_with = "listen")]

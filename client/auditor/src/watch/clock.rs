@@ -8,6 +8,7 @@ use std::sync::Arc;
 use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
+use candor_ledger::head::Head;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Finding;
 use candor_ledger::verify::clock::{ClockCheck, add_new, ahead, stored_head};
@@ -15,6 +16,9 @@ use candor_runtime::now;
 
 use super::keys::WatcherKeys;
 use super::metrics::Metrics;
+
+/// The name of the watcher's checker key, unless the policy lists it.
+const OWN_CHECKER: &str = "this-checker";
 
 /// The contradictions of the ledger's clock that this process has seen.
 pub(super) struct ClockMonitor {
@@ -36,7 +40,7 @@ impl ClockMonitor {
         if let Some(keys) = own_keys {
             for (name, key) in [
                 ("this-witness", &keys.witness),
-                ("this-checker", &keys.checker),
+                (OWN_CHECKER, &keys.checker),
             ] {
                 let line = format!("witness {name} {}", key.verifier_key());
                 // This fails if the policy lists the key already.
@@ -53,13 +57,24 @@ impl ClockMonitor {
     }
 
     /// If a replayed entry stores a cosigned head, compares its times with the ledger's clock.
-    pub(super) fn push(&mut self, entry: &Entry) {
-        if let Some(head) = stored_head(entry, &self.policy) {
-            let dated = (entry.seq, entry.time);
-            self.stored.push_stored(&self.policy, dated, &head);
-            let findings = self.stored.clone().finish(&mut OutsideReport::default());
-            self.report(findings);
-        }
+    /// Returns that head if a checker has cosigned it.
+    pub(super) fn push(&mut self, entry: &Entry) -> Option<Head> {
+        let stored = stored_head(entry, &self.policy)?;
+        let dated = (entry.seq, entry.time);
+        self.stored.push_stored(&self.policy, dated, &stored);
+        let findings = self.stored.clone().finish(&mut OutsideReport::default());
+        self.report(findings);
+
+        let has_signed = |name: &str| stored.cosignatures.iter().any(|signer| signer.name == name);
+        let mut witnesses = self.policy.witnesses().into_iter();
+        let is_vouched = has_signed(OWN_CHECKER)
+            || witnesses.any(|witness| witness.is_checker && has_signed(&witness.name));
+        is_vouched.then_some(stored.head)
+    }
+
+    /// Prepares for a replay from the first entry. The findings stay.
+    pub(super) fn start_again(&mut self) {
+        self.stored = ClockCheck::default();
     }
 
     /// Reports a verified checkpoint that is dated ahead of the watcher's own clock.

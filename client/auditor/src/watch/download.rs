@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use candor_ledger::entry::{Entry, Op};
+use candor_ledger::expiry::{Declared, ExpiredSet, leaf_of};
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::tree::{NodeHash, leaf_hash, root_at};
+use candor_ledger::tree::{NodeHash, Nodes as _, root_at};
 use memchr::memmem::Finder;
 
 use super::alarm::Accusation;
@@ -13,6 +14,8 @@ use super::policy::{FollowedPolicy, SignedCheckpoint};
 use super::source::Source;
 use super::spool::SpoolWriter;
 use super::tree::TreeFile;
+use crate::expiry::DeclaredEntries;
+use crate::pages::Lines;
 
 /// The number of entries after which a download ends at the next stored checkpoint.
 const BATCH_ENTRIES: u64 = 100_000;
@@ -22,6 +25,8 @@ pub(super) struct Download<'a> {
     pub(super) source: &'a Source,
     pub(super) policy: &'a FollowedPolicy,
     pub(super) tree: &'a TreeFile,
+    /// The positions that must be stubs, whatever the source sends.
+    pub(super) expired: &'a ExpiredSet,
 }
 
 impl Download<'_> {
@@ -44,7 +49,8 @@ impl Download<'_> {
         let mut has_change = false;
         let end = 'pages: loop {
             for line in self.source.entries(tree.size())? {
-                tree.push(leaf_hash(&line)).map_err(failed)?;
+                let line = self.expired.substitute(Seq(tree.size().0), &line);
+                tree.push(leaf_of(&line)).map_err(failed)?;
                 entries.push(&line).map_err(failed)?;
                 let size = tree.size();
                 if size == newest.checkpoint.size {
@@ -71,6 +77,26 @@ impl Download<'_> {
         let root = tree.root();
         tree.finish().and(entries.finish()).map_err(failed)?;
         Ok((end, root))
+    }
+
+    /// Reads the entries that a declaration lists, and verifies them against the tree.
+    pub(super) fn declared_entries(
+        &self,
+        declared: &Declared,
+    ) -> Result<DeclaredEntries, WatchError> {
+        let mut lines = Lines::new(|start: Seq| self.source.entries(TreeSize(start.0)));
+        let mut entries = DeclaredEntries::new(&declared.tenant);
+        for seq in declared.positions().iter() {
+            let line = lines.get(seq)?.unwrap_or_default();
+            if leaf_of(line) != self.tree.node(0, seq.0).map_err(WatchError::damaged)? {
+                let problem = format!("the source's entry {seq} does not match its checkpoint");
+                return Err(WatchError::Source(problem));
+            }
+            if !entries.push(&self.expired.substitute(seq, line)) {
+                break;
+            }
+        }
+        Ok(entries)
     }
 
     /// Returns the source's checkpoint of this size, if it stores one that the policy accepts.
@@ -100,7 +126,7 @@ impl Download<'_> {
         let mut writer = tree.append_at(TreeSize(0)).map_err(failed)?;
         while writer.size() < larger {
             for line in self.source.entries(writer.size())? {
-                writer.push(leaf_hash(&line)).map_err(failed)?;
+                writer.push(leaf_of(&line)).map_err(failed)?;
             }
         }
 

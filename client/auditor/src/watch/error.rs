@@ -5,6 +5,7 @@ use std::path::Path;
 
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ViewError;
+use candor_ledger::verify::Finding;
 
 use crate::read::ReadError;
 
@@ -17,6 +18,10 @@ pub(super) enum WatchError {
     /// The trust policy does not accept what the source sent. A later checkpoint may be accepted.
     #[error("{0}")]
     Policy(String),
+    /// The source's stubs are not those of valid expiries. No signature covers a stub, so others
+    /// cannot be shown that, and another node may be honest.
+    #[error("{0}")]
+    Stubs(Box<Finding>),
     /// The watcher cannot continue: its own files failed, or the ledger needs a newer version.
     #[error("{0}")]
     Fatal(String),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use candor_client::{Poller, TlsFiles, tls_from_environment};
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::TreeSize;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::Outcome;
 use candor_runtime::{Backoff, stop_signal};
@@ -29,6 +30,7 @@ mod clock;
 pub(crate) mod disk_rules;
 mod download;
 mod error;
+mod expiries;
 mod follower;
 mod keys;
 mod logs;
@@ -42,6 +44,7 @@ mod source;
 mod spool;
 mod state_dir;
 mod store;
+mod store_dirs;
 mod tree;
 pub(crate) mod witness;
 
@@ -74,6 +77,7 @@ pub(crate) fn run(args: &WatchArgs, output: Output) -> u8 {
         eprintln!("candor-audit: cannot watch: {error}");
         match error {
             WatchError::Policy(_) => Outcome::PolicyNotMet.exit_code(),
+            WatchError::Stubs(finding) => Outcome::of([&*finding]).exit_code(),
             WatchError::Source(_) | WatchError::Fatal(_) => COULD_NOT_CHECK,
         }
     })
@@ -136,6 +140,7 @@ fn watch(args: &WatchArgs, output: Output) -> Result<u8, WatchError> {
         follower = Some(Follower::open(
             source,
             &policy,
+            TreeSize(args.accept_expiries_before.unwrap_or(0)),
             ledger.into(),
             clock,
             dir.clone(),
@@ -366,18 +371,24 @@ fn catch_up_and_report(
     output: Output,
 ) -> Result<u8, WatchError> {
     let origin = follower.ledger.origin.clone();
+    let mut findings = Vec::new();
     if alarms.explanation(&origin).is_none() {
-        follower.catch_up(alarms)?;
+        match follower.catch_up(alarms) {
+            Err(WatchError::Stubs(finding)) => findings.push(*finding),
+            other => other?,
+        }
     }
+    findings.extend(follower.clock.findings.iter().cloned());
 
     let explanation = alarms.explanation(&origin);
     let has_misbehaved = explanation.is_some();
     let file = has_misbehaved.then(|| alarms.proof_path(&origin).display().to_string());
-    let findings = &follower.clock.findings;
+    let checked = follower.expiries.tally.checked;
+    let unchecked = follower.expiries.tally.unchecked;
     let outcome = if has_misbehaved {
         Outcome::Tampered
     } else {
-        Outcome::of(findings)
+        Outcome::of(&findings)
     };
     let position = follower.ledger.position();
     let checkpoint = position
@@ -392,6 +403,7 @@ fn catch_up_and_report(
             "origin": origin,
             "size": checkpoint.map(|checkpoint| checkpoint.size.0),
             "sealed": checkpoint.map(|checkpoint| checkpoint.sealed.to_string()),
+            "expired": { "checked": checked, "unchecked": unchecked },
             "misbehaviour": explanation,
             "file": file,
             "findings": findings.iter().map(finding_json).collect::<Vec<_>>(),
@@ -407,12 +419,17 @@ fn catch_up_and_report(
         let sealed = checkpoint.sealed;
         page.line("replayed", format_args!("{size} entries, sealed {sealed}"));
     }
+    if checked + unchecked > 0 {
+        let expired =
+            format_args!("entries that this replay checked: {checked}; as stubs only: {unchecked}");
+        page.line("expired", expired);
+    }
     if let Some((explanation, file)) = explanation.zip(file) {
         page.line("misbehaviour", escaped(&explanation));
         page.line("proof", escaped(&file));
     }
 
-    page.findings(findings);
+    page.findings(&findings);
     page.outcome(outcome);
     read::print(&page.text);
     Ok(outcome.exit_code())

@@ -38,6 +38,8 @@ pub(super) struct Position {
     pub(super) signed: SignedCheckpoint,
     /// The receipts of the membership changes and key rotations below it.
     pub(super) changes: Vec<String>,
+    /// The size of the smallest head that the checker's key may cosign, if there is one.
+    pub(super) checked_from: Option<TreeSize>,
 }
 
 impl ReplayedLedger {

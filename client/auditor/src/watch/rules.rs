@@ -2,9 +2,11 @@
 //! grows with the number of subjects.
 
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::expiry::{Context, Stub};
+use candor_ledger::ids::TreeSize;
 use candor_ledger::rules::{
-    self, EvolveError, HoldFact, Holds, Key, LogState, Prefix, RULES_NEWEST, Record, StateView,
-    ViewError,
+    self, Changes, EvolveError, HoldFact, Holds, Key, LogState, Prefix, RULES_NEWEST, Record,
+    StateView, ViewError,
 };
 
 use super::store::Store;
@@ -20,35 +22,73 @@ struct View<'a> {
     holds: Holds,
 }
 
+/// Returns the state without its holds, which only an erasure needs.
+pub(super) fn view(store: &Store) -> impl StateView {
+    let holds = Holds::default();
+    View { store, holds }
+}
+
 /// Returns the log's state; `None` before genesis.
 pub(super) fn log_state(store: &Store) -> Result<Option<LogState>, ViewError> {
-    let holds = Holds::default();
-    rules::log(&View { store, holds })
+    rules::log(&view(store))
+}
+
+/// Returns the number of entries that were applied.
+pub(super) fn size(store: &Store) -> Result<TreeSize, ViewError> {
+    Ok(log_state(store)?.map(|log| log.size).unwrap_or_default())
 }
 
 /// Checks the next entry against the rules and applies it.
-pub(super) fn apply(store: &mut Store, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
+pub(super) fn apply(
+    store: &mut Store,
+    entry: &Entry,
+    line: &[u8],
+    context: &Context,
+) -> Result<(), EvolveError> {
     let holds = match &entry.body {
         Body::Erase(erase) => holds_on(store, &entry.tenant, erase.digest)?,
         _ => Holds::default(),
     };
-    let changes = rules::evolve(&View { store, holds }, entry, line)?;
+    let changes = rules::evolve_with(&View { store, holds }, entry, line, context)?;
+    put_changes(store, &changes);
+
+    for key in changes.hold_facts().iter().flat_map(keys_of) {
+        let is_hold = key.first() == Some(&HOLD_RECORD);
+        let value = if is_hold { line.to_vec() } else { Vec::new() };
+        store.put(&key, Some(value));
+    }
+    Ok(())
+}
+
+/// Applies the next stub.
+pub(super) fn apply_stub(store: &mut Store, stub: &Stub) -> Result<(), EvolveError> {
+    let changes = rules::evolve_stub(&view(store), stub)?;
+    put_changes(store, &changes);
+    Ok(())
+}
+
+/// Returns the watcher's own keys that an entry has set. They name its case.
+pub(super) fn hold_keys(entry: &Entry) -> Vec<Vec<u8>> {
+    let fact = HoldFact::of(entry, RULES_NEWEST);
+    fact.as_ref().map(keys_of).unwrap_or_default()
+}
+
+fn put_changes(store: &mut Store, changes: &Changes) {
     for (key, record) in changes.by_bytes() {
         store.put(key, record.map(Record::to_bytes));
     }
+}
 
-    for fact in changes.hold_facts() {
-        let subject = fact.subject.to_string();
-        for digest in &fact.digests {
-            let key = [&value_prefix(&fact.tenant, digest), subject.as_bytes()].concat();
-            store.put(&key, Some(Vec::new()));
-        }
-        if fact.action.is_some() {
-            let key = hold_key(&fact.tenant, subject.as_bytes());
-            store.put(&key, Some(line.to_vec()));
-        }
+fn keys_of(fact: &HoldFact) -> Vec<Vec<u8>> {
+    let subject = fact.subject.to_string();
+    let mut keys = Vec::new();
+    for digest in &fact.digests {
+        keys.push([&value_prefix(&fact.tenant, digest), subject.as_bytes()].concat());
     }
-    Ok(())
+    if fact.action.is_some() {
+        keys.push(hold_key(&fact.tenant, subject.as_bytes()));
+    }
+    keys
 }
 
 /// The key of a subject's latest `hold` record.

@@ -137,6 +137,18 @@ impl Store {
         self.uncommitted_bytes >= UNCOMMITTED_BYTES_MAX
     }
 
+    /// Adds the committed pairs to another store.
+    pub(super) fn copy_to(&self, other: &mut Self) -> Result<(), ViewError> {
+        for guard in self.pairs.iter() {
+            let (key, value) = guard.into_inner().map_err(view_error)?;
+            other.put(&key, Some(value.to_vec()));
+            if other.is_full() {
+                other.commit()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Stores all changes durably. After a crash, either all of them are there or none.
     pub(super) fn commit(&mut self) -> Result<(), ViewError> {
         let mut batch = self.database.batch();

@@ -229,7 +229,14 @@ impl Witness {
             let position =
                 position.ok_or_else(|| Refusal::NotReplayed(*ledger.stall_reason.borrow()))?;
             self.check_replayed(ledger, position, &request)?;
-            keys.push(&self.keys.checker);
+
+            // The checker's key also vouches for the declarations that are open at the head.
+            if position
+                .checked_from
+                .is_some_and(|size| size <= request.head.size)
+            {
+                keys.push(&self.keys.checker);
+            }
         }
         self.check_extends(latest.as_ref(), &request)?;
 
@@ -264,9 +271,13 @@ impl Witness {
         position: &Position,
         CosignRequest { head, note, .. }: &CosignRequest,
     ) -> Result<(), Refusal> {
-        let Some(accusation) =
-            ledger.contradiction(&position.signed, &note.encode(), head.size, head.root)?
-        else {
+        let compared = ledger.contradiction(&position.signed, &note.encode(), head.size, head.root);
+        // The follower has started again, so the tree may have been read while it was written.
+        if ledger.position().is_none() {
+            return Err(Refusal::NotReplayed(None));
+        }
+
+        let Some(accusation) = compared? else {
             return Ok(());
         };
         self.alarms

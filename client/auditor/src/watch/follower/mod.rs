@@ -7,12 +7,19 @@
 //! Each batch becomes durable in two steps. First the tree, the spool and the batch's checkpoint;
 //! then the state of the index and of the rules, in several commits if the batch is large. After a
 //! crash between them, the spool is replayed again from where the state ends.
+//!
+//! A checkpoint proves only the leaf of a stub. Its expiry proves the rest, but comes much later.
+//! Until then nothing is cosigned, and a broken rule proves nothing against the log.
+
+mod expiry;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use candor_ledger::entry::{Entry, Member, Op};
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::{Stub, leaf_of};
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{Checker, IndexError};
 use candor_ledger::note::Note;
@@ -20,15 +27,16 @@ use candor_ledger::policy::Policy;
 use candor_ledger::proof::TlogProof;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::rules::EvolveError;
-use candor_ledger::tree::{Nodes as _, inclusion_path, leaf_hash, root_at};
-use candor_ledger::verify::Fault;
+use candor_ledger::tree::{Nodes as _, inclusion_path, root_at};
 use candor_ledger::verify::entries::unreadable;
+use candor_ledger::verify::{Fault, Finding};
 use candor_storage::index::Directory;
 
 use super::alarm::{Accusation, Alarms};
 use super::clock::ClockMonitor;
 use super::download::Download;
 use super::error::WatchError;
+use super::expiries::Expiries;
 use super::metrics::Metrics;
 use super::policy::{FollowedPolicy, SignedCheckpoint};
 use super::replayed::{Position, ReplayedLedger, StallReason};
@@ -37,19 +45,33 @@ use super::source::Source;
 use super::spool::SpoolReader;
 use super::state_dir::StateDir;
 use super::store::Store;
+use super::store_dirs;
+use crate::expiry::KnownExpiries;
 use crate::misbehaviour::seal_fault;
 
 /// The store's keys for the checkpoint that covers the tree, and for the followed changes.
 const SIGNED_KEY: &[u8] = b"\xf0signed";
 const CHANGES_KEY: &[u8] = b"\xf0changes";
 pub(super) const CHECKPOINT_FILE: &str = "checkpoint";
+const INDEX_DIR: &str = "replay/index";
 
 /// Replays one ledger.
 pub(super) struct Follower {
     source: Source,
+    /// The size of the source's newest checkpoint, as it last stated it.
+    source_size: TreeSize,
+    /// The auditor's own policy.
+    configured: Policy,
     policy: FollowedPolicy,
     store: Store,
     index: Checker,
+    pub(super) expiries: Expiries,
+    known: KnownExpiries,
+    /// `--accept-expiries-before`.
+    accepted: TreeSize,
+    /// The index record that was last reported as not recomputed.
+    reported_record: Option<Seq>,
+    next_purge: Instant,
     /// The checkpoint that covers the tree. The replay may be behind it.
     signed: Option<SignedCheckpoint>,
     /// The newest checkpoint that was ever replayed. It is ahead while the state is rebuilt.
@@ -64,6 +86,39 @@ pub(super) struct Follower {
 enum StopReason {
     Error(WatchError),
     Misbehaviour(Box<Accusation>),
+    /// The replay has failed, but stubs may be the cause.
+    Stubs(Box<Finding>),
+    /// An earlier release wrote the state, which therefore lacks what an expiry needs.
+    OldState,
+}
+
+/// The reason why an entry was not accepted.
+enum EntryFault {
+    /// The log's fault, whatever the stubs before it say.
+    Evident(String),
+    /// The rules or the index reject the entry, in the state so far.
+    Rejected(Box<Finding>),
+    Other(StopReason),
+}
+
+impl From<WatchError> for EntryFault {
+    fn from(error: WatchError) -> Self {
+        Self::Other(error.into())
+    }
+}
+
+impl From<EvolveError> for EntryFault {
+    fn from(error: EvolveError) -> Self {
+        let (fault, code, seq) = match error {
+            EvolveError::Broken { seq, .. } => (Fault::Tampered, "rule-broken", seq),
+            EvolveError::NotUnderstood { seq, .. } => {
+                (Fault::NotUnderstood, "entry-not-understood", seq)
+            }
+            EvolveError::View(error) => return WatchError::from(error).into(),
+        };
+        let problem = escaped(&error.to_string()).to_string();
+        Self::Rejected(Box::new(Finding::at(fault, code, seq, problem)))
+    }
 }
 
 impl From<WatchError> for StopReason {
@@ -82,16 +137,22 @@ impl Follower {
     pub(super) fn open(
         source: Source,
         policy: &Policy,
+        accepted: TreeSize,
         ledger: Arc<ReplayedLedger>,
         clock: ClockMonitor,
         dir: Arc<StateDir>,
         metrics: Arc<Metrics>,
     ) -> Result<Self, WatchError> {
-        let store = Store::open(&dir.path("replay/state"))?;
-        let index = Directory::open(&dir.path("replay/index")).map_err(WatchError::damaged)?;
+        let store = store_dirs::open(&dir)?;
         let signed = store
             .get(SIGNED_KEY)?
             .map(|note| SignedCheckpoint::parse(&note));
+        let index = Directory::open(&dir.path(INDEX_DIR)).map_err(WatchError::damaged)?;
+        if signed.is_none() {
+            // A crash may have interrupted `start_again`.
+            index.clear().map_err(WatchError::damaged)?;
+        }
+
         let newest_replayed = dir
             .read(CHECKPOINT_FILE)?
             .map(|note| SignedCheckpoint::parse(note.as_bytes()))
@@ -100,7 +161,14 @@ impl Follower {
 
         let follower = Self {
             source,
+            source_size: TreeSize(0),
+            configured: policy.clone(),
             policy: FollowedPolicy::restore(&ledger.origin, policy, changes.as_deref())?,
+            expiries: Expiries::load(&store)?,
+            known: KnownExpiries::default(),
+            accepted,
+            reported_record: None,
+            next_purge: Instant::now(),
             store,
             index: Checker::open(index).map_err(WatchError::damaged)?,
             signed: signed.transpose().map_err(WatchError::damaged)?,
@@ -128,33 +196,55 @@ impl Follower {
 
     /// Replays the ledger up to the source's newest checkpoint, or raises the alarm.
     pub(super) fn catch_up(&mut self, alarms: &Alarms) -> Result<(), WatchError> {
-        let outcome = self.advance();
+        let outcome = self.advance(alarms);
         let stall_reason = match &outcome {
-            Err(StopReason::Error(WatchError::Policy(_))) => Some(StallReason::Policy),
-            Err(StopReason::Error(_)) => Some(StallReason::Source),
-            Ok(()) | Err(StopReason::Misbehaviour(_)) => None,
+            Err(WatchError::Policy(_)) => Some(StallReason::Policy),
+            Err(_) => Some(StallReason::Source),
+            Ok(()) => None,
         };
         let is_refused = stall_reason == Some(StallReason::Policy);
         self.metrics.policy_not_met.set(is_refused.into());
         self.ledger.stall_reason.send_replace(stall_reason);
 
-        match outcome {
-            Ok(()) => Ok(()),
-            Err(StopReason::Misbehaviour(accusation)) => {
-                alarms.raise(&self.ledger.origin, *accusation, self.policy.receipts());
-                Ok(())
-            }
-            Err(StopReason::Error(error)) => {
-                self.source.switch_node();
-                self.metrics.errors.inc();
-                Err(error)
+        if outcome.is_err() {
+            self.source.switch_node();
+            self.metrics.errors.inc();
+        }
+        outcome
+    }
+
+    /// Replays until every stub is accounted for, if need be from the start.
+    fn advance(&mut self, alarms: &Alarms) -> Result<(), WatchError> {
+        loop {
+            // A node serves a stub only once a checkpoint covers its removal. So the next checkpoint
+            // must account for this one, but not for those that come with it.
+            let unaccounted = self.expiries.unaccounted();
+            match self.replay_to_newest() {
+                Ok(()) => match self.expiries.finding_at_end() {
+                    None => break,
+                    Some(finding) if self.expiries.unaccounted() == unaccounted => {
+                        self.learn_from(finding.into())?;
+                    }
+                    Some(_) => (),
+                },
+                Err(StopReason::Stubs(finding)) => self.learn_from(finding)?,
+                Err(StopReason::OldState) => self.start_again()?,
+                Err(StopReason::Error(error)) => return Err(error),
+                Err(StopReason::Misbehaviour(accusation)) => {
+                    alarms.raise(&self.ledger.origin, *accusation, self.policy.receipts());
+                    return Ok(());
+                }
             }
         }
+
+        self.known = KnownExpiries::default();
+        self.purge_if_due()
     }
 
     /// Downloads, replays and publishes batches up to the source's newest checkpoint.
-    fn advance(&mut self) -> Result<(), StopReason> {
-        if self.ledger.position().is_none() {
+    fn replay_to_newest(&mut self) -> Result<(), StopReason> {
+        let applied = rules::size(&self.store).map_err(WatchError::from)?;
+        if self.ledger.position().is_none() || applied < self.signed_size() {
             self.resume()?;
         }
 
@@ -167,6 +257,7 @@ impl Follower {
             return Err(WatchError::Policy(problem).into());
         }
 
+        self.source_size = size;
         self.metrics.source_size.set(size.0);
         if self.signed_size() >= size {
             // Other nodes may have newer checkpoints, or other ones.
@@ -191,7 +282,7 @@ impl Follower {
         }
     }
 
-    /// Finishes the batch that an earlier process stored.
+    /// Finishes the batch that an earlier process or round stored.
     fn resume(&mut self) -> Result<(), StopReason> {
         let Some(signed) = self.signed.clone() else {
             return Ok(());
@@ -223,6 +314,20 @@ impl Follower {
         self.dir.path("replay/spool")
     }
 
+    /// The entries belong to the tenants, so no copy stays behind.
+    fn clear_spool(&self) -> Result<(), WatchError> {
+        std::fs::write(self.spool_path(), b"").map_err(WatchError::damaged)
+    }
+
+    fn downloader(&self) -> Download<'_> {
+        Download {
+            source: &self.source,
+            policy: &self.policy,
+            tree: &self.ledger.tree,
+            expired: &self.known.expired,
+        }
+    }
+
     /// Compares a checkpoint with the tree, if the tree is large enough.
     fn contradiction(&self, other: &SignedCheckpoint) -> Result<Option<Accusation>, WatchError> {
         let stated = &other.checkpoint;
@@ -237,11 +342,7 @@ impl Follower {
 
     /// Stores the next batch of entries, and returns the checkpoint that covers them.
     fn download(&mut self, newest: &SignedCheckpoint) -> Result<SignedCheckpoint, StopReason> {
-        let download = Download {
-            source: &self.source,
-            policy: &self.policy,
-            tree: &self.ledger.tree,
-        };
+        let download = self.downloader();
         let (signed, root) = download.run(self.signed_size(), newest, &self.spool_path())?;
         if root != signed.checkpoint.root {
             let scratch = self.dir.path("replay/other-tree");
@@ -302,9 +403,13 @@ impl Follower {
                 self.store
                     .put(CHANGES_KEY, Some(self.policy.encode_steps()));
             }
+            if self.expiries.is_settled() && self.unvouched_index_record().is_none() {
+                let vouched = &mut self.expiries.tally.vouched;
+                *vouched = signed.checkpoint.size.0.max(*vouched);
+            }
+
             self.commit()?;
-            // The entries belong to the tenants, so no copy stays behind.
-            std::fs::write(self.spool_path(), b"").map_err(WatchError::damaged)?;
+            self.clear_spool()?;
         }
         Ok(())
     }
@@ -355,7 +460,7 @@ impl Follower {
         let mut is_rotating = false;
         while signed.checkpoint.size.covers(spool.next) {
             let seq = spool.read(&mut line).map_err(WatchError::damaged)?;
-            if is_resumed && self.ledger.tree.node(0, seq.0).ok() != Some(leaf_hash(&line)) {
+            if is_resumed && self.ledger.tree.node(0, seq.0).ok() != Some(leaf_of(&line)) {
                 return Err(WatchError::damaged("the spool does not match the tree").into());
             }
 
@@ -364,15 +469,12 @@ impl Follower {
                 self.commit()?;
             }
 
-            let entry = match self.check_entry(signed, seq, &line, applied)? {
-                Ok(entry) => entry,
-                Err(fault) => {
-                    let note = (&*signed.note, signed.checkpoint.size);
-                    let accusation = Accusation::entry(fault, seq, &line, note, &self.ledger.tree);
-                    return Err(accusation.map_err(WatchError::damaged)?.into());
-                }
+            let Some(entry) = self.check_line(signed, seq, &line, applied)? else {
+                continue;
             };
-            self.clock.push(&entry);
+            if let Some(head) = self.clock.push(&entry) {
+                self.push_vouched(seq, &head)?;
+            }
 
             // A rotation takes effect with the next seal, whose receipt therefore belongs to it.
             let is_change = match entry.op() {
@@ -394,48 +496,89 @@ impl Follower {
         Ok(changes)
     }
 
-    /// Checks an entry against the rules, the index and the checkpoint. The inner error is the
-    /// log's fault.
+    /// Checks a line of the spool, and returns its entry unless it is a stub.
+    fn check_line(
+        &mut self,
+        signed: &SignedCheckpoint,
+        seq: Seq,
+        line: &[u8],
+        applied: TreeSize,
+    ) -> Result<Option<Entry>, StopReason> {
+        let stub = Stub::parse(line);
+        let is_certain = stub.is_none() && self.expiries.is_settled_before(seq);
+        let checked = match &stub {
+            Some(stub) => self.check_stub(seq, stub, applied).map(|()| None),
+            None => self.check_entry(signed, seq, line, applied).map(Some),
+        };
+
+        let explanation = match checked {
+            Ok(entry) => return Ok(entry),
+            Err(EntryFault::Other(reason)) => return Err(reason),
+            Err(EntryFault::Rejected(finding)) if !is_certain => {
+                return Err(StopReason::Stubs(finding));
+            }
+            Err(EntryFault::Rejected(finding)) if finding.fault != Fault::Tampered => {
+                return Err(too_new(&finding).into());
+            }
+            // The rules name the entry themselves.
+            Err(EntryFault::Rejected(finding)) if finding.code == "rule-broken" => finding.problem,
+            Err(EntryFault::Rejected(finding)) => finding.to_string(),
+            Err(EntryFault::Evident(explanation)) => explanation,
+        };
+        let note = (&*signed.note, signed.checkpoint.size);
+        let accusation = Accusation::entry(explanation, seq, line, note, &self.ledger.tree);
+        Err(accusation.map_err(WatchError::damaged)?.into())
+    }
+
+    fn check_stub(&mut self, seq: Seq, stub: &Stub, applied: TreeSize) -> Result<(), EntryFault> {
+        if !self.expiries.can_apply(None) {
+            return Err(EntryFault::Other(StopReason::OldState));
+        }
+        if !applied.covers(seq) {
+            self.expiries.apply_stub(&mut self.store, stub)?;
+        }
+        Ok(self.index.push_stub(seq).map_err(WatchError::damaged)?)
+    }
+
+    /// Checks an entry against the rules, the index and the checkpoint.
     fn check_entry(
         &mut self,
         signed: &SignedCheckpoint,
         seq: Seq,
         line: &[u8],
         applied: TreeSize,
-    ) -> Result<Result<Entry, String>, WatchError> {
-        let too_new = |problem: &dyn std::fmt::Display| {
-            let problem = escaped(&problem.to_string()).to_string();
-            WatchError::Fatal(format!("{problem}: upgrade `candor-audit`"))
-        };
+    ) -> Result<Entry, EntryFault> {
         let entry = match Entry::parse(line).map_err(|error| unreadable(seq, &error)) {
             Ok(entry) => entry,
             Err(finding) if finding.fault == Fault::Tampered => {
-                return Ok(Err(finding.to_string()));
+                return Err(EntryFault::Evident(finding.to_string()));
             }
-            Err(finding) => return Err(too_new(&finding)),
+            Err(finding) => return Err(too_new(&finding).into()),
         };
 
+        if !self.expiries.can_apply(Some(&entry)) {
+            return Err(EntryFault::Other(StopReason::OldState));
+        }
         if !applied.covers(seq) {
-            match rules::apply(&mut self.store, &entry, line) {
-                Ok(()) => (),
-                Err(error @ EvolveError::Broken { .. }) => return Ok(Err(error.to_string())),
-                Err(error @ EvolveError::NotUnderstood { .. }) => return Err(too_new(&error)),
-                Err(EvolveError::View(error)) => return Err(error.into()),
-            }
+            self.expiries.apply(&mut self.store, &entry, line)?;
+        }
+        // If the source failed here in an earlier round, the declaration is already applied.
+        if applied.0 <= seq.0 + 1 {
+            self.check_declaration(seq)?;
         }
 
         match self.index.push(&entry) {
             Ok(()) => (),
-            Err(IndexError::FalseRun(finding)) => return Ok(Err(finding.to_string())),
-            Err(error) => return Err(WatchError::damaged(error)),
+            Err(IndexError::FalseRun(finding)) => return Err(EntryFault::Rejected(finding)),
+            Err(error) => return Err(WatchError::damaged(error).into()),
         }
 
         if signed.checkpoint.size.last() == Some(seq)
             && let Some(fault) = seal_fault(&signed.checkpoint, &entry, line)
         {
-            return Ok(Err(format!("entry {seq}: {fault}")));
+            return Err(EntryFault::Evident(format!("entry {seq}: {fault}")));
         }
-        Ok(Ok(entry))
+        Ok(entry)
     }
 
     /// Builds the receipt of an entry under `signed`, from the watcher's own tree.
@@ -458,11 +601,16 @@ impl Follower {
     /// Stores the index first, because it can skip entries that it already has.
     fn commit(&mut self) -> Result<(), WatchError> {
         self.index.sync().map_err(WatchError::damaged)?;
+        self.expiries.save(&mut self.store)?;
         Ok(self.store.commit()?)
     }
 
-    /// Lets the witness cosign up to a replayed checkpoint.
+    /// Lets the witness cosign up to a replayed checkpoint, unless something there is still unchecked.
     fn publish(&mut self, signed: &SignedCheckpoint) -> Result<(), WatchError> {
+        if !self.expiries.is_settled() {
+            return Ok(());
+        }
+
         let size = signed.checkpoint.size;
         if self.index.size() < size {
             return Err(WatchError::damaged("the index is behind the ledger"));
@@ -484,8 +632,13 @@ impl Follower {
         let position = Position {
             signed: signed.clone(),
             changes: self.policy.receipts(),
+            checked_from: self.checked_from(),
         };
         self.ledger.position.send_replace(Some(Arc::new(position)));
         Ok(())
     }
+}
+
+fn too_new(finding: &Finding) -> WatchError {
+    WatchError::Fatal(format!("{finding}: upgrade `candor-audit`"))
 }

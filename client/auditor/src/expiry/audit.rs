@@ -1,0 +1,176 @@
+//! Feeds a full audit's replay, and checks each declaration whose entries still exist.
+
+use std::collections::BTreeSet;
+
+use candor_ledger::entry::Entry;
+use candor_ledger::expiry::{Declared, Expiry, Stub};
+use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::replay::{ReadEntry, RecordText, Replay};
+use candor_ledger::rules::{roles, settings};
+use candor_ledger::tree::NodeHash;
+use candor_ledger::verify::{Fault, Finding};
+use candor_records::expiry::is_context;
+use candor_records::schema::RecordKind;
+
+use super::blocks::{Block, Blocks};
+use super::{DeclaredEntries, KnownExpiries, check_counts};
+use crate::pages::{Lines, Page};
+use crate::read::ReadError;
+
+/// The expiries of one audit, which may take several passes over the ledger.
+#[derive(Default)]
+pub(crate) struct ExpiryAudit {
+    known: KnownExpiries,
+    pass: Pass,
+    /// What the last pass has found expired.
+    pub(crate) removed: Vec<Expiry>,
+    /// Whether the last pass may have met a removal in progress. Its report is then void.
+    pub(crate) must_repeat: bool,
+}
+
+#[derive(Default)]
+struct Pass {
+    blocks: Blocks,
+    /// The declarations that stubs name.
+    named: BTreeSet<Seq>,
+    /// The entries that verdicts depend on.
+    context: Vec<Entry>,
+}
+
+impl ExpiryAudit {
+    /// Like [`Replay::push_read`]. `read_page` reads from the same source.
+    pub(crate) fn push(
+        &mut self,
+        replay: &mut Replay<'_>,
+        read: &ReadEntry,
+        mut read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+        mut completed: impl FnMut(u8, u64, NodeHash),
+    ) -> bool {
+        let stub = self.stub_for(Seq(replay.size().0), read, &mut read_page);
+        let read = stub.as_deref().unwrap_or(read);
+        let mut on_node = |level: u8, index: u64, hash: NodeHash| {
+            self.pass.blocks.push(level, hash);
+            completed(level, index, hash);
+        };
+        if !replay.push_read(read, &mut on_node) {
+            return false;
+        }
+
+        if let Some(stub) = read.stub() {
+            self.pass.named.insert(stub.expiry);
+        } else if read.record().as_ref().is_some_and(may_be_context)
+            && let Some(entry) = read.entry()
+            && is_context(&entry)
+        {
+            self.pass.context.push(entry.into_owned());
+        }
+
+        if let Some(declared) = replay.wanted_expiry().cloned() {
+            self.check_declaration(replay, &declared, read_page);
+        }
+        replay.stopped().is_none()
+    }
+
+    /// Ends a pass, after its last checkpoint.
+    pub(crate) fn end_pass(
+        &mut self,
+        replay: &Replay<'_>,
+        read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+    ) -> Result<(), ReadError> {
+        self.removed = replay.expiries().to_vec();
+        let mut named = std::mem::take(&mut self.pass).named;
+        for expiry in &self.removed {
+            if replay.sealed().covers(expiry.removed) {
+                named.remove(&expiry.declared);
+            }
+        }
+
+        let has_failed = replay.stopped().is_some() || replay.unaccounted_stub().is_some();
+        self.must_repeat = has_failed && self.known.learn(&named, read_page)?;
+        Ok(())
+    }
+
+    /// Returns the stub that must take the place of what was read at `seq`, if any.
+    fn stub_for(
+        &self,
+        seq: Seq,
+        read: &ReadEntry,
+        mut read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+    ) -> Option<Box<ReadEntry>> {
+        if read.stub().is_some() {
+            return None;
+        }
+
+        let stub = if read.op().is_some() {
+            let declaration = self.known.expired.expiry_of(seq)?;
+            let entry = read.entry()?;
+            Stub::of(&entry, &entry.encode(), declaration)
+        } else {
+            // A node may have overwritten the line while it was being read.
+            Stub::parse(read_page(seq).ok()?.first()?)?
+        };
+        ReadEntry::each(&[stub.encode().as_slice()])
+            .pop()
+            .map(Box::new)
+    }
+
+    fn check_declaration(
+        &mut self,
+        replay: &mut Replay<'_>,
+        declared: &Declared,
+        read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+    ) {
+        let entries = match self.read_entries(declared, replay.size(), read_page) {
+            Ok(entries) => entries,
+            Err(cause) => {
+                let problem = format!("the entries that it declares cannot be read again: {cause}");
+                let fault = Fault::NotUnderstood;
+                replay.report(Finding::at(fault, "not-readable", declared.seq, problem));
+                return replay.stop();
+            }
+        };
+
+        self.pass.named.extend(entries.expired_by);
+        if replay.supply_expiry(entries.expiring)
+            && let Some(finding) = check_counts(declared, &entries.counted, &self.pass.context)
+        {
+            replay.report(finding);
+        }
+    }
+
+    /// Reads the declared entries, and verifies that they are the ones that were replayed. The
+    /// declaration's digest does not show that: its writer chose it.
+    fn read_entries(
+        &self,
+        declared: &Declared,
+        size: TreeSize,
+        read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+    ) -> Result<DeclaredEntries, String> {
+        let mut lines = Lines::new(read_page);
+        let mut entries = DeclaredEntries::new(&declared.tenant);
+        let mut block = Block::new();
+        for seq in declared.positions().iter() {
+            if !block.contains_key(&seq) {
+                block.clear();
+                for position in Blocks::around(seq, size).map(Seq) {
+                    let line = lines.get(position).map_err(|error| error.to_string())?;
+                    block.insert(position, line.unwrap_or_default().to_vec());
+                }
+                if !self.pass.blocks.matches(seq, &block) {
+                    return Err(format!("the lines around entry {seq} have changed"));
+                }
+            }
+
+            let line = block.get(&seq).map(Vec::as_slice).unwrap_or_default();
+            if !entries.push(&self.known.expired.substitute(seq, line)) {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+}
+
+/// Spares most records the cost of becoming an [`Entry`].
+fn may_be_context(record: &RecordText<'_>) -> bool {
+    record.kind == RecordKind::Model || [roles::KIND, settings::KIND].contains(&record.kind)
+}
