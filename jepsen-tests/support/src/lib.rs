@@ -10,6 +10,7 @@
     reason = "test"
 )]
 
+pub mod expired;
 pub mod indexed;
 #[cfg(feature = "mock")]
 pub mod mock;

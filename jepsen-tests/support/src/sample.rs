@@ -13,6 +13,7 @@ use candor_ledger::entry::{
     Nonce, Params, ReadHit, RecordAdd, Revocation, RulesChange, Seal, Subject, Verdict, Write,
 };
 use candor_ledger::evidence::{Evidence, EvidenceBuilder};
+use candor_ledger::expiry::leaf_of;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
 use candor_ledger::policy::Policy;
@@ -446,7 +447,7 @@ impl Sample {
         let mut levels: Vec<Vec<u8>> = Vec::new();
         let mut frontier = candor_ledger::tree::Frontier::new();
         for line in &self.lines {
-            frontier.push_with(leaf_hash(line), &mut |level, _, hash| {
+            frontier.push_with(leaf_of(line), &mut |level, _, hash| {
                 let level = usize::from(level);
                 levels.resize_with(levels.len().max(level + 1), Vec::new);
                 levels[level].extend(hash.0);

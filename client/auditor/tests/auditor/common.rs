@@ -1,6 +1,7 @@
 //! An auditor's working directory: a policy, tokens, saved checkpoints and an honest node's ledger.
 
 use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
 
 use serde_json::Value;
@@ -26,6 +27,10 @@ impl Fixture {
         }
         sample.write_folder(&at("node/ledger"));
         Self { folder }.token("token", TOKEN)
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
     }
 
     /// Adds a token file.

@@ -4,6 +4,8 @@
 mod cli;
 #[cfg(feature = "online")]
 mod common;
+#[cfg(feature = "online")]
+mod expiry;
 mod export;
 #[cfg(feature = "online")]
 mod grpc;

@@ -6,9 +6,10 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::OnceLock;
 use std::thread;
 
+use candor_ledger::expiry::leaf_of;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::tile::{TileId, TileKind, push_to_bundle};
-use candor_ledger::tree::{Frontier, leaf_hash};
+use candor_ledger::tree::Frontier;
 use serde_json::Value;
 
 use crate::common::{Fixture, TOKEN};
@@ -23,7 +24,7 @@ fn shared() -> &'static Sample {
 }
 
 /// Returns the pages that an honest node serves.
-fn honest(sample: &Sample) -> Pages {
+pub(crate) fn honest(sample: &Sample) -> Pages {
     let size = sample.sealed();
     let mut pages = Pages::new();
     for (size, note) in &sample.notes {
@@ -35,7 +36,7 @@ fn honest(sample: &Sample) -> Pages {
     let mut levels: BTreeMap<u8, Vec<[u8; 32]>> = BTreeMap::new();
     let mut frontier = Frontier::new();
     for line in &sample.lines {
-        frontier.push_with(leaf_hash(line), &mut |level, _, hash| {
+        frontier.push_with(leaf_of(line), &mut |level, _, hash| {
             if level % 8 == 0 {
                 levels.entry(level / 8).or_default().push(hash.0);
             }
@@ -64,7 +65,7 @@ fn honest(sample: &Sample) -> Pages {
 
 /// Serves the pages until the test ends. Entries require the token, and the first `refusals`
 /// requests for each page fail.
-fn serve(pages: Pages, refusals: u32) -> String {
+pub(crate) fn serve(pages: Pages, refusals: u32) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {

@@ -179,6 +179,11 @@ fn serve(state: NodeState) -> (String, Arc<Mutex<NodeState>>) {
     (format!("grpc://{address}"), state)
 }
 
+/// Serves a ledger honestly, and returns the node's URL.
+pub(crate) fn serve_sample(sample: &Sample) -> String {
+    serve(NodeState::from_sample(sample)).0
+}
+
 impl Fixture {
     /// Audits a node whose data was modified by `change`, and returns the first finding.
     fn audit_tampered(

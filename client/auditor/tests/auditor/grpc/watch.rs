@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use candor_ledger::canonical::Object;
@@ -11,6 +12,7 @@ use candor_ledger::entry::{
     Body, Content, Erase, KeysChange, LogKeys, Member, MemberChange, RecordAdd, RulesChange,
     Subject, reserved,
 };
+use candor_ledger::expiry::UNJUDGED;
 use candor_ledger::head::Head;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
@@ -19,10 +21,12 @@ use candor_ledger::signing::{CosignerKey, HeadKey, SigningKeys, WitnessKey};
 use candor_ledger::text::base64;
 use candor_ledger::tree::{consistency_path, root_at};
 use reqwest::Method;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::{NodeState, TOKEN, serve};
+use crate::expiry::false_expiries;
+use candor_test_support::expired::{self, CASE};
 use candor_test_support::indexed::{self, PlainRun};
 use candor_test_support::sample::{ORIGIN, Sample, TENANT, bytes_from, request_id};
 
@@ -104,6 +108,19 @@ impl Outsider {
         let (status, report) = self.once(NodeState::from_sample(sample));
         let explanation = report["misbehaviour"].as_str().unwrap_or_default();
         assert!(status == 1 && explanation.contains(words), "{report}");
+    }
+
+    /// Asks a watcher of this ledger to cosign heads in turn, and returns the keys that signed each.
+    fn cosign(&self, sample: &Sample, old: u64, sizes: &[u64], more: &[&str]) -> Vec<String> {
+        let url = serve(NodeState::from_sample(sample)).0;
+        let watcher = self.start(&[&FOLLOW[..], &[url.as_str()], more].concat());
+        let olds = [old].into_iter().chain(sizes.iter().copied());
+        let cosign = |(old, size): (u64, &u64)| {
+            let (status, lines) = watcher.post_until_replayed(&request(sample, old, *size));
+            assert_eq!(status, 200, "{lines}");
+            self.signers(&head(sample, *size), &lines).join(" ")
+        };
+        olds.zip(sizes).map(cosign).collect()
     }
 
     fn proof(&self) -> String {
@@ -645,6 +662,107 @@ fn an_index_that_omits_a_record_is_named() {
             Some(_) => outsider.assert_accuses(&sample, &format!("entry {seq}:")),
         }
     }
+}
+
+/// Returns whether any file in a directory has this text.
+fn has_text(dir: &Path, text: &str) -> bool {
+    fs::read_dir(dir).unwrap().any(|file| {
+        let path = file.unwrap().path();
+        if path.is_dir() {
+            return has_text(&path, text);
+        }
+        memchr::memmem::find(&fs::read(path).unwrap(), text.as_bytes()).is_some()
+    })
+}
+
+#[test]
+fn a_checker_vouches_for_an_expiry_goes_on_after_it_and_keeps_no_name() {
+    let mut sample = expired::ledger("watch", 0);
+    let holds = ["set", "lift"].map(|action| expired::hold(&mut sample, action).0);
+    let seqs = [3, 5, holds[0], holds[1]];
+    let declared = expired::declare(&mut sample, &seqs, UNJUDGED);
+    let between = sample.sealed().0;
+
+    let outsider = Outsider::from_sample(&sample);
+    let state = outsider.dir.path().join("state");
+    let signers = outsider.cosign(&sample, 0, &[between], &[]);
+    assert_eq!(signers, ["checker witness"]);
+    assert!(has_text(&state, CASE));
+
+    expired::remove(&mut sample, &declared);
+    expired::set_stubs(&mut sample, &seqs, declared.seq);
+    let (status, report) = outsider.once(NodeState::from_sample(&sample));
+    let expired = json!({ "checked": 4, "unchecked": 0 });
+    assert_eq!((status, &report["expired"]), (0, &expired), "{report}");
+    assert!(!has_text(&state, CASE));
+
+    expired::note(&mut sample, "loan-of-bob");
+    let size = sample.seal().0;
+    let signers = outsider.cosign(&sample, between, &[size], &[]);
+    assert_eq!(signers, ["checker witness"]);
+}
+
+#[test]
+fn an_early_held_partial_or_miscounted_expiry_raises_the_alarm() {
+    for (sample, words) in false_expiries() {
+        Outsider::from_sample(&sample).assert_accuses(&sample, words);
+    }
+}
+
+#[test]
+fn a_watcher_that_missed_the_lines_goes_on_but_does_not_vouch_for_their_expiry() {
+    let mut sample = expired::ledger("watch", 0);
+    let returning = Outsider::from_sample(&sample);
+    returning.assert_follows(&sample);
+    let declared = expired::declare(&mut sample, &[3, 5], UNJUDGED);
+    let between = sample.sealed().0;
+    expired::remove(&mut sample, &declared);
+
+    for (outsider, stubs) in [
+        (returning, &[3, 5][..]),
+        (Outsider::from_sample(&sample), &[3, 5][..]),
+        (Outsider::from_sample(&sample), &[5][..]),
+    ] {
+        expired::set_stubs(&mut sample, stubs, declared.seq);
+        let (status, report) = outsider.once(NodeState::from_sample(&sample));
+        let expired = json!({ "checked": 0, "unchecked": 2 });
+        assert_eq!((status, &report["expired"]), (0, &expired), "{report}");
+        assert!(!has_text(&outsider.dir.path().join("state"), CASE));
+
+        let signers = outsider.cosign(&sample, 0, &[between, sample.sealed().0], &[]);
+        assert_eq!(signers, ["witness", "checker witness"]);
+    }
+}
+
+#[test]
+fn a_late_checker_needs_consent_for_an_index_that_it_cannot_recompute() {
+    let mut sample = expired::ledger("watch", 0);
+    let fields = PlainRun::of(&sample, Seq(0)).run(&sample).to_record();
+    indexed::record_run(&mut sample, fields);
+    let declared = expired::declare(&mut sample, &[3, 5], UNJUDGED);
+    expired::remove(&mut sample, &declared);
+    expired::set_stubs(&mut sample, &[3, 5], declared.seq);
+
+    let outsider = Outsider::from_sample(&sample);
+    let size = sample.sealed().0;
+    assert_eq!(outsider.cosign(&sample, 0, &[size], &[]), ["witness"]);
+    let accept = ["--accept-expiries-before", "100"];
+    let signers = outsider.cosign(&sample, size, &[size], &accept);
+    assert_eq!(signers, ["checker witness"]);
+}
+
+#[test]
+fn a_stub_without_an_expiry_is_tampering_but_another_node_may_be_honest() {
+    let mut sample = expired::ledger("watch", 0);
+    let outsider = Outsider::from_sample(&sample);
+    expired::set_stubs(&mut sample, &[4], Seq(1_000));
+    let (status, report) = outsider.once(NodeState::from_sample(&sample));
+    let code = report["findings"][0]["code"].as_str();
+    assert_eq!((status, code), (1, Some("stub-without-expiry")), "{report}");
+    assert!(report["size"].is_null(), "nothing may be cosigned");
+
+    expired::set_stubs(&mut sample, &[], Seq(0));
+    outsider.assert_follows(&sample);
 }
 
 #[test]

@@ -15,6 +15,7 @@ use candor_ledger::time::Micros;
 use candor_ledger::tree::inclusion_path;
 
 use super::{Case, OTHER, damage, pack};
+use candor_test_support::expired;
 use candor_test_support::sample::{Sample, TENANT, fingerprint};
 
 /// Returns each violation in a full export, and in one that starts after the write.
@@ -33,6 +34,30 @@ pub(crate) fn all() -> Vec<Case> {
         }
     }
     cases.push(genesis_of_another_place());
+    cases.extend(with_stubs());
+    cases
+}
+
+/// Returns exports with true and false stubs, and one in which an expired name is used again.
+fn with_stubs() -> Vec<Case> {
+    let (mut sample, declared) = expired::after_removal("python");
+    let mut again = sample.entries[3].clone();
+    let next = sample.next(TENANT, again.subject.clone(), again.body.clone());
+    again.seq = next.seq;
+    again.prev = next.prev;
+    again.time = next.time;
+    sample.push_entry(again);
+    sample.seal();
+
+    let mut cases = Vec::new();
+    for stubs in [&[][..], &[3, 5], &[3], &[3, 4, 5]] {
+        expired::set_stubs(&mut sample, stubs, declared.seq);
+        for to in [declared.seq.0, sample.sealed().0 - 1] {
+            let folder = pack(&sample, 0, to, None);
+            let name = format!("the stubs {stubs:?}, up to {to}");
+            cases.push(Case { name, folder });
+        }
+    }
     cases
 }
 
