@@ -53,6 +53,14 @@ impl Replay<'_> {
         })
     }
 
+    /// Returns the declaration at this position, if it can still be removed.
+    #[doc(hidden)]
+    pub fn open_declaration(&self, seq: Seq) -> Option<&Declared> {
+        let open = self.expiries.accounting.open();
+        open.map(|(declared, _)| declared)
+            .find(|declared| declared.seq == seq)
+    }
+
     /// Returns the expiries that were removed so far, oldest first.
     #[doc(hidden)]
     pub fn expiries(&self) -> &[Expiry] {

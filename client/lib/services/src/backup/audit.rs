@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::{Body, Entry, Params};
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Positions, Stub};
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
 use candor_ledger::replay::{LedgerReport, Replay};
 use candor_ledger::rules::EvolveError;
@@ -30,6 +32,8 @@ const FINDINGS_SHOWN: usize = 3;
 pub(super) struct NotProved {
     pub(super) outcome: Outcome,
     findings: String,
+    /// Whether the audit had met a stub or a removal, so that it may have got a mixture of both.
+    pub(super) involves_expiry: bool,
 }
 
 /// An audit in progress.
@@ -47,6 +51,10 @@ pub(super) struct Audit<'a> {
     /// The erasures from the entry `erased_from` on.
     erased: BTreeSet<ValueName>,
     erased_from: u64,
+    /// The entries of the removals from there on.
+    expired: ExpiredSet,
+    /// See [`NotProved::involves_expiry`].
+    has_met_expiry: bool,
     progress: Progress<'a>,
     total: u64,
 }
@@ -62,6 +70,7 @@ pub(super) struct AuditSummary {
     pub(super) values: AuditState,
     /// See [`Audit::list_erasures`].
     pub(super) erased: BTreeSet<ValueName>,
+    pub(super) expired: ExpiredSet,
     /// The state from which the next audit can resume.
     pub(super) saved: Option<Vec<u8>>,
 }
@@ -87,14 +96,24 @@ impl<'a> Audit<'a> {
         })
     }
 
-    /// Continues the audit of the newest generation, or starts a full one if its state was not saved
-    /// or is for another policy.
+    /// Starts an audit that checks as much as a resumed one.
+    pub(super) fn without_tenant_rules(
+        policy: &'a Policy,
+        location: &'a Location,
+        manifest: &Manifest,
+    ) -> Self {
+        let replay = Replay::without_tenant_rules(policy);
+        Self::with_replay(policy, replay, location, manifest)
+    }
+
+    /// Continues the audit of the newest generation, unless its state was not saved or is for another
+    /// policy.
     pub(super) async fn resume(
         policy: &'a Policy,
         location: &'a Location,
         manifest: &Manifest,
         progress: Progress<'a>,
-    ) -> anyhow::Result<Self> {
+    ) -> anyhow::Result<Option<Self>> {
         let saved = manifest
             .audit
             .as_ref()
@@ -103,12 +122,12 @@ impl<'a> Audit<'a> {
             && let Some(end) = ParsedCheckpoint::end_at(location, manifest, newest.entries).await?
             && let Some(replay) = Replay::resume(policy, &saved, &end.note)
         {
-            return Ok(Self {
+            return Ok(Some(Self {
                 progress,
                 ..Self::with_replay(policy, replay, location, manifest)
-            });
+            }));
         }
-        Self::new(policy, location, manifest, progress)
+        Ok(None)
     }
 
     /// Continues an audit that was saved at the checkpoint `end`. The caller supplies the later
@@ -128,10 +147,12 @@ impl<'a> Audit<'a> {
 
     fn with_replay(
         policy: &'a Policy,
-        replay: Replay<'a>,
+        mut replay: Replay<'a>,
         location: &'a Location,
         manifest: &Manifest,
     ) -> Self {
+        // A copy must be authentic. It must be restorable also if no checker has seen an expiry.
+        replay.accept_expiries_before(TreeSize(u64::MAX));
         Self {
             policy,
             checkpoints: CheckpointReader::after(location, manifest, replay.size().0),
@@ -142,6 +163,8 @@ impl<'a> Audit<'a> {
             expected_until: 0,
             erased: BTreeSet::new(),
             erased_from: u64::MAX,
+            expired: ExpiredSet::default(),
+            has_met_expiry: false,
             progress: &|_, _| {},
             total: manifest.sealed,
         }
@@ -152,7 +175,7 @@ impl<'a> Audit<'a> {
         self.expected_until = size;
     }
 
-    /// Lists the values that the entries from `first` on erase.
+    /// Lists the values that the entries from `first` on erase, and the entries that they remove.
     pub(super) fn list_erasures(&mut self, first: u64) {
         self.erased_from = first;
     }
@@ -189,6 +212,12 @@ impl<'a> Audit<'a> {
         self.has_changed && self.replay.is_sealed_here()
     }
 
+    /// Returns whether there is a stub whose removal no checkpoint so far covers.
+    #[cfg(feature = "server")]
+    pub(super) fn has_unaccounted_stub(&self) -> bool {
+        self.replay.unaccounted_stub().is_some()
+    }
+
     /// Returns the number of entries audited so far.
     pub(super) fn size(&self) -> u64 {
         self.replay.size().0
@@ -196,11 +225,23 @@ impl<'a> Audit<'a> {
 
     /// Audits the next entry and any checkpoint that ends with it. Returns the values that the entry
     /// refers to.
+    ///
+    /// A full audit fails at a removal unless it got stubs, and any audit unless it got all or none.
     pub(super) async fn push_entry(&mut self, line: &[u8]) -> anyhow::Result<Vec<Reference>> {
+        let seq = Seq(self.size());
+        let stub = Stub::parse(line);
+        let parsed = Entry::parse(line).map(Box::new);
+        let removed = parsed
+            .as_ref()
+            .ok()
+            .and_then(|entry| self.removed_by(entry));
+        self.has_met_expiry |= stub.is_some() || removed.is_some();
+
         if !self.replay.push_entry(line, &mut |_, _, _| ()) {
             // The replay has stopped. Only finishing it, which consumes it, yields the findings.
             let fresh = Replay::new(self.policy);
-            require_proved(std::mem::replace(&mut self.replay, fresh).finish())?;
+            let report = std::mem::replace(&mut self.replay, fresh).finish();
+            require_proved(report, self.has_met_expiry)?;
         }
 
         (self.progress)(self.size(), self.total);
@@ -208,21 +249,27 @@ impl<'a> Audit<'a> {
             self.push_checkpoint(&checkpoint);
         }
 
-        let entry = Entry::parse(line)?;
-        self.state
-            .check_rules(&entry, line)
-            .map_err(|error| rule_error(&entry, &error))?;
+        if let Some(stub) = stub {
+            let checked = self.state.check_stub(&stub);
+            checked.map_err(|error| self.rule_error(seq, &error))?;
+            if let Some(name) = stub.erased {
+                self.note_erasure(seq, name)?;
+            }
+            return Ok(Vec::new());
+        }
+
+        let entry = parsed?;
+        let checked = self.state.check_rules(&entry, line);
+        checked.map_err(|error| self.rule_error(seq, &error))?;
+        if let Some((declaration, positions)) = removed
+            && seq.0 >= self.erased_from
+        {
+            self.expired.insert(declaration, &positions);
+        }
+
         match &entry.body {
             Body::Member(_) | Body::Keys(_) => self.has_changed = true,
-            Body::Erase(erase) => {
-                let name = (entry.tenant.clone(), erase.digest);
-                if self.expected_until > 0 {
-                    self.state.erase(&name)?;
-                }
-                if entry.seq.0 >= self.erased_from {
-                    self.erased.insert(name);
-                }
-            }
+            Body::Erase(erase) => self.note_erasure(seq, (entry.tenant.clone(), erase.digest))?,
             _ => (),
         }
 
@@ -233,6 +280,37 @@ impl<'a> Audit<'a> {
             }
         }
         Ok(references)
+    }
+
+    /// Returns the declaration and its entries, if the next entry is a removal.
+    fn removed_by(&self, entry: &Entry) -> Option<(Seq, Positions)> {
+        let ExpiryRecord::Removal(removal) = ExpiryRecord::of(entry)? else {
+            return None;
+        };
+        let declared = self.replay.open_declaration(removal.declaration)?;
+        Some((declared.seq, declared.positions().clone()))
+    }
+
+    fn note_erasure(&mut self, seq: Seq, name: ValueName) -> anyhow::Result<()> {
+        if self.expected_until > 0 {
+            self.state.erase(&name)?;
+        }
+        if seq.0 >= self.erased_from {
+            self.erased.insert(name);
+        }
+        Ok(())
+    }
+
+    fn rule_error(&self, seq: Seq, error: &EvolveError) -> NotProved {
+        let outcome = match error {
+            EvolveError::Broken { .. } => Outcome::Tampered,
+            EvolveError::NotUnderstood { .. } | EvolveError::View(_) => Outcome::CouldNotCheck,
+        };
+        NotProved {
+            outcome,
+            findings: format!("entry {seq}: {}", escaped(&error.to_string())),
+            involves_expiry: self.has_met_expiry,
+        }
     }
 
     /// Audits a checkpoint that ends with the last entry.
@@ -254,7 +332,7 @@ impl<'a> Audit<'a> {
         let saved = self.replay.save();
         let log = self.replay.log();
         self.replay.ignore_clock();
-        let report = require_proved(self.replay.finish())?;
+        let report = require_proved(self.replay.finish(), self.has_met_expiry)?;
 
         let size = report.size;
         let unsealed = report.unsealed;
@@ -272,6 +350,7 @@ impl<'a> Audit<'a> {
             changes: self.changes,
             values: self.state,
             erased: self.erased,
+            expired: self.expired,
             saved,
         })
     }
@@ -294,20 +373,11 @@ pub(super) fn references(entry: &Entry) -> Vec<Reference> {
     }
 }
 
-fn rule_error(entry: &Entry, error: &EvolveError) -> NotProved {
-    let outcome = match error {
-        EvolveError::Broken { .. } => Outcome::Tampered,
-        EvolveError::NotUnderstood { .. } | EvolveError::View(_) => Outcome::CouldNotCheck,
-    };
-    let findings = format!("entry {}: {}", entry.seq, escaped(&error.to_string()));
-    NotProved { outcome, findings }
-}
-
 fn label(checkpoint: &ParsedCheckpoint) -> String {
     format!("the checkpoint of size {}", checkpoint.size)
 }
 
-fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
+fn require_proved(report: LedgerReport, involves_expiry: bool) -> anyhow::Result<LedgerReport> {
     if report.outcome == Outcome::Proved {
         return Ok(report);
     }
@@ -324,7 +394,10 @@ fn require_proved(report: LedgerReport) -> anyhow::Result<LedgerReport> {
         findings.push(format!("and {omitted} more"));
     }
 
-    let findings = findings.join("; ");
-    let outcome = report.outcome;
-    Err(NotProved { outcome, findings }.into())
+    let error = NotProved {
+        outcome: report.outcome,
+        findings: findings.join("; "),
+        involves_expiry,
+    };
+    Err(error.into())
 }

@@ -1,4 +1,5 @@
-//! Backs up continuously: a segment of the tail every few seconds, and a generation every hour.
+//! Backs up continuously: a segment of the tail every few seconds, and a generation every hour
+//! and after each expiry.
 //!
 //! Each has a thread of its own, so that a long verification does not make the tail lag. Both read
 //! the client configuration again after a failure, so a new token or policy needs no restart.
@@ -189,7 +190,12 @@ impl Shared {
         };
 
         let started = Instant::now();
-        if writer.advance().await? {
+        let advanced = writer.advance().await;
+        if writer.take_has_removal() {
+            // Only a generation removes the expired entries from the files.
+            self.generation_wanted.notify_one();
+        }
+        if advanced? {
             self.state
                 .send_modify(|state| state.advance(writer.size(), started));
         }

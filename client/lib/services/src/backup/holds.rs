@@ -8,6 +8,7 @@ use candor_ledger::rules::{HoldFact, Holds};
 use candor_node::cluster::redo::Redo;
 
 use super::encoding::ValueName;
+use super::expiry::parse_entry;
 use super::location::EntryReader;
 use super::surviving::Surviving;
 
@@ -27,7 +28,9 @@ pub(super) async fn held_values(
     let mut holds = Holds::default();
     let mut rules = 0;
     let mut add = |line: &[u8]| {
-        let entry = Entry::parse(line)?;
+        let Some(entry) = parse_entry(line)? else {
+            return Ok(());
+        };
         match &entry.body {
             Body::Genesis(genesis) => rules = genesis.rules,
             Body::Rules(change) => rules = change.rules,

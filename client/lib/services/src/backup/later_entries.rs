@@ -1,7 +1,7 @@
 //! Reads what was written after a backup: from its own tail, a node's data directory, an export, a
 //! feed's file or a newer backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -10,6 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Stub};
 use candor_ledger::export::{
     CHECKPOINT_FILE, ENTRIES_FILE, EXPORT_FILE, Export, GENESIS_FILE, parse_hidden,
 };
@@ -23,6 +24,8 @@ use serde::Deserialize;
 
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::catch_damage;
+use super::encoding::ValueName;
+use super::expiry::parse_entry;
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::node_copy::NodeCopy;
@@ -58,6 +61,7 @@ enum SourceKind {
 struct FeedLine {
     seq: Option<u64>,
     checkpoint: Option<String>,
+    stub: Option<String>,
 }
 
 impl EntrySource {
@@ -163,6 +167,10 @@ pub(super) struct LaterEntries {
     /// The ranges of later sequence numbers whose entries were read.
     seen: Vec<(u64, u64)>,
     to_reapply: BTreeMap<u64, String>,
+    /// The erasures of which only a stub is left. Without their subjects, they cannot be repeated.
+    expired_erasures: BTreeMap<u64, ValueName>,
+    /// The positions of the records that read as removals.
+    removals: BTreeSet<u64>,
     pub(super) surviving: Surviving,
 }
 
@@ -187,6 +195,8 @@ impl LaterEntries {
             size: None,
             seen: Vec::new(),
             to_reapply: BTreeMap::new(),
+            expired_erasures: BTreeMap::new(),
+            removals: BTreeSet::new(),
             surviving: Surviving::after(backup_size, head, scratch)?,
         })
     }
@@ -231,11 +241,13 @@ impl LaterEntries {
                 SourceKind::Backup(backup) => {
                     let (location, manifest) = &**backup;
                     let Manifest { entries, size, .. } = manifest;
+                    let unknown = ExpiredSet::default();
                     // The genesis entry identifies the ledger. Other entries of the restored backup
                     // need no reading.
                     for range in [0..1, self.backup_size.min(*size)..*size] {
                         cursor.seq = range.start;
-                        let mut reader = EntryReader::new(location, entries, range);
+                        let mut reader =
+                            EntryReader::new(location, entries, range).expiring(&unknown);
                         while let Some(lines) = reader.next().await? {
                             for line in lines {
                                 self.push_entry(&line, &mut cursor)?;
@@ -302,7 +314,12 @@ impl LaterEntries {
                 .strip_prefix(UTF8_BOM)
                 .unwrap_or(&line)
                 .trim_ascii_end();
-            let Ok(FeedLine { seq, checkpoint }) = serde_json::from_slice(line) else {
+            let Ok(FeedLine {
+                seq,
+                checkpoint,
+                stub,
+            }) = serde_json::from_slice(line)
+            else {
                 continue;
             };
 
@@ -315,7 +332,9 @@ impl LaterEntries {
                 if seq != cursor.seq {
                     *cursor = ReadPosition { seq, prev: None };
                 }
-                if !line.starts_with(b"{\"leaf\"") {
+                if let Some(stub) = stub {
+                    self.push_entry(stub.as_bytes(), cursor)?;
+                } else if !line.starts_with(b"{\"leaf\"") {
                     self.push_entry(line, cursor)?;
                 }
             }
@@ -344,7 +363,7 @@ impl LaterEntries {
                 .unwrap_or(&line)
                 .trim_ascii_end();
             // A node that crashed may have left its last entry partially written.
-            let is_torn = !line.ends_with(b"\n") && Entry::parse(trimmed).is_err();
+            let is_torn = !line.ends_with(b"\n") && parse_entry(trimmed).is_err();
             if !is_torn && !trimmed.is_empty() {
                 self.push_entry(trimmed, cursor)?;
             }
@@ -364,6 +383,16 @@ impl LaterEntries {
             return Ok(());
         }
 
+        if let Some(stub) = Stub::parse(line) {
+            cursor.prev = Some(stub.chain);
+            self.note_seen(seq);
+            self.surviving.offer_stub(seq, &stub)?;
+            if let Some(name) = stub.erased {
+                self.expired_erasures.insert(seq, name);
+            }
+            return Ok(());
+        }
+
         let entry = Entry::parse(line).with_context(|| format!("entry {seq} is corrupt"))?;
         let previous = if seq == self.backup_size {
             Some(self.head)
@@ -377,16 +406,22 @@ impl LaterEntries {
                  different history"
         );
 
-        match self.seen.last_mut() {
-            Some((_, end)) if *end == seq => *end += 1,
-            _ => self.seen.push((seq, seq + 1)),
+        self.note_seen(seq);
+        if matches!(ExpiryRecord::of(&entry), Some(ExpiryRecord::Removal(_))) {
+            self.removals.insert(seq);
         }
-
         if Redo::repeats(&entry) {
             self.to_reapply
                 .insert(seq, String::from_utf8(line.to_vec())?);
         }
         self.surviving.offer_entry(&entry, line)
+    }
+
+    fn note_seen(&mut self, seq: u64) {
+        match self.seen.last_mut() {
+            Some((_, end)) if *end == seq => *end += 1,
+            _ => self.seen.push((seq, seq + 1)),
+        }
     }
 
     fn require_genesis(&self, line: &[u8]) -> anyhow::Result<()> {
@@ -415,6 +450,24 @@ impl LaterEntries {
     /// Returns whether a source has entries after those that follow the backup without a gap.
     pub(super) fn has_gap(&self) -> bool {
         self.size > Some(self.surviving.size())
+    }
+
+    /// Returns whether a removal is among the entries that continue the backup.
+    pub(super) fn has_surviving_removal(&self) -> bool {
+        let first = self.removals.first();
+        first.is_some_and(|seq| *seq < self.surviving.size())
+    }
+
+    /// Returns whether a removal is among the entries that are not restored.
+    pub(super) fn has_lost_removal(&self) -> bool {
+        let last = self.removals.last();
+        last.is_some_and(|seq| *seq >= self.surviving.size())
+    }
+
+    /// Returns the values whose erasures are neither restored nor repeated.
+    pub(super) fn unrepeated_erasures(&self) -> impl Iterator<Item = &ValueName> {
+        let lost = self.expired_erasures.range(self.surviving.size()..);
+        lost.map(|(_, name)| name)
     }
 
     /// Returns the operations to repeat from the entries that are not restored themselves.

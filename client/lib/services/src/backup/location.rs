@@ -9,12 +9,14 @@ use std::sync::Mutex;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use candor_ledger::digest::sha3_256;
+use candor_ledger::expiry::ExpiredSet;
 use candor_runtime::locked;
 use candor_storage::Storage;
 use flate2::bufread::MultiGzDecoder;
 
 use super::damage::{Contradiction, DamagedFile, catch_damage};
 use super::encoding::lines;
+use super::expiry::{is_stub, stored_line};
 use super::manifest::{EntryFile, File};
 
 /// The size up to which an archived object is unpacked. A larger one is not referred to.
@@ -80,6 +82,17 @@ impl Location {
     pub(super) async fn load_current(&self, file: &File) -> anyhow::Result<Bytes> {
         let storage = self.storage_for(file)?;
         read_current(storage, &file.name, |stored| verified(file, stored)).await
+    }
+
+    /// Reads an archived file that differs from its digest, if it has stubs: the nodes rewrite it when
+    /// entries expire. Only an audit can verify it.
+    pub(super) async fn load_rewritten(&self, file: &File) -> anyhow::Result<Option<Bytes>> {
+        if !file.archived {
+            return Ok(None);
+        }
+        let object = self.storage_for(file)?.read(&file.name).await?;
+        let contents = object.and_then(|object| unpack(&object));
+        Ok(contents.filter(|contents| lines(contents).any(|line| is_stub(&line))))
     }
 
     /// Reads one of the backup's own files, or else its newest version that `decode` accepts.
@@ -164,6 +177,7 @@ pub(super) struct EntryReader<'a> {
     location: &'a Location,
     files: std::vec::IntoIter<EntryFile>,
     remaining: Range<u64>,
+    expired: Option<&'a ExpiredSet>,
 }
 
 impl<'a> EntryReader<'a> {
@@ -175,7 +189,15 @@ impl<'a> EntryReader<'a> {
             location,
             files: files.cloned().collect::<Vec<_>>().into_iter(),
             remaining: range,
+            expired: None,
         }
+    }
+
+    /// Gives stubs for these entries, and accepts the archived files that the nodes have rewritten.
+    #[cfg(feature = "server")]
+    pub(super) fn expiring(mut self, expired: &'a ExpiredSet) -> Self {
+        self.expired = Some(expired);
+        self
     }
 
     /// Returns the next entries, or `None` at the end of the range.
@@ -192,7 +214,7 @@ impl<'a> EntryReader<'a> {
             ))
         })?;
 
-        let contents = self.location.load(&file).await?;
+        let contents = self.load(&file).await?;
         let mut lines: Vec<_> = lines(&contents).collect();
         let found = lines.len();
         let listed = entries.end - entries.start;
@@ -206,7 +228,30 @@ impl<'a> EntryReader<'a> {
 
         self.remaining.start = entries.end;
         lines.truncate(usize::try_from(end.min(entries.end) - entries.start)?);
-        Ok(Some(lines.split_off((start - entries.start).try_into()?)))
+        let mut lines = lines.split_off((start - entries.start).try_into()?);
+
+        if let Some(expired) = self.expired {
+            for (seq, line) in (start..).zip(&mut lines) {
+                *line = stored_line(expired, seq, std::mem::take(line));
+            }
+        }
+        Ok(Some(lines))
+    }
+
+    async fn load(&self, file: &File) -> anyhow::Result<Bytes> {
+        let damage = match catch_damage(self.location.load(file).await)? {
+            Ok(contents) => return Ok(contents),
+            Err(damage) => damage,
+        };
+
+        let contents = self.location.load_rewritten(file).await?.ok_or(damage)?;
+        ensure!(
+            self.expired.is_some(),
+            "{} has changed since the last run, as it does when entries expire: run `candor backup \
+             create`, which audits it",
+            self.location.storage_for(file)?.describe(&file.name)
+        );
+        Ok(contents)
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod continuous;
 mod create;
 mod damage;
 mod encoding;
+mod expiry;
 mod generations;
 #[cfg(feature = "server")]
 mod holds;

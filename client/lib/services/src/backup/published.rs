@@ -172,14 +172,15 @@ pub(super) async fn publish(
 }
 
 /// Removes the files of this run and earlier ones that a published manifest does not list. Returns
-/// the files with erased values that the bucket keeps, each with the reason.
+/// the files with erased or expired data that the bucket keeps, each with the reason.
 pub(super) async fn remove_unlisted(
     storage: &Storage,
     manifest: &mut Manifest,
 ) -> anyhow::Result<Vec<(String, String)>> {
     let mut listed: BTreeSet<_> = manifest.files().map(|file| file.name.clone()).collect();
     listed.insert(manifest_name(manifest.number));
-    let mut unlisted: BTreeSet<_> = manifest.obsolete.iter().cloned().collect();
+    let obsolete: BTreeSet<_> = manifest.obsolete.iter().cloned().collect();
+    let mut unlisted = obsolete.clone();
     for folder in FOLDERS.into_iter().chain([MANIFESTS]) {
         let names = storage.list(folder).await?.unwrap_or_default().into_keys();
         unlisted.extend(names);
@@ -198,14 +199,14 @@ pub(super) async fn remove_unlisted(
         if !is_segment && run_number(name).is_none_or(|run| run > manifest.number) {
             continue;
         }
-        if !is_segment && !name.starts_with(VALUES) {
+        if !is_segment && !name.starts_with(VALUES) && !obsolete.contains(name) {
             storage.remove(name).await?;
             continue;
         }
 
         // A file that was only merged has a successor, whose lock ends later. An erasure reports that.
         if let Some(reason) = storage.purge(name).await?
-            && (!lists_versions || manifest.obsolete.contains(name))
+            && (!lists_versions || obsolete.contains(name))
         {
             retained.push((storage.describe(name), reason));
         }

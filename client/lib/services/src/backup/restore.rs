@@ -2,13 +2,16 @@
 //!
 //! The newest generation is continued with the backup's tail and with other copies, as far as a
 //! checkpoint proves them. Of the entries after that, only those that protect data are repeated.
+//! What has expired by then is restored as stubs.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 use candor_node::cluster::continuation::{Continuation, LostValue};
@@ -20,6 +23,7 @@ use super::audit::{Audit, references};
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::{DamagedFile, catch_damage};
 use super::encoding::{Value, ValueName, decode_values};
+use super::expiry::{Removals, parse_entry};
 use super::holds::held_values;
 use super::later_entries::{EntrySource, LaterEntries};
 use super::location::{EntryReader, Location};
@@ -175,6 +179,7 @@ impl<'a> Plan<'a> {
         for stored in self.manifest.entries.clone() {
             if (size..self.audited_size).contains(&stored.entries.start)
                 && let Err(damage) = catch_damage(self.location.load(&stored.file).await)?
+                && self.location.load_rewritten(&stored.file).await?.is_none()
             {
                 self.end_audit_by(stored.entries.start, &damage);
             }
@@ -227,12 +232,16 @@ impl<'a> Plan<'a> {
             audit.end_at(self.audited_size);
         }
 
-        audit.expect_values(size);
-        audit.list_erasures(size);
-        let mut later = self.write_entries(&mut node, &mut audit).await?;
+        let mut later = self.read_later_generations().await?;
         let nodes = self.read_sources(&mut later, sources).await?;
+        self.apply_removals(&mut later).await?;
         let redo = later.redo();
         let surviving = &later.surviving;
+        let expired = &surviving.expired;
+
+        audit.expect_values(size);
+        audit.list_erasures(size);
+        self.write_entries(&mut node, &mut audit, expired).await?;
         if surviving.size() > size {
             audit.list_erasures(u64::MAX);
             continue_ledger(&mut node, &mut audit, surviving).await?;
@@ -244,14 +253,18 @@ impl<'a> Plan<'a> {
         let mut erased = erased_by(&redo)?;
         erased.retain(|name| !audited.erased.contains(name));
         let manifest = &self.manifest;
-        let entries = EntryReader::new(location, &manifest.entries, 0..size);
-        let on_hold = held_values(entries, surviving, &redo, &erased).await?;
-        for name in erased.difference(&on_hold) {
+        let on_hold =
+            held_values(self.entries(0..size, expired), surviving, &redo, &erased).await?;
+        for name in erased
+            .difference(&on_hold)
+            .chain(later.unrepeated_erasures())
+        {
             expected.erase(name)?;
         }
 
         let write = |values: &[Value]| write_values(&mut node, values);
-        let mut outputs = read_values(&mut expected, location, manifest, size, write).await?;
+        let mut outputs =
+            read_values(&mut expected, location, manifest, size, expired, write).await?;
         let awaited = expected.awaited();
         let mut lost = Vec::new();
         if surviving.size() > size {
@@ -297,41 +310,101 @@ impl<'a> Plan<'a> {
         })
     }
 
+    /// Notes where the generation ends, and reads the entries of later ones.
+    async fn read_later_generations(&self) -> anyhow::Result<LaterEntries> {
+        let size = self.generation.entries;
+        let unknown = ExpiredSet::default();
+        let read = async |seq: u64| {
+            let lines = self.entries(seq..seq + 1, &unknown).next().await?;
+            anyhow::Ok(lines.unwrap_or_default().concat())
+        };
+        let genesis = read(0).await?;
+        let head = ChainHash::of(&read(size.saturating_sub(1)).await?);
+
+        let mut later = LaterEntries::after(genesis, head, size, self.request.folder)?;
+        let mut first = size;
+        let mut reader = self.entries(size..self.audited_size, &unknown);
+        while let Some(lines) = reader.next().await? {
+            later.push_audited(first, &lines)?;
+            first += u64::try_from(lines.len())?;
+        }
+        Ok(later)
+    }
+
+    /// Finds the entries that have expired by the end of the surviving ones. The generation and any
+    /// other copy may still have their lines.
+    async fn apply_removals(&mut self, later: &mut LaterEntries) -> anyhow::Result<()> {
+        if later.has_lost_removal() {
+            self.warnings.push(
+                "an expiry is among the entries that are not restored: the cases that it removed \
+                 can come back, until they expire again"
+                    .to_owned(),
+            );
+        }
+        if !later.has_surviving_removal() {
+            return Ok(());
+        }
+
+        let mut removals = Removals::default();
+        let unknown = ExpiredSet::default();
+        let mut reader = self.entries(0..self.generation.entries, &unknown);
+        while let Some(lines) = reader.next().await? {
+            lines.iter().try_for_each(|line| removals.push(line))?;
+        }
+
+        for line in later.surviving.lines()? {
+            removals.push(&line?)?;
+        }
+        later.surviving.expired = removals.expired;
+        Ok(())
+    }
+
     /// Audits and writes the generation's entries, and then audits those of later generations.
     async fn write_entries(
         &self,
         node: &mut Restore<RealEnv>,
         audit: &mut Audit<'_>,
-    ) -> anyhow::Result<LaterEntries> {
-        let files = &self.manifest.entries;
+        expired: &ExpiredSet,
+    ) -> anyhow::Result<()> {
         let size = self.generation.entries;
-        let mut genesis = None;
-        let mut head = ChainHash::EMPTY;
-        let mut reader = EntryReader::new(self.location, files, 0..size);
+        let mut reader = self.entries(0..size, expired);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
                 audit.push_entry(line).await?;
-            }
-            if genesis.is_none() {
-                genesis = lines.first().map(|line| line.to_vec());
-            }
-            if let Some(last) = lines.last() {
-                head = ChainHash::of(last);
             }
             node.entries(&lines.iter().map(|line| &**line).collect::<Vec<_>>())?;
         }
 
-        let genesis = genesis.unwrap_or_default();
-        let mut later = LaterEntries::after(genesis, head, size, self.request.folder)?;
-        let mut reader = EntryReader::new(self.location, files, size..self.audited_size);
+        // A ledger that has stubs and ends before their removal is invalid.
+        let has_expired_since = audit.has_unaccounted_stub();
+        let refusal = format!(
+            "generation {} cannot be restored, because some of its entries have expired since",
+            self.generation.number
+        );
+
+        let generations = &self.manifest.generations;
+        let mut reader = self.entries(size..self.audited_size, expired);
         while let Some(lines) = reader.next().await? {
-            let first = audit.size();
             for line in &lines {
                 audit.push_entry(line).await?;
+                if has_expired_since
+                    && !audit.has_unaccounted_stub()
+                    && let Some(next) = generations.iter().find(|next| next.entries == audit.size())
+                {
+                    bail!("{refusal}: restore generation {}", next.number);
+                }
             }
-            later.push_audited(first, &lines)?;
         }
-        Ok(later)
+
+        ensure!(
+            !has_expired_since || self.audited_size == self.manifest.size,
+            "{refusal}, and a later one is damaged"
+        );
+        Ok(())
+    }
+
+    fn entries<'r>(&'r self, range: Range<u64>, expired: &'r ExpiredSet) -> EntryReader<'r> {
+        EntryReader::new(self.location, &self.manifest.entries, range).expiring(expired)
     }
 
     /// Reads the tail and the sources, and settles how far they continue the generation. Returns the
@@ -523,7 +596,7 @@ async fn continue_ledger(
 
         batch.push(line);
         if batch.len() == ENTRY_BATCH || audit.size() == surviving.size() {
-            node.entries(&batch.iter().map(Vec::as_slice).collect::<Vec<_>>())?;
+            node.entries(&batch.iter().map(|line| &**line).collect::<Vec<_>>())?;
             batch.clear();
         }
     }
@@ -546,7 +619,9 @@ fn write_node_values(
 ) -> anyhow::Result<Vec<LostValue>> {
     let mut lost = Vec::new();
     for (count, line) in (1..).zip(surviving.lines()?) {
-        let entry = Entry::parse(&line?)?;
+        let Some(entry) = parse_entry(&line?)? else {
+            continue;
+        };
         for reference in references(&entry) {
             if expected.settle(&reference.name)? != Some(true) {
                 continue;

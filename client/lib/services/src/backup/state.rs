@@ -7,6 +7,7 @@ use std::path::Path;
 #[cfg(feature = "server")]
 use candor_audit::DiskRules;
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::Stub;
 use candor_ledger::rules::EvolveError;
 
 use super::encoding::ValueName;
@@ -96,6 +97,22 @@ impl AuditState {
             Store::Memory(_) => Ok(()),
             #[cfg(feature = "server")]
             Store::Disk { rules, .. } => rules.apply(entry, line),
+        }
+    }
+
+    #[cfg_attr(
+        not(feature = "server"),
+        expect(
+            unused,
+            clippy::unnecessary_wraps,
+            reason = "only a store on disk checks"
+        )
+    )]
+    pub(super) fn check_stub(&mut self, stub: &Stub) -> Result<(), EvolveError> {
+        match &mut self.store {
+            Store::Memory(_) => Ok(()),
+            #[cfg(feature = "server")]
+            Store::Disk { rules, .. } => rules.apply_stub(stub),
         }
     }
 

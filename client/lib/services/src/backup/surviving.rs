@@ -2,7 +2,7 @@
 //!
 //! They wait on disk, because it is known only at the end how far a checkpoint covers them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
@@ -11,8 +11,10 @@ use anyhow::ensure;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::expiry::{ExpiredSet, ExpiryRecord, Stub};
 
 use super::checkpoints::ParsedCheckpoint;
+use super::expiry::stored_line;
 use super::scratch::Scratch;
 
 const ENTRIES: &str = "entries";
@@ -27,6 +29,8 @@ pub(super) struct Surviving {
     head: ChainHash,
     /// The chain hash that each stored checkpoint states, by its size.
     checkpoints: BTreeMap<u64, ChainHash>,
+    /// The entries that are restored as stubs, whichever copy has their lines.
+    pub(super) expired: ExpiredSet,
 }
 
 impl Surviving {
@@ -40,6 +44,7 @@ impl Surviving {
             size,
             head,
             checkpoints: BTreeMap::new(),
+            expired: ExpiredSet::default(),
         })
     }
 
@@ -57,11 +62,22 @@ impl Surviving {
             "entry {} does not follow the other sources: they have different histories",
             entry.seq
         );
+        self.append(line, ChainHash::of(line))
+    }
 
+    /// Takes the stub at `seq` if it is the next one.
+    pub(super) fn offer_stub(&mut self, seq: u64, stub: &Stub) -> anyhow::Result<()> {
+        if seq != self.size {
+            return Ok(());
+        }
+        self.append(&stub.encode(), stub.chain)
+    }
+
+    fn append(&mut self, line: &[u8], head: ChainHash) -> anyhow::Result<()> {
         self.entries.write_all(line)?;
         self.entries.write_all(b"\n")?;
         self.size += 1;
-        self.head = ChainHash::of(line);
+        self.head = head;
         Ok(())
     }
 
@@ -81,35 +97,53 @@ impl Surviving {
     }
 
     /// Gives up the entries after the last checkpoint that matches them. It also ends before a change
-    /// of keys or members whose own checkpoint no source has, because no audit can do without that.
+    /// of keys or members whose own checkpoint no source has, and before a stub whose removal it
+    /// lacks, because no audit can do without those.
     pub(super) fn end_at_checkpoint(&mut self) -> anyhow::Result<()> {
         self.entries.flush()?;
         let mut matching = BTreeMap::new();
         let mut has_changed = false;
+        let mut awaited_removals = BTreeSet::new();
+        let mut end = self.first;
         for (size, line) in (self.first + 1..).zip(self.lines()?) {
             let line = line?;
+            if let Some(stub) = Stub::parse(&line) {
+                awaited_removals.insert(stub.expiry);
+                continue;
+            }
+
+            let entry = Entry::parse(&line)?;
+            if let Some(ExpiryRecord::Removal(removal)) = ExpiryRecord::of(&entry) {
+                awaited_removals.remove(&removal.declaration);
+            }
+
             let chain = ChainHash::of(&line);
-            match Entry::parse(&line)?.body {
+            match entry.body {
                 Body::Member(_) | Body::Keys(_) => has_changed = true,
                 Body::Seal(_) if self.checkpoints.get(&size) == Some(&chain) => {
                     matching.insert(size, chain);
                     has_changed = false;
+                    if awaited_removals.is_empty() {
+                        end = size;
+                    }
                 }
                 Body::Seal(_) if has_changed => break,
                 _ => {}
             }
         }
 
-        self.size = matching.keys().next_back().copied().unwrap_or(self.first);
+        matching.retain(|size, _| *size <= end);
+        self.size = end;
         self.checkpoints = matching;
         Ok(())
     }
 
     /// Reads the entries, once [`Surviving::end_at_checkpoint`] has been called.
-    pub(super) fn lines(&self) -> anyhow::Result<impl Iterator<Item = std::io::Result<Vec<u8>>>> {
+    pub(super) fn lines(&self) -> anyhow::Result<impl Iterator<Item = std::io::Result<Bytes>>> {
         let file = File::open(self.directory.path().join(ENTRIES))?;
-        let count = usize::try_from(self.size - self.first)?;
-        Ok(BufReader::new(file).split(b'\n').take(count))
+        let lines = (self.first..self.size).zip(BufReader::new(file).split(b'\n'));
+        Ok(lines
+            .map(move |(seq, line)| line.map(|line| stored_line(&self.expired, seq, line.into()))))
     }
 
     /// Returns the sizes of the checkpoints, in ascending order.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::verify::{Fault, Outcome};
 
@@ -95,7 +96,17 @@ pub(super) async fn verify_files(
 
     let audited = audit.finish().await?;
     let mut expected = audited.values;
-    let outputs = read_values(&mut expected, location, manifest, manifest.size, |_| Ok(())).await?;
+    let size = manifest.size;
+    let expired = ExpiredSet::default();
+    let outputs = read_values(
+        &mut expected,
+        location,
+        manifest,
+        size,
+        &expired,
+        |_| Ok(()),
+    )
+    .await?;
     let missing_outputs = require_absent(&mut expected, location, manifest).await?;
 
     // Loading a file verifies its digest.
@@ -136,7 +147,10 @@ async fn verify_tail(
         return Ok(());
     }
 
-    let mut audit = Audit::resume(policy, location, manifest, &|_, _| {}).await?;
+    // Only an audit without the tenants' rules can take a removal whose entries are still lines.
+    let mut audit = Audit::resume(policy, location, manifest, &|_, _| {})
+        .await?
+        .unwrap_or_else(|| Audit::without_tenant_rules(policy, location, manifest));
     let mut entries = EntryReader::new(location, &manifest.entries, audit.size()..size);
     while let Some(lines) = entries.next().await? {
         for line in lines {
@@ -210,12 +224,13 @@ fn stray_value(location: &Location, file: &str) -> Contradiction {
 }
 
 /// Reads the values of the first `size` entries, and passes each awaited one to `each`. Returns their
-/// number.
+/// number. The files may still have the values of the `expired` entries.
 pub(super) async fn read_values(
     expected: &mut AuditState,
     location: &Location,
     manifest: &Manifest,
     size: u64,
+    expired: &ExpiredSet,
     mut each: impl FnMut(&[Value]) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     let mut count = 0;
@@ -224,13 +239,15 @@ pub(super) async fn read_values(
         .iter()
         .filter(|stored| stored.entries.start < size)
     {
+        // A repaired file may span several generations.
+        let may_have_others =
+            stored.entries.end > size || expired.count_in(stored.entries.clone()) > 0;
         let mut awaited = Vec::new();
         for value in decode_values(&location.load(&stored.file).await?)? {
             match expected.settle(&value.name)? {
                 Some(true) => awaited.push(value),
                 Some(false) => (),
-                // A repaired file may span several generations.
-                None if stored.entries.end > size => (),
+                None if may_have_others => (),
                 None => bail!(stray_value(location, &stored.file.name)),
             }
         }

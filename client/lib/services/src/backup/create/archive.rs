@@ -7,10 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use anyhow::Context as _;
+use candor_ledger::expiry::ExpiredSet;
 use candor_storage::Storage;
 
 use super::Run;
 use crate::backup::encoding::push_line;
+use crate::backup::expiry::stored_file;
 use crate::backup::location::{EntryReader, Location, digest, unpack};
 use crate::backup::manifest::{EntryFile, File};
 
@@ -52,7 +54,7 @@ impl<'a> ArchivedObjects<'a> {
         }
     }
 
-    /// Returns the object that has exactly these lines.
+    /// Returns the object that has exactly these lines, apart from the padding of stubs.
     pub(super) async fn find(
         &self,
         entries: &Range<u64>,
@@ -68,10 +70,12 @@ impl<'a> ArchivedObjects<'a> {
 
         for name in self.names.get(&entries.start).into_iter().flatten() {
             let object = archive.read(name).await?.unwrap_or_default();
-            if unpack(&object).is_some_and(|unpacked| unpacked == lines) {
+            if let Some(unpacked) = unpack(&object)
+                && (unpacked == lines || stored_file(&ExpiredSet::default(), 0, &unpacked) == lines)
+            {
                 return Ok(Some(File {
                     name: name.clone(),
-                    sha3_256: digest(lines),
+                    sha3_256: digest(&unpacked),
                     len: Some(object.len().try_into()?),
                     checked: run,
                     archived: true,
@@ -115,8 +119,8 @@ impl Run<'_> {
                 referred.insert(first);
             } else {
                 self.warnings.push(format!(
-                    "the archive's file with the entries from {first} differs from the ledger, so \
-                     the backup keeps its own copy"
+                    "the archive's file with the entries from {first} differs from the ledger or \
+                     still has expired ones, so the backup keeps its own copy"
                 ));
             }
         }

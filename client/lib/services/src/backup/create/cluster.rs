@@ -12,6 +12,7 @@ use candor_ledger::ids::{Seq, TreeSize};
 use crate::backup::Status;
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::encoding::{Reference, Value};
+use crate::backup::expiry::Removals;
 
 /// Timeout of one request, for which a node reads 8 MiB from disk.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,6 +64,21 @@ impl Cluster {
 
         let first = range.start;
         bail!("no node has entry {first}, although a checkpoint covers it")
+    }
+
+    /// Reads on to the newest checkpoint. Returns whether there are further removals.
+    pub(super) async fn find_removals(&self, removals: &mut Removals) -> anyhow::Result<bool> {
+        let known = removals.expired.declarations().len();
+        let end = ParsedCheckpoint::parse(self.0.newest_note().await?)?.size;
+        while removals.size < end {
+            for line in self.entries(removals.size..end).await? {
+                // An invalid expiry is for the audit to report.
+                if removals.push(&line).is_err() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(removals.expired.declarations().len() > known)
     }
 
     /// Fetches values. Returns them, and the references to those that no node has.

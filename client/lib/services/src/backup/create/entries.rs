@@ -3,11 +3,13 @@
 use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
+use candor_ledger::expiry::ExpiredSet;
 
 use super::archive::ArchivedObjects;
 use super::{FILE_BYTES, NEVER_CHECKED, Run, SAVE_INTERVAL};
 use crate::backup::audit::Audit;
 use crate::backup::encoding::{Reference, push_line};
+use crate::backup::expiry::{is_stub, stored_line};
 use crate::backup::location::{EntryReader, digest};
 use crate::backup::manifest::EntryFile;
 use crate::backup::published::ENTRIES;
@@ -44,28 +46,39 @@ impl Run<'_> {
     }
 
     async fn fetch_entries(
-        &self,
+        &mut self,
         mut range: Range<u64>,
         expected_digest: &str,
     ) -> anyhow::Result<Vec<u8>> {
         let mut lines = Vec::new();
+        let mut has_stubs = false;
         while !range.is_empty() {
             for line in self.context.cluster.entries(range.clone()).await? {
+                has_stubs |= is_stub(&line);
+                let line = stored_line(&ExpiredSet::default(), range.start, line);
                 push_line(&mut lines, &line);
                 range.start += 1;
             }
         }
 
-        ensure!(
-            digest(&lines) == expected_digest,
-            "the cluster's entries differ from those that were backed up"
-        );
+        if digest(&lines) != expected_digest {
+            ensure!(
+                has_stubs,
+                "the cluster's entries differ from those that were backed up"
+            );
+            // Only a full audit shows that they differ by an expiry.
+            self.manifest.audit = None;
+        }
         Ok(lines)
     }
 
     /// Audits the stored entries that the audit has not seen, and then copies and audits the others
     /// that the newest checkpoint covers, with their values.
-    pub(super) async fn copy_entries(&mut self, audit: &mut Audit<'_>) -> anyhow::Result<()> {
+    pub(super) async fn copy_entries(
+        &mut self,
+        audit: &mut Audit<'_>,
+        expired: &ExpiredSet,
+    ) -> anyhow::Result<()> {
         let location = self.context.location;
         let end = self.manifest.sealed;
         let unseen = audit.size()..self.manifest.size;
@@ -80,6 +93,7 @@ impl Run<'_> {
         let mut batch = Batch::default();
         while audit.size() < end {
             for line in self.context.cluster.entries(audit.size()..end).await? {
+                let line = stored_line(expired, audit.size(), line);
                 let references = audit.push_entry(&line).await?;
                 batch.bytes += references
                     .iter()

@@ -4,6 +4,10 @@
 //! The last of them fixes where the generation ends, and at that point the cluster still retains
 //! every checkpoint that an auditor will need. Then come the entries, which are audited as they
 //! arrive, and the values that they refer to. Nothing is removed before the manifest is published.
+//!
+//! The audit shows which entries have expired, and their files are then rewritten. If it got some
+//! of them as stubs already, it fails. The run then looks for the cluster's removals, rewrites the
+//! files first, and audits everything.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use candor_client::{Config, TlsFiles};
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
@@ -20,6 +25,7 @@ use super::audit::{Audit, AuditSummary, NotProved};
 use super::checkpoints::thin;
 use super::continuity::require_continued;
 use super::damage::{DamagedFile, catch_damage};
+use super::expiry::Removals;
 use super::location::Location;
 use super::manifest::{File, Manifest};
 use super::published::{
@@ -33,6 +39,7 @@ mod check;
 mod checkpoints;
 mod cluster;
 mod entries;
+mod expiry;
 mod locks;
 mod merge;
 mod schedule;
@@ -120,9 +127,10 @@ pub async fn create(
     };
 
     let mut suspects = BTreeSet::new();
+    let mut removals = Removals::default();
     loop {
         let mut run = Run::start(context).await?;
-        let error = match run.copy_and_audit(&suspects).await {
+        let error = match Box::pin(run.copy_and_audit(&suspects, &removals.expired)).await {
             Ok(audited) => return run.complete(&audited).await,
             Err(error) => error,
         };
@@ -131,7 +139,10 @@ pub async fn create(
         if run.is_overtaken().await {
             bail!(OVERTAKEN);
         }
-        if error.is::<NotProved>() {
+        if let Some(not_proved) = error.downcast_ref::<NotProved>() {
+            if not_proved.involves_expiry && cluster.find_removals(&mut removals).await? {
+                continue;
+            }
             run.discard_progress().await?;
         }
 
@@ -166,8 +177,10 @@ struct Run<'a> {
     damaged: Vec<DamagedFile>,
     /// The damaged files that were written again from their old versions.
     put_back: Vec<DamagedFile>,
-    /// The files with values that this run replaced, and that the published manifest may still list.
+    /// The files that this run replaced, and of which no version may remain.
     replaced: Vec<String>,
+    /// Whether any earlier file of entries may have some that have expired.
+    has_expired: bool,
     new_values: u64,
     bytes_verified: u64,
     warnings: Vec<String>,
@@ -202,6 +215,7 @@ impl<'a> Run<'a> {
             damaged: published.damaged,
             put_back: Vec::new(),
             replaced: Vec::new(),
+            has_expired: false,
             new_values: 0,
             bytes_verified: 0,
             warnings: Vec::new(),
@@ -216,9 +230,11 @@ impl<'a> Run<'a> {
     }
 
     /// Repairs the backup, and copies and audits what is new. The published backup stays as it is.
+    /// `expired` is what the cluster has said after an earlier attempt.
     async fn copy_and_audit(
         &mut self,
         suspects: &BTreeSet<String>,
+        expired: &ExpiredSet,
     ) -> anyhow::Result<AuditSummary> {
         let Context {
             location,
@@ -241,14 +257,24 @@ impl<'a> Run<'a> {
             erased_from = 0;
         }
 
-        let mut audit = Audit::resume(policy, location, &self.manifest, progress).await?;
+        if !expired.declarations().is_empty() {
+            self.manifest.audit = None;
+            self.remove_expired_entries(expired).await?;
+        }
+
+        let mut audit = match Audit::resume(policy, location, &self.manifest, progress).await? {
+            Some(resumed) => resumed,
+            None => Audit::new(policy, location, &self.manifest, progress)?,
+        };
         audit.list_erasures(erased_from);
-        self.copy_entries(&mut audit).await?;
+        self.copy_entries(&mut audit, expired).await?;
         audit.require_fresh_checkpoint(started);
         let audited = audit.finish().await?;
 
         self.keep_changes(&audited.changes).await?;
-        self.update_values(&audited.erased).await?;
+        self.remove_expired_entries(&audited.expired).await?;
+        self.update_values(&audited.erased, &audited.expired)
+            .await?;
         self.refer_to_archive().await?;
         Ok(audited)
     }
@@ -267,7 +293,7 @@ impl<'a> Run<'a> {
 
         // The last segment stands for all, because its lock ends last.
         let superseded = super::tail::superseded(context.location, generation.entries).await?;
-        if !audited.erased.is_empty() {
+        if !audited.erased.is_empty() || self.has_expired {
             let last = superseded.firsts.last().copied();
             self.replaced.extend(last.map(super::tail::name));
             if let Some(error) = superseded.unknown {
@@ -275,7 +301,10 @@ impl<'a> Run<'a> {
                 self.report_retained(&format!("old versions in {tail}"), &format!("{error:#}"));
             }
         }
-        self.forget_removed_values().await?;
+        if self.has_expired {
+            self.replace_earlier_entry_files().await?;
+        }
+        self.forget_removed_files().await?;
         self.publish(&superseded.firsts).await?;
         if let Err(error) = self.extend_locks().await {
             self.warnings.push(format!(
@@ -345,8 +374,8 @@ impl<'a> Run<'a> {
 
     fn report_retained(&mut self, place: &str, reason: &str) {
         let problem = format!(
-            "erased contents may remain in {place}: {reason}. Each run tries again \
-             (docs/operate/backup.md, Erasure)"
+            "erased contents or expired entries may remain in {place}: {reason}. Each run tries \
+             again (docs/operate/backup.md, Erasure)"
         );
         if self.context.options.accept_retained {
             self.warnings.push(problem);
@@ -356,7 +385,7 @@ impl<'a> Run<'a> {
     }
 
     /// Drops the obsolete files of the published manifest that are gone with all their versions.
-    async fn forget_removed_values(&mut self) -> anyhow::Result<()> {
+    async fn forget_removed_files(&mut self) -> anyhow::Result<()> {
         let storage = &self.context.location.storage;
         let mut remaining = Vec::new();
         for name in std::mem::take(&mut self.manifest.obsolete) {
@@ -366,11 +395,16 @@ impl<'a> Run<'a> {
             }
         }
 
-        // A file of this run that was repaired has its name again.
-        let values = &self.manifest.values;
-        self.replaced
-            .retain(|name| values.iter().all(|stored| stored.file.name != *name));
+        // A file that is listed must stay. One of this run that was repaired has its name again.
+        let listed: BTreeSet<_> = self
+            .manifest
+            .files()
+            .map(|file| file.name.clone())
+            .collect();
         remaining.append(&mut self.replaced);
+        remaining.retain(|name| !listed.contains(name));
+        remaining.sort_unstable();
+        remaining.dedup();
         self.manifest.obsolete = remaining;
         Ok(())
     }

@@ -10,10 +10,11 @@ use candor_ledger::time::Micros;
 use super::cluster::Cluster;
 use super::values::distinct;
 use crate::backup::Status;
-use crate::backup::audit::Audit;
+use crate::backup::audit::{Audit, AuditSummary};
 use crate::backup::checkpoints::ParsedCheckpoint;
 use crate::backup::continuity::{OtherHistory, require_continued};
 use crate::backup::encoding::push_line;
+use crate::backup::expiry::is_stub;
 use crate::backup::location::Location;
 use crate::backup::manifest::Manifest;
 use crate::backup::published::{ManifestState, highest_from};
@@ -49,6 +50,7 @@ pub(in crate::backup) struct TailWriter<'a> {
     stale_at: Micros,
     /// When the current node was chosen, or last had something new.
     progressed: Instant,
+    has_removal: bool,
 }
 
 impl<'a> TailWriter<'a> {
@@ -69,7 +71,11 @@ impl<'a> TailWriter<'a> {
             (end.ok().flatten(), audit)
         };
 
-        let unusable = || NeedsGeneration("the backup was not audited under this trust policy");
+        let unusable = || {
+            NeedsGeneration(
+                "the backup was audited by another release, or under another trust policy",
+            )
+        };
         let (end, audit) = end.zip(audit).ok_or_else(unusable)?;
         let resumed = Audit::resume_at(&policy, location, &audit, &end).ok_or_else(unusable)?;
         let stale_at = resumed.stale_at();
@@ -84,12 +90,18 @@ impl<'a> TailWriter<'a> {
             audit,
             stale_at,
             progressed: Instant::now(),
+            has_removal: false,
         })
     }
 
     /// Returns the number of entries in the backup.
     pub(in crate::backup) fn size(&self) -> u64 {
         self.end.size
+    }
+
+    /// Returns whether entries have expired in what was copied since the last call.
+    pub(in crate::backup) fn take_has_removal(&mut self) -> bool {
+        std::mem::take(&mut self.has_removal)
     }
 
     /// Copies what is new. Returns whether the backup now has all that the cluster had sealed.
@@ -145,6 +157,7 @@ impl<'a> TailWriter<'a> {
     async fn copy(&mut self, newest: ParsedCheckpoint) -> anyhow::Result<()> {
         let audit = Audit::resume_at(&self.policy, self.location, &self.audit, &self.end);
         let mut audit = audit.context("cannot resume the audit")?;
+        audit.list_erasures(self.end.size);
         let mut entries = Vec::new();
         let mut checkpoints = Vec::new();
         let mut wanted = Vec::new();
@@ -152,6 +165,8 @@ impl<'a> TailWriter<'a> {
 
         while audit.size() < newest.size {
             for line in self.cluster.entries(audit.size()..newest.size).await? {
+                // The backup may hold other entries of that expiry, and its removal may come later.
+                ensure!(!is_stub(&line), NeedsGeneration("entries have expired"));
                 let references = audit.push_entry(&line).await?;
                 bytes += references.iter().map(|value| value.len).sum::<u64>();
                 bytes += u64::try_from(line.len())?;
@@ -174,7 +189,7 @@ impl<'a> TailWriter<'a> {
 
         audit.push_checkpoint(&newest);
         let stale_at = audit.stale_at();
-        let saved = audit.finish().await?.saved;
+        let AuditSummary { saved, expired, .. } = audit.finish().await?;
         checkpoints.push(newest.clone());
 
         // A value that no node has was erased or has expired.
@@ -194,6 +209,7 @@ impl<'a> TailWriter<'a> {
         self.end = newest;
         self.audit = segment.audit;
         self.stale_at = stale_at;
+        self.has_removal |= !expired.declarations().is_empty();
         Ok(())
     }
 }

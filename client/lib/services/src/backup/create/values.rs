@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use candor_ledger::entry::Entry;
+use candor_ledger::expiry::ExpiredSet;
 
 use super::{FILE_BYTES, NEVER_CHECKED, Run};
 use crate::backup::audit;
@@ -11,6 +11,7 @@ use crate::backup::encoding::{
     Reference, Value, ValueName, decode_prefixes, decode_references, decode_values, digest_prefix,
     encode_prefixes, encode_references, encode_values,
 };
+use crate::backup::expiry::parse_entry;
 use crate::backup::location::{EntryReader, overlap};
 use crate::backup::manifest::{AbsentFile, ValueFile};
 use crate::backup::published::{DIGESTS, VALUES, run_number};
@@ -55,8 +56,10 @@ impl Run<'_> {
     pub(super) async fn update_values(
         &mut self,
         erased: &BTreeSet<ValueName>,
+        expired: &ExpiredSet,
     ) -> anyhow::Result<()> {
         self.repair_values(erased).await?;
+        self.remove_expired_values(expired).await?;
         self.remove_erased(erased).await?;
         self.update_absent(erased).await
     }
@@ -130,7 +133,10 @@ impl Run<'_> {
         let mut wanted = Vec::new();
         while let Some(lines) = reader.next().await? {
             for line in lines {
-                for reference in audit::references(&Entry::parse(&line)?) {
+                let Some(entry) = parse_entry(&line)? else {
+                    continue;
+                };
+                for reference in audit::references(&entry) {
                     if !erased.contains(&reference.name) && known.insert(reference.name.clone()) {
                         wanted.push(reference);
                     }

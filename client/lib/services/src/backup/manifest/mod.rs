@@ -49,7 +49,7 @@ pub(super) struct Manifest {
     pub(super) checkpoints: Vec<CheckpointFile>,
     pub(super) values: Vec<ValueFile>,
     pub(super) absent: Vec<AbsentFile>,
-    /// Files with erased values, of which no version may remain.
+    /// Files with erased values or expired entries, of which no version may remain.
     pub(super) obsolete: Vec<String>,
     /// The state of the audit at the newest generation, in hexadecimal.
     pub(super) audit: Option<String>,
