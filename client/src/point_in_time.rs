@@ -218,8 +218,8 @@ impl Client {
             Ok(recorded) => Ok(recorded.entry.time),
             Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => {
                 Err(invalid_moment(&format!(
-                    "entry {seq} belongs to another tenant, and only a cluster-wide auditor may \
-                     read its time; specify a time or one of your own entries"
+                    "entry {seq} has expired or belongs to another tenant, and only a cluster-wide \
+                     auditor may read its time; specify a time or one of your own entries"
                 )))
             }
             Err(error) => Err(error),

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Read as _};
 use candor_ledger::anchoring::{AuditOptions, Observations, OutsideProofs};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest};
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::Stub;
 use candor_ledger::head::Head;
 use candor_ledger::ids::TreeSize;
 use candor_ledger::note::NOTE_LEN_MAX;
@@ -37,6 +38,8 @@ struct EntryLine {
 struct HiddenLine {
     leaf: String,
     seq: u64,
+    /// Of an entry that has expired.
+    stub: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -147,9 +150,16 @@ impl FeedCheck<'_> {
                 Err(unreadable(NO_START))
             }
             line if line.starts_with(HIDDEN) => {
-                let HiddenLine { leaf, seq } = parse(line)?;
+                let HiddenLine { leaf, seq, stub } = parse(line)?;
+                let leaf = parse_hash(&leaf)?;
+                if let Some(stub) = stub
+                    && Stub::parse(stub.as_bytes()).is_none_or(|stub| stub.leaf != leaf)
+                {
+                    return Err(unreadable("the stub is not that of this leaf"));
+                }
+
                 self.hidden += 1;
-                self.push_leaf(place, seq, parse_hash(&leaf)?)
+                self.push_leaf(place, seq, leaf)
             }
             line => {
                 let EntryLine { seq } = parse(line)?;

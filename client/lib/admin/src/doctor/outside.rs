@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use candor_audit::anchors::{CHECKPOINT_EXTENSION, Day};
-use candor_client::{AnchorOptions, Client, StoredHead, VerifiedCheckpoint};
+use candor_client::{AnchorOptions, Client, ErrorCode, StoredHead, VerifiedCheckpoint};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::policy::Policy;
@@ -237,7 +237,13 @@ impl<'a> Ledger<'a> {
         let mut high = self.checkpoint.size().0;
         while low < high {
             let middle = low.midpoint(high);
-            if age(self.client.entry(Seq(middle)).await?.entry.time) > within {
+            let is_old = match self.client.entry(Seq(middle)).await {
+                Ok(read) => age(read.entry.time) > within,
+                // The entry has expired.
+                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => true,
+                Err(error) => return Err(error.into()),
+            };
+            if is_old {
                 low = middle + 1;
             } else {
                 high = middle;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use candor_client::{Client, RangeItem, VerifiedCheckpoint};
+use candor_client::{Client, RangeItem, RangeReader, VerifiedCheckpoint};
+use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
 use tokio::time::Instant;
 
@@ -14,6 +15,7 @@ use super::line::FeedLine;
 use super::retry::{Backoff, Shutdown};
 use super::rewind::rewind;
 use super::sink::Sink;
+use super::stubs::require_declared;
 use super::{Event, Options, Report, position};
 
 const REMEDY: &str = "It was rewritten, or restored from a backup and the trust policy has not \
@@ -166,8 +168,17 @@ impl<'a> FeedRunner<'a> {
         let mut pages = self
             .ledger
             .pages(delivery.cursor().next(), u64::MAX, checkpoint);
+        let mut declared = ExpiredSet::default();
         while let Some(page) = self.retrying(async || Ok(pages.page().await?)).await? {
-            let lines = self.lines(&page, delivery.cursor())?;
+            for seq in (delivery.cursor().next().0..).take(page.len()).map(Seq) {
+                if let Some(stub) = pages.stub(seq) {
+                    let check =
+                        async || require_declared(self.client, &mut declared, seq, stub).await;
+                    Box::pin(self.retrying(check)).await?;
+                }
+            }
+
+            let lines = self.lines(&page, &pages, delivery.cursor())?;
             delivery.deliver(&lines).await?;
             ensure!(
                 lines.len() == page.len(),
@@ -186,16 +197,22 @@ impl<'a> FeedRunner<'a> {
     }
 
     /// Converts the verified page that follows the cursor, up to an entry that must not be hidden.
-    fn lines(&self, page: &[RangeItem], cursor: &Cursor) -> anyhow::Result<Vec<FeedLine>> {
+    fn lines(
+        &self,
+        page: &[RangeItem],
+        reader: &RangeReader<'_>,
+        cursor: &Cursor,
+    ) -> anyhow::Result<Vec<FeedLine>> {
         let mut lines = Vec::with_capacity(page.len());
         let mut time = cursor.time;
         for (item, seq) in page.iter().zip((cursor.next().0..).map(Seq)) {
-            let line = match item {
-                RangeItem::Entry(bytes) => FeedLine::entry(seq, bytes)?,
-                RangeItem::Hidden(leaf) if self.options.allow_hidden => {
+            let line = match (item, reader.stub(seq)) {
+                (RangeItem::Entry(bytes), _) => FeedLine::entry(seq, bytes)?,
+                (RangeItem::Hidden(_), Some(stub)) => FeedLine::expired(seq, stub, time),
+                (RangeItem::Hidden(leaf), None) if self.options.allow_hidden => {
                     FeedLine::hidden(seq, *leaf, time)
                 }
-                RangeItem::Hidden(_) => break,
+                (RangeItem::Hidden(_), None) => break,
             };
             time = line.time;
             lines.push(line);

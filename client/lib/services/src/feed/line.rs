@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use candor_client::VerifiedCheckpoint;
+use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{Frontier, NodeHash, leaf_hash};
@@ -21,7 +22,7 @@ pub(super) enum Kind {
         leaf: NodeHash,
         json: Value,
     },
-    /// The leaf hash of an entry that the token may not read.
+    /// The leaf hash of an entry that the token may not read, or that has expired.
     Hidden { seq: Seq, leaf: NodeHash },
     /// A signed checkpoint, directly after the last entry that it covers.
     Checkpoint(TreeSize),
@@ -54,6 +55,17 @@ impl FeedLine {
     pub(super) fn hidden(seq: Seq, leaf: NodeHash, time: Micros) -> Self {
         Self {
             text: json!({ "leaf": tagged(&leaf), "seq": seq.0 }).to_string(),
+            time,
+            kind: Kind::Hidden { seq, leaf },
+        }
+    }
+
+    /// A hidden entry with its stub, by which a restore can follow the chain.
+    pub(super) fn expired(seq: Seq, stub: &Stub, time: Micros) -> Self {
+        let leaf = stub.leaf;
+        let stub = String::from_utf8_lossy(&stub.encode()).into_owned();
+        Self {
+            text: json!({ "leaf": tagged(&leaf), "seq": seq.0, "stub": stub }).to_string(),
             time,
             kind: Kind::Hidden { seq, leaf },
         }

@@ -23,6 +23,7 @@ mod position;
 mod retry;
 mod rewind;
 mod sink;
+mod stubs;
 
 use cursor::CursorFile;
 pub use delivery::Rejected;
