@@ -16,6 +16,8 @@ use candor_node::principal::Right;
 mod continuous;
 mod damage;
 mod erased;
+#[cfg(feature = "server")]
+mod expiry;
 pub(crate) mod fatal_bucket;
 mod replaced;
 
