@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Attestation, Entry, Op, Subject, Verdict};
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::Stub;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
@@ -330,7 +331,7 @@ impl Client {
     /// Reads an entry by sequence number. The result includes a proof if the entry is sealed.
     ///
     /// # Errors
-    /// See [`Error`].
+    /// [`Error::Rejected`] with `ENTRY_NOT_FOUND` also if it has expired. See [`Error`] for the rest.
     pub async fn entry(&self, seq: Seq) -> Result<Recorded, Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, _| {
@@ -341,6 +342,7 @@ impl Client {
         };
 
         let verify = |channel: NodeChannel, _, response: wire::GetEntryResponse| async move {
+            reject_stub(response.proof.as_ref(), seq, &channel)?;
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
@@ -570,6 +572,23 @@ impl From<wire::AttestResponse> for ChangeResponse {
             refused: response.refused,
         }
     }
+}
+
+/// A reader of all tenants gets the stub of an expired entry. Others are told that it is gone.
+fn reject_stub(
+    proof: Option<&wire::Proof>,
+    seq: Seq,
+    channel: &NodeChannel,
+) -> Result<(), VerificationError> {
+    let Some(stub) = proof.and_then(|proof| Stub::parse(&proof.entry)) else {
+        return Ok(());
+    };
+    Err(VerificationError::Final(Error::Rejected {
+        code: ErrorCode::EntryNotFound.as_str().to_owned(),
+        message: format!("entry {seq} has expired, as entry {} declares", stub.expiry),
+        field: None,
+        endpoint: channel.uri.clone(),
+    }))
 }
 
 const EXPECTED_DIGITS: &str = "expected 64 hex digits, or at least the first 8";

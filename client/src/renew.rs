@@ -16,7 +16,6 @@ use candor_ledger::index::IndexEvidence;
 use candor_ledger::receipt::Receipt;
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{NodeHash, verify_consistency};
-use candor_proto::ErrorCode;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use crate::anchor::AnchorOptions;
@@ -310,8 +309,7 @@ impl Client {
             return Err(contradiction(Unproven::Inclusion { index, size }));
         }
 
-        let receipt = self.sealed_receipt(index, checkpoint).await;
-        let receipt = receipt.map_err(|error| explain_missing_entry(error, index))?;
+        let receipt = self.sealed_receipt(index, checkpoint).await?;
         let ledger_hash = ChainHash::of(&receipt.entry);
         let file_hash = ChainHash::of(line);
         if ledger_hash != file_hash {
@@ -344,19 +342,6 @@ impl Error {
             _ => None,
         }
     }
-}
-
-/// An entry that the nodes no longer show says nothing against the file.
-fn explain_missing_entry(mut error: Error, seq: Seq) -> Error {
-    if error.error_code() == Some(ErrorCode::EntryNotFound)
-        && let Error::Rejected { message, .. } = &mut error
-    {
-        *message = format!(
-            "{message}: entry {seq} has expired, or this token may not read it. The old file stays \
-             as valid as it was"
-        );
-    }
-    error
 }
 
 fn contradiction(problem: Unproven) -> Error {
