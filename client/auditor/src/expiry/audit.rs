@@ -43,10 +43,10 @@ impl ExpiryAudit {
         &mut self,
         replay: &mut Replay<'_>,
         read: &ReadEntry,
-        mut read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
+        read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
         mut completed: impl FnMut(u8, u64, NodeHash),
     ) -> bool {
-        let stub = self.stub_for(Seq(replay.size().0), read, &mut read_page);
+        let stub = self.stub_for(Seq(replay.size().0), read);
         let read = stub.as_deref().unwrap_or(read);
         let mut on_node = |level: u8, index: u64, hash: NodeHash| {
             self.pass.blocks.push(level, hash);
@@ -91,27 +91,11 @@ impl ExpiryAudit {
     }
 
     /// Returns the stub that must take the place of what was read at `seq`, if any.
-    fn stub_for(
-        &self,
-        seq: Seq,
-        read: &ReadEntry,
-        mut read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
-    ) -> Option<Box<ReadEntry>> {
-        if read.stub().is_some() {
-            return None;
-        }
-
-        let stub = if read.op().is_some() {
-            let declaration = self.known.expired.expiry_of(seq)?;
-            let entry = read.entry()?;
-            Stub::of(&entry, &entry.encode(), declaration)
-        } else {
-            // A node may have overwritten the line while it was being read.
-            Stub::parse(read_page(seq).ok()?.first()?)?
-        };
-        ReadEntry::each(&[stub.encode().as_slice()])
-            .pop()
-            .map(Box::new)
+    fn stub_for(&self, seq: Seq, read: &ReadEntry) -> Option<Box<ReadEntry>> {
+        let declaration = self.known.expired.expiry_of(seq)?;
+        let entry = read.entry()?;
+        let stub = Stub::of(&entry, &entry.encode(), declaration).encode();
+        ReadEntry::each(&[stub.as_slice()]).pop().map(Box::new)
     }
 
     fn check_declaration(
