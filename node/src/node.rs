@@ -299,6 +299,8 @@ async fn recover<E: Env>(
 
     make_compact_if_new(env.disk())?;
     let opened = Ledger::open(env.disk().clone())?;
+    // The expiries of a snapshot can have entries in the archive. A rejected one reopens the ledger.
+    archiver::attach(env, &config.archive, &opened.ledger.reader()).map_err(NodeError::Archive)?;
     let (opened, received) = snapshot::install::apply_staged(env.disk(), opened)?;
     if let Some(why) = opened.slot_lost {
         tracing::error!(%why, "a marker slot is damaged; using the other one");

@@ -91,7 +91,7 @@ impl LedgerDir {
             let (stem, kind) = name.split_once('.').unwrap_or((&name, ""));
             match (parse_padded(stem, INDEX_DIGITS), kind) {
                 (Some(first), "jsonl" | "jsonl.gz") => folder.entry_files.push(first),
-                (Some(_), "offsets" | "jsonl.gz.tmp") => (),
+                (Some(_), "offsets" | "jsonl.tmp" | "jsonl.gz.tmp") => (),
                 _ => folder
                     .unknown_files
                     .push(format!("entries/{}", escaped(&name))),

@@ -1,10 +1,12 @@
 //! The location to which nodes move old ledger files.
 
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
@@ -12,8 +14,12 @@ use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
 
 use crate::storage::{is_missing_bucket, put};
 
-/// A directory or bucket whose objects are created once and read by range. It has no way to replace
-/// or remove one.
+/// Interrupted uploads to a directory leave `<name>#1`, `<name>#2` and so on.
+const LEFTOVERS_MAX: u32 = 32;
+/// No upload takes this long, so an older one of those files is no longer being written.
+const LEFTOVER_AGE: Duration = Duration::from_hours(1);
+
+/// A directory or bucket whose objects are read by range. It has no way to remove one.
 #[derive(Debug)]
 pub struct Archive(Location);
 
@@ -74,6 +80,36 @@ impl Archive {
         }
     }
 
+    /// Replaces an object atomically. A bucket may keep the old version.
+    pub async fn replace(&self, name: &str, bytes: Bytes) -> anyhow::Result<()> {
+        let store = self.open_store().await?;
+        put(&*store, &Path::from(name), bytes, PutMode::Overwrite).await?;
+        Ok(())
+    }
+
+    /// Removes all versions of an object but the newest, and what interrupted uploads left of it.
+    /// Returns the reason if the bucket keeps a version, or does not tell whether it does.
+    ///
+    /// # Errors
+    /// Fails without removing a version unless the newest has exactly the bytes `newest`.
+    #[cfg_attr(
+        not(feature = "s3"),
+        expect(unused_variables, reason = "only a bucket has versions")
+    )]
+    pub async fn remove_old_versions(
+        &self,
+        name: &str,
+        newest: &[u8],
+    ) -> anyhow::Result<Option<String>> {
+        match &self.0 {
+            Location::Directory(directory) => {
+                remove_leftovers(directory, name).await.map(|()| None)
+            }
+            #[cfg(feature = "s3")]
+            Location::Bucket(remote) => remote.remove_old_versions(name, newest).await,
+        }
+    }
+
     /// Makes an existing object durable. In a bucket, every visible object is.
     pub async fn sync(&self, name: &str) -> anyhow::Result<()> {
         match &self.0 {
@@ -120,4 +156,20 @@ impl Archive {
             Location::Bucket(remote) => Ok(remote.store()),
         }
     }
+}
+
+async fn remove_leftovers(directory: &std::path::Path, name: &str) -> anyhow::Result<()> {
+    for number in 1..=LEFTOVERS_MAX {
+        let path = directory.join(format!("{name}#{number}"));
+        let written = match tokio::fs::metadata(&path).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            metadata => metadata?.modified()?,
+        };
+
+        // Another upload would take the name, and its writer would then rename a partial file.
+        let is_abandoned = written.elapsed().is_ok_and(|age| age > LEFTOVER_AGE);
+        ensure!(is_abandoned, "`{name}#{number}` may still be an upload");
+        tokio::fs::remove_file(&path).await?;
+    }
+    Ok(())
 }

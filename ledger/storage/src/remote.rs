@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use object_store::azure::AzureConfigKey;
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt as _, RetryConfig};
 
 use crate::azure::{self, Container};
-use crate::bucket::{Bucket, Lock, TRANSFER_TIMEOUT, Version, Visitor};
+use crate::bucket::{Bucket, Lock, NO_VERSION, TRANSFER_TIMEOUT, Version, Visitor};
 
 /// A prefix in a bucket or container.
 #[derive(Clone, Debug)]
@@ -88,6 +89,33 @@ impl Remote {
             Versioned::S3(bucket) => Some(bucket),
         }
     }
+
+    /// See [`crate::Archive::remove_old_versions`].
+    pub(crate) async fn remove_old_versions(
+        &self,
+        name: &str,
+        newest: &[u8],
+    ) -> anyhow::Result<Option<String>> {
+        let listed = match self.versioned() {
+            Some(store) => store.versions_of(name).await.map(|found| (store, found)),
+            None => Err(anyhow::anyhow!(
+                "the bucket may keep its older versions, which Candor can remove only from S3 and \
+                 Azure"
+            )),
+        };
+
+        let reason = match listed {
+            Ok((store, versions)) if !versions.is_empty() => {
+                return store.remove_all_but_last(&versions, newest).await;
+            }
+            Ok(_) => "the bucket has versions, but lists none of this object".to_owned(),
+            Err(error) => format!("{error:#}"),
+        };
+
+        // A bucket that never had versioning need not permit the list.
+        let object = self.store.head(&Path::from(name)).await?;
+        Ok(object.version.is_some().then_some(reason))
+    }
 }
 
 impl Versioned {
@@ -121,6 +149,40 @@ impl Versioned {
             Self::Azure(container) => container.read(version).await,
             Self::S3(bucket) => bucket.read(version).await,
         }
+    }
+
+    /// Removes the versions of one object before the last, which must have the bytes `newest`.
+    /// Returns the reason if one stays.
+    async fn remove_all_but_last(
+        &self,
+        versions: &[Version],
+        newest: &[u8],
+    ) -> anyhow::Result<Option<String>> {
+        let Some((last, older @ [_, ..])) = versions.split_last() else {
+            return Ok(None);
+        };
+
+        // Anyone who can write can put other bytes on top, and the older ones are then the only copy.
+        let is_known = last.len.is_some() && self.read(last).await?[..] == *newest;
+        ensure!(is_known, "`{}` was changed meanwhile", last.name);
+
+        let mut refusal = None;
+        for version in older {
+            let code = match self {
+                // Without an ID, the request would delete the current blob.
+                Self::Azure(_) if version.id == NO_VERSION => Some("it has no ID".to_owned()),
+                Self::Azure(container) => container.remove(version).await?,
+                Self::S3(bucket) => bucket.remove(version).await?,
+            };
+            refusal = refusal.or(code);
+        }
+
+        Ok(refusal.map(|code| {
+            format!(
+                "the bucket refuses to delete an older version ({code}): it is locked, or the \
+                 permission to delete versions is missing"
+            )
+        }))
     }
 
     pub(crate) async fn lock(&self, name: &str) -> anyhow::Result<Option<Lock>> {

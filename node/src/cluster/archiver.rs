@@ -24,13 +24,16 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// The longest time between two attempts that each download or upload a complete object.
 const RETRY_DELAY_MAX: Duration = Duration::from_hours(1);
 
-/// Connects a ledger to the configured archive, if any, without accessing it.
+/// Connects a ledger to the configured archive, if any, without accessing it. Doing so again has no
+/// effect.
 pub(crate) fn attach<E: Env>(
     env: &E,
     config: &ArchiveSection,
     reader: &LedgerReader<E::Disk>,
 ) -> std::io::Result<()> {
-    if let Some(location) = &config.location {
+    if let Some(location) = &config.location
+        && reader.archive_location().is_none()
+    {
         reader.attach_archive(env.archive(location)?, config.cache_bytes);
         reader.set_moves_values(config.values_after_s.is_some());
     }

@@ -1,5 +1,5 @@
 //! The background task that keeps a compact directory small: it compresses closed entry files, and
-//! frees the space of erased values.
+//! frees the space of erased values. Its lane also removes expired lines (`rewriter.rs`).
 //!
 //! Each node decides for itself, and nothing waits for this task.
 
@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use crate::cluster::members::Cluster;
+use crate::cluster::rewriter::{self, Schedule};
 use crate::commit::markers::MarkerRequest;
 use crate::data::store::{Compression, PackCompactor, SparsePack, StoreError, ledger_damage};
 use crate::env::Env;
@@ -20,7 +21,9 @@ const RETRY_DELAY: Duration = Duration::from_mins(1);
 /// Runs forever, on a lane. Cancel-safe.
 pub(crate) async fn run<E: Env>(cluster: Arc<Cluster<E>>) {
     let entries = async {
+        let mut schedule = Schedule::new();
         loop {
+            rewriter::rewrite_local_files(&cluster, &mut schedule).await;
             pause_after(compress_entries(&cluster).await, "compress an entry file").await;
         }
     };
@@ -30,7 +33,7 @@ pub(crate) async fn run<E: Env>(cluster: Arc<Cluster<E>>) {
             pause_after(compact_packs(&cluster, &mut sparse).await, "compact a pack").await;
         }
     };
-    tokio::join!(entries, values);
+    tokio::join!(entries, values, Box::pin(rewriter::run(&cluster)));
 }
 
 async fn pause_after(round: Result<(), StoreError>, task: &str) {

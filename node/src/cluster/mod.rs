@@ -17,6 +17,7 @@ pub mod peers;
 pub mod redo;
 mod redundant_copy;
 pub mod restore;
+mod rewriter;
 pub(crate) mod rotation;
 pub mod snapshot;
 mod value_archiver;

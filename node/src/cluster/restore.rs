@@ -24,6 +24,8 @@ pub use self::UnfinishedRestore as NotBegun;
 const IN_PROGRESS_FILE: &str = "restoring";
 /// The marker file of a finished restore. It remains until single-node recovery has run.
 const RESTORED_FILE: &str = "restored";
+/// Marks the node of a drill, which may share its archive with the real ledger.
+pub(super) const DRILL_FILE: &str = "drill";
 
 /// The restored ledger's position in a Raft log that no node has. Nodes that join later cannot
 /// start before it, so they fetch the ledger as a snapshot.
@@ -37,9 +39,11 @@ const RESTORED_POSITION: LogPos = LogPos {
 const ALLOWED_NAMES: [&str; 3] = ["keys", "lock", "plain"];
 
 /// The names that a restore writes there.
-const WRITTEN_NAMES: [&str; 10] = [
+const WRITTEN_NAMES: [&str; 12] = [
     "compact",
     "continuation.json",
+    DRILL_FILE,
+    "expired",
     "genesis.json",
     "ledger",
     "marker.0",
@@ -114,7 +118,8 @@ impl<E: Env> Restore<E> {
 
         disk.write_durable(IN_PROGRESS_FILE, b"", MODE_PUBLIC)?;
         make_compact_if_new(disk)?;
-        let opened = Ledger::open(disk.clone())?;
+        let mut opened = Ledger::open(disk.clone())?;
+        opened.ledger.begin_import();
         Ok(Self {
             ledger: opened.ledger,
             markers: opened.markers,
@@ -124,7 +129,7 @@ impl<E: Env> Restore<E> {
         })
     }
 
-    /// Appends entries, each without its LF.
+    /// Appends entries or their stubs, each without its LF.
     pub fn entries(&mut self, lines: &[&[u8]]) -> Result<(), RestoreError> {
         self.ledger.append(lines)?;
         self.save()
@@ -167,11 +172,17 @@ impl<E: Env> Restore<E> {
     /// Stores what the node must record about the entries that other copies added.
     #[doc(hidden)]
     pub fn continuation(&self, continuation: &Continuation) -> Result<(), RestoreError> {
+        if continuation.is_drill {
+            self.env
+                .disk()
+                .write_durable(DRILL_FILE, b"", MODE_PUBLIC)?;
+        }
         Ok(continuation.store(self.env.disk())?)
     }
 
-    /// Marks the restore as complete.
+    /// Marks the restore as complete. It fails if a stub has no removal among the entries.
     pub fn finish(mut self) -> Result<(), RestoreError> {
+        self.ledger.finish_import()?;
         self.save()?;
         // Write the second marker slot too, because it still holds an earlier position.
         self.markers.rewrite()?;

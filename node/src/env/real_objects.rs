@@ -94,6 +94,26 @@ impl Objects for RealObjects {
         self.run(len, async move |archive| archive.create(&name, bytes).await)
     }
 
+    fn replace(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        let name = name.to_owned();
+        let len = bytes.len().try_into().unwrap_or(u64::MAX);
+        self.run(len, async move |archive| {
+            archive.replace(&name, bytes).await
+        })
+    }
+
+    fn remove_old_versions(
+        &self,
+        name: &str,
+        newest: Bytes,
+    ) -> BoxFuture<'static, io::Result<Option<String>>> {
+        let name = name.to_owned();
+        // The number of versions is unknown here, so this gets the longest timeout.
+        self.run(u64::MAX, async move |archive| {
+            archive.remove_old_versions(&name, &newest).await
+        })
+    }
+
     fn sync(&self, name: &str) -> BoxFuture<'static, io::Result<()>> {
         let name = name.to_owned();
         // The object's length is unknown here, so this gets the longest timeout.

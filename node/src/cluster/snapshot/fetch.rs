@@ -175,6 +175,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
     /// Runs until a snapshot is complete or the node stops.
     pub async fn run(self) {
         let mut offers = self.shelf.offers();
+        let mut awaited = None;
         loop {
             let offer = offers.borrow_and_update().clone();
             let Some(offer) = offer else {
@@ -184,7 +185,7 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
                 continue;
             };
 
-            match self.receive(&offer).await {
+            match self.receive(&offer, &mut awaited).await {
                 Ok(()) => return,
                 Err(Abort::Retry) => {}
                 Err(Abort::Store(error)) => {
@@ -195,7 +196,8 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         }
     }
 
-    async fn receive(&self, offer: &Arc<Offer>) -> Result<(), Abort> {
+    /// `awaited` is the declaration whose removal an earlier snapshot lacked.
+    async fn receive(&self, offer: &Arc<Offer>, awaited: &mut Option<Seq>) -> Result<(), Abort> {
         let manifest = &offer.manifest;
         let Some(sealed) = self.precheck(offer) else {
             self.shelf.discard_offer(offer);
@@ -243,6 +245,10 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
             return Err(Abort::Retry);
         }
 
+        if let Some(declaration) = incoming.unaccounted_expiry(&self.reader) {
+            return self.await_removal(offer, declaration, awaited).await;
+        }
+
         self.fetch_notes(offer, &incoming, &roster, &mut pool)
             .await?;
         self.ensure_current(offer)?;
@@ -253,6 +259,29 @@ impl<E: Env, S: Sources> Fetcher<E, S> {
         self.shelf
             .update_progress(|progress| progress.stage = Stage::Installing);
         Ok(())
+    }
+
+    /// Gives up a snapshot that ends before the removal of stubs that a peer has sent. With it, this
+    /// node would decide the commands until that removal differently from the others.
+    async fn await_removal(
+        &self,
+        offer: &Arc<Offer>,
+        declaration: Seq,
+        awaited: &mut Option<Seq>,
+    ) -> Result<(), Abort> {
+        if awaited.replace(declaration) == Some(declaration) {
+            tracing::error!(%declaration, "no removal accounts for fetched stubs; fetching them again");
+            *awaited = None;
+            super::incoming::clear(self.env.disk())?;
+            return Err(Abort::Retry);
+        }
+
+        // The leader offers its newest snapshot once this one makes no more progress.
+        tracing::info!(%declaration, "entries have expired since the snapshot; waiting for a newer one");
+        loop {
+            self.ensure_current(offer)?;
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
     }
 
     /// Opens the data fetched so far. Also returns the size up to which the local ledger is used.

@@ -15,10 +15,11 @@ use std::io;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
+use candor_ledger::tree::{Frontier, NodeHash};
 
-use crate::data::store::{AdoptedFile, LedgerReader, StoreError};
+use crate::data::store::{AdoptedFile, ExpiryTraces, LedgerReader, StoreError, leaves_of};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
 
 pub(super) const FOLDER: &str = "incoming";
@@ -41,6 +42,8 @@ pub struct Incoming<D: Disk> {
     /// The administrative entries among them: genesis, membership changes and key changes.
     admin_entries: Vec<Entry>,
     has_adopted: bool,
+    /// The stubs and removals among them.
+    traces: ExpiryTraces,
 }
 
 impl<D: Disk> Incoming<D> {
@@ -80,6 +83,7 @@ impl<D: Disk> Incoming<D> {
             head: ledger.head_at(TreeSize(first))?,
             admin_entries: Vec::new(),
             has_adopted: false,
+            traces: ExpiryTraces::default(),
         };
         incoming.track_stored()?;
 
@@ -100,8 +104,10 @@ impl<D: Disk> Incoming<D> {
 
         let mut head = None;
         let mut admin_entries = Vec::new();
+        let mut traces = ExpiryTraces::default();
         while let Some(file) = adopted(disk, frontier.size())? {
             admin_entries.extend(parse_admin_entries(&file.resident_entries()?));
+            traces.extend(&file.traces);
             head = Some(file.head);
             frontier.extend(file.leaves);
         }
@@ -122,6 +128,7 @@ impl<D: Disk> Incoming<D> {
             head,
             admin_entries,
             has_adopted: true,
+            traces,
         };
         incoming.track_stored()?;
         Ok(Some(incoming))
@@ -152,6 +159,7 @@ impl<D: Disk> Incoming<D> {
 
         self.admin_entries
             .extend(parse_admin_entries(&file.resident_entries()?));
+        self.traces.extend(&file.traces);
         self.has_adopted = true;
         self.head = file.head;
         self.frontier = before;
@@ -177,7 +185,7 @@ impl<D: Disk> Incoming<D> {
     /// Returns the size and root that appending these entries would give, without storing them.
     pub fn root_after(&self, entries: &[Bytes]) -> (TreeSize, NodeHash) {
         let mut frontier = self.frontier.clone();
-        frontier.extend(leaf_hashes(entries));
+        frontier.extend(leaves_of(entries));
         (frontier.size(), frontier.root())
     }
 
@@ -196,6 +204,11 @@ impl<D: Disk> Incoming<D> {
     /// Returns the staged administrative entries, in order.
     pub fn admin_entries(&self) -> &[Entry] {
         &self.admin_entries
+    }
+
+    /// Returns a declaration that staged stubs name, and whose removal is neither staged nor applied.
+    pub(super) fn unaccounted_expiry(&self, ledger: &LedgerReader<D>) -> Option<Seq> {
+        self.traces.unaccounted(&ledger.expired())
     }
 
     /// Reads a staged note.
@@ -228,9 +241,10 @@ impl<D: Disk> Incoming<D> {
     }
 
     fn track(&mut self, entries: &[impl AsRef<[u8]>]) {
-        self.frontier.extend(leaf_hashes(entries));
+        self.traces.push(self.frontier.size().0, entries);
+        self.frontier.extend(leaves_of(entries));
         if let Some(last) = entries.last() {
-            self.head = ChainHash::of(last.as_ref());
+            self.head = hashes_of(last.as_ref()).1;
         }
         for entry in entries.iter().map(AsRef::as_ref) {
             self.bytes += u64::try_from(entry.len()).unwrap_or(u64::MAX) + 1;
@@ -264,7 +278,7 @@ pub(super) fn adopted<D: Disk>(disk: &D, first: TreeSize) -> io::Result<Option<A
 
 /// Deletes the staging area. The manifest that marks it complete goes last, so that a start after
 /// an interruption repeats the deletion.
-pub(super) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
+pub(in crate::cluster) fn clear<D: Disk>(disk: &D) -> io::Result<()> {
     if disk.stat(FOLDER)?.is_none() {
         return Ok(());
     }

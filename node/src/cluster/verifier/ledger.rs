@@ -153,6 +153,11 @@ impl<E: Env> Verifier<E> {
             };
 
             let entries: Vec<Vec<u8>> = page.entries.iter().map(|entry| entry.to_vec()).collect();
+            let Some(entries) = self.repairer.localize(walk, entries) else {
+                tracing::warn!(node, from = %walk.size(), "a peer's stubs cannot replace the damaged entries");
+                continue;
+            };
+
             let chunk = self.repairer.chunk(walk, &entries);
             if !is_consistent(pass, &chunk.to, until, &page.path) || chunk.to.size() == walk.size()
             {

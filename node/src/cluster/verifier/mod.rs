@@ -1,10 +1,10 @@
 //! The background verifier, which reads all of this node's data, detects damage and repairs it.
 //!
 //! A pass walks the ledger from its first entry to the latest checkpoint, recomputes the Merkle
-//! tree, and compares entries, offsets and tree nodes with it. It then checks the notes, the value
-//! of every result, and the files that no peer has (`local`). Damaged data is fetched from a peer
-//! and accepted only if it is consistent with the signed root, so neither the local files nor the
-//! peer are trusted.
+//! tree, and compares entries, offsets and tree nodes with it. It then checks the stubs, the notes,
+//! the value of every result, and the files that no peer has (`local`). Damaged data is fetched from
+//! a peer and accepted only if it is consistent with the signed root, so neither the local files nor
+//! the peer are trusted.
 //!
 //! Files that agree with each other but not with that root, as after someone edits an entry and all
 //! hashes above it, are detected at the end of the walk. A second walk then fetches every entry
@@ -20,6 +20,7 @@
 
 mod ledger;
 mod local;
+mod stubs;
 mod values;
 
 use std::sync::Arc;
@@ -134,6 +135,7 @@ impl<E: Env> Verifier<E> {
         };
 
         self.verify_ledger(&mut pass).await?;
+        self.verify_stubs(&mut pass).await?;
         self.verify_notes(&mut pass).await?;
         self.verify_values(&mut pass).await?;
         self.verify_local_files(&mut pass).await;

@@ -12,6 +12,7 @@
 //! body   varint first entry | 32 bytes root | 32 bytes chain head
 //!        | varint count | count x 32 bytes                                  leaves
 //!        | varint length | bytes                                            index
+//!        | optionally, its stubs and removals                               (expiry/traces.rs)
 //! ```
 
 use std::collections::BTreeSet;
@@ -19,14 +20,17 @@ use std::sync::atomic::Ordering;
 
 use candor_ledger::codec::Writer;
 use candor_ledger::digest::ChainHash;
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::TreeSize;
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
+use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::archive::index::{self, IndexBuilder};
 use super::archive::{ArchivedFile, object, write_notice};
 use super::entries::EntryWriter;
+use super::expiry::ExpiryTraces;
 use super::framed::{self, FrameError};
 use super::lengths::{byte_len, to_u64, to_usize};
+use super::tree::leaves_of;
 use super::{
     ArchiveError, ENTRY_BYTES_MAX, InstallError, LedgerReader, OpenedLedger, StoreError, names,
 };
@@ -44,6 +48,7 @@ pub(crate) struct AdoptedFile {
     pub(crate) head: ChainHash,
     pub(crate) leaves: Vec<NodeHash>,
     index: Vec<u8>,
+    pub(crate) traces: ExpiryTraces,
 }
 
 impl AdoptedFile {
@@ -66,6 +71,7 @@ impl AdoptedFile {
             body.raw(&leaf.0);
         }
         body.varint_bytes(&self.index);
+        self.traces.write(&mut body);
         framed::encode(MAGIC, FORMAT, &body.finish())
     }
 
@@ -78,6 +84,12 @@ impl AdoptedFile {
             .map(|_| body.array().map(NodeHash))
             .collect::<Result<_, _>>()?;
         let index = body.varint_bytes()?.to_vec();
+
+        // An earlier release may have staged it.
+        let traces = match body.left() {
+            0 => ExpiryTraces::default(),
+            _ => ExpiryTraces::read(&mut body)?,
+        };
         body.finish()?;
 
         Ok(Self {
@@ -86,6 +98,7 @@ impl AdoptedFile {
             head,
             leaves,
             index,
+            traces,
         })
     }
 
@@ -135,6 +148,7 @@ impl<D: Disk> LedgerReader<D> {
         let mut rest = &object[..];
         let mut leaves = Vec::new();
         let mut head = ChainHash::EMPTY;
+        let mut traces = ExpiryTraces::default();
         while to_u64(leaves.len()) < archived.per_file {
             let block = rest;
             let Some(entries) = object::take_block(&mut rest) else {
@@ -142,10 +156,11 @@ impl<D: Disk> LedgerReader<D> {
             };
 
             let (compressed, _) = block.split_at(block.len() - rest.len());
+            traces.push(index.next_seq(), &entries);
             index.add(compressed, &entries);
-            leaves.extend(leaf_hashes(&entries));
+            leaves.extend(leaves_of(&entries));
             if let Some(last) = entries.last() {
-                head = ChainHash::of(last);
+                head = hashes_of(last).1;
             }
             tokio::task::yield_now().await;
         }
@@ -166,6 +181,7 @@ impl<D: Disk> LedgerReader<D> {
             head,
             leaves,
             index: index.finish(),
+            traces,
         };
         Ok(Some((file, byte_len(&object))))
     }
@@ -175,6 +191,13 @@ impl<D: Disk> OpenedLedger<D> {
     /// Extends the ledger to the end of the file that starts at [`LedgerReader::adoptable_from`].
     /// Nothing takes effect before [`OpenedLedger::install`] has written its marker.
     pub(crate) fn adopt(&mut self, file: &AdoptedFile) -> Result<(), InstallError> {
+        self.ledger.begin_import();
+        if let Some(import) = &mut self.ledger.import {
+            import.traces.extend(&file.traces);
+            let adopted = import.adopted.get_or_insert(file.first.0..file.end().0);
+            adopted.end = file.end().0;
+        }
+
         // The tree already has the leaves of the file's local part.
         let local_count = self.ledger.size().0.checked_sub(file.first.0);
         let new_leaves = local_count.and_then(|count| file.leaves.get(to_usize(count)..));

@@ -11,23 +11,35 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::Stub;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
-use candor_ledger::tree::{NodeHash, leaf_hashes, verify_consistency};
+use candor_ledger::tree::{NodeHash, verify_consistency};
 
 use super::archive::index::IndexBuilder;
 use super::archive::{ArchiveTier, ArchivedFile, object, write_notice};
+use super::expiry::{StubSums, stub_of};
 use super::lengths::{byte_len, to_u64};
+use super::pause::yield_now;
+use super::tree::leaves_of;
 use super::{ArchiveError, ENTRY_BYTES_MAX, LedgerReader, StoreError, marker, names};
 use crate::env::{Disk, MODE_PUBLIC};
 
 /// A name that no object has, to test the access to an empty archive.
 const PROBE: &str = "probe";
 
-/// Moves one ledger's files. There is at most one, and it blocks its thread.
+/// Works on one ledger's objects, and blocks its thread. Only one may move files.
 pub(crate) struct Mover<D: Disk> {
-    reader: LedgerReader<D>,
+    pub(super) reader: LedgerReader<D>,
+}
+
+/// An object that has the entries of its file.
+pub(super) struct CheckedObject {
+    index: Vec<u8>,
+    /// Whether it has lines of released expiries.
+    has_lines: bool,
 }
 
 impl<D: Disk> Mover<D> {
@@ -35,7 +47,7 @@ impl<D: Disk> Mover<D> {
         Self { reader }
     }
 
-    fn archived(&self) -> &ArchiveTier {
+    pub(super) fn archived(&self) -> &ArchiveTier {
         &self.reader.files.archived
     }
 
@@ -99,9 +111,14 @@ impl<D: Disk> Mover<D> {
             return Ok(false);
         }
 
-        let last = Entry::parse(&self.reader.entry(Seq(end - 1))?);
-        if !last.is_ok_and(|last| last.time <= cutoff) {
-            return Ok(false);
+        // An expired entry has no time.
+        let expired = self.reader.expired();
+        let mut newest_first = (self.archived().size()..end).rev().map(Seq);
+        if let Some(seq) = newest_first.find(|seq| expired.expiry_of(*seq).is_none()) {
+            let last = Entry::parse(&self.reader.entry(seq)?);
+            if !last.is_ok_and(|last| last.time <= cutoff) {
+                return Ok(false);
+            }
         }
 
         let _no_marker = self.reader.files.repairing.lock();
@@ -119,6 +136,10 @@ impl<D: Disk> Mover<D> {
 
         // Another node may have been first.
         if archived.download(&stem, 0..1).await?.is_none() {
+            if !self.reader.find_changed_stubs(first).await?.is_empty() {
+                return Err(self.reader.report_changed_stubs(first));
+            }
+
             let object = self.compress(first).await?;
             let created = remote.objects.create(&name, object.into()).await;
             archived.track_availability(remote, created)?;
@@ -126,41 +147,73 @@ impl<D: Disk> Mover<D> {
 
         // Compression can add a little to the length, and another compressor can do worse than ours.
         let len_max = self.reader.files.stored_entry_bytes(first)? * 4 + 4_096;
-        let index = self.read_back(&stem, first, &leaves, len_max).await?;
+        let object = self.download(&stem, first, Some(len_max)).await?;
+        let checked = self.check(&stem, first, &leaves, &object).await?;
         archived.track_availability(remote, remote.objects.sync(&name).await)?;
 
-        self.replace_with_index(stem, first, &index)?;
+        self.replace_with_index(stem, first, &checked.index)?;
+
+        // The object, or an older version of it, may date from before an expiry.
+        let files = &*self.reader.files;
+        if files.has_expired_entries(first) {
+            files.expiries.examine_again(&files.disk, first)?;
+        }
         Ok(name)
     }
 
     /// Downloads an archived file and compares it with the tree. Rewrites its index if that is
-    /// damaged, or if the object was restored with a different compression. Cancel-safe.
+    /// damaged, or if the object has other bytes for the same entries. Cancel-safe.
     pub(crate) async fn verify(&self, first: u64) -> Result<(), StoreError> {
+        let files = &*self.reader.files;
+        let (_, has_lines) = self.reindex(first).await?;
+
+        // An older copy of the object was put back, or the lock on one may have ended.
+        let progress = &files.expiries.progress;
+        if has_lines || progress.lock().unreached.contains_key(&first) {
+            files.expiries.examine_again(&files.disk, first)?;
+        }
+        Ok(())
+    }
+
+    /// Does the work of [`Mover::verify`]. Returns the object, and whether it has released lines.
+    pub(super) async fn reindex(&self, first: u64) -> Result<(Bytes, bool), StoreError> {
         let archived = self.archived();
-        let disk = &self.reader.files.disk;
         let (leaves, _) = self.proved_leaves(first)?;
         let stem = archived.stem(first);
 
-        let len_max = match archived.read_index(disk, first) {
-            Ok((index, _)) => index.object_len() * 2,
-            Err(_) => archived.per_file * (ENTRY_BYTES_MAX + 1),
-        };
-        let index = self.read_back(&stem, first, &leaves, len_max).await?;
+        let index = archived.read_index(&self.reader.files.disk, first).ok();
+        let len_max = index.map(|(index, _)| index.object_len() * 2);
+        let object = self.download(&stem, first, len_max).await?;
+        let checked = self.check(&stem, first, &leaves, &object).await?;
 
-        let path = names::index(&stem);
-        if disk.read(&path).ok().flatten().as_ref() != Some(&index) {
-            disk.write_durable(&path, &index, MODE_PUBLIC)?;
-            archived.indexes.lock().remove(&first);
+        self.update_index(&stem, first, &checked.index)?;
+        Ok((object, checked.has_lines))
+    }
+
+    fn update_index(&self, stem: &str, first: u64, index: &[u8]) -> Result<(), StoreError> {
+        let archived = self.archived();
+        let files = &*self.reader.files;
+        let path = names::index(stem);
+
+        let _no_other_writer = files.repairing.lock();
+        if files.disk.read(&path).ok().flatten().as_deref() != Some(index) {
+            files.disk.write_durable(&path, index, MODE_PUBLIC)?;
             archived.remote()?.blocks.lock().clear();
-            archived.read_index(disk, first)?;
+            archived.read_index(&files.disk, first)?;
             tracing::warn!(file = path, "rebuilt an index from the archive");
         }
+
+        // A reader may also have cached the old one just after it was replaced.
+        archived.indexes.lock().remove(&first);
         Ok(())
     }
 
     /// Returns the leaves of a complete file and the root at its end, after proving that they are
     /// part of the current tree.
-    fn proved_leaves(&self, first: u64) -> Result<(Vec<NodeHash>, NodeHash), StoreError> {
+    pub(super) fn proved_leaves(
+        &self,
+        first: u64,
+    ) -> Result<(Vec<NodeHash>, NodeHash), StoreError> {
         let reader = &self.reader;
         let count = self.archived().per_file;
         let leaves = reader.hashes(0, first, usize::try_from(count).unwrap_or(usize::MAX))?;
@@ -190,35 +243,55 @@ impl<D: Disk> Mover<D> {
                 .entries(Seq(next)..Seq(end), object::BLOCK_BYTES)?;
             object::append_block(&mut bytes, &entries)?;
             next += to_u64(entries.len());
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
         Ok(bytes)
     }
 
-    /// Checks that an object holds exactly the entries with these leaves, and returns its index.
-    async fn read_back(
+    /// Downloads an object, of which a longer one than `len_max` cannot have the file's entries.
+    async fn download(
+        &self,
+        stem: &str,
+        first: u64,
+        len_max: Option<u64>,
+    ) -> Result<Bytes, StoreError> {
+        let archived = self.archived();
+        let len_max = match len_max {
+            // The object may still have lines where this node has stubs.
+            Some(len_max) if !self.reader.files.has_expired_entries(first) => len_max,
+            _ => archived.per_file * (ENTRY_BYTES_MAX + 1),
+        };
+
+        let object = archived.download(stem, 0..len_max).await?;
+        Ok(object.ok_or_else(|| archived.report_damaged(stem, first, "is missing"))?)
+    }
+
+    /// Checks that an object holds exactly the entries with these leaves, or their released stubs.
+    pub(super) async fn check(
         &self,
         stem: &str,
         first: u64,
         leaves: &[NodeHash],
-        len_max: u64,
-    ) -> Result<Vec<u8>, StoreError> {
+        object: &[u8],
+    ) -> Result<CheckedObject, StoreError> {
         let archived = self.archived();
         let damaged =
             |problem: String| StoreError::from(archived.report_damaged(stem, first, problem));
-        let object = archived.download(stem, 0..len_max).await?;
-        let object = object.ok_or_else(|| damaged("is missing".to_owned()))?;
+        let expiries = &self.reader.files.expiries;
+        let view = expiries.view();
 
         let permanent = self.reader.permanent_checkpoints().into_iter();
         let seals = permanent.filter_map(|size| Some(size.last()?.0));
         let mut index = IndexBuilder::new(first, seals.collect());
-        let mut rest = &object[..];
+        let mut sums = StubSums::default();
+        let mut has_lines = false;
+        let mut rest = object;
         let mut leaves = leaves;
         while !leaves.is_empty() {
             let before = rest;
             let entries = object::take_block(&mut rest);
             let checked = entries.and_then(|entries| {
-                let later = leaves.strip_prefix(leaf_hashes(&entries).as_slice())?;
+                let later = leaves.strip_prefix(leaves_of(&entries).as_slice())?;
                 Some((entries, later))
             });
             let Some((entries, later)) = checked else {
@@ -226,17 +299,36 @@ impl<D: Disk> Mover<D> {
                 return Err(damaged(format!("was changed at or after entry {seq}")));
             };
 
+            for (seq, line) in (index.next_seq()..).zip(&entries) {
+                if view.is_foreign(seq, line) && !expiries.is_importing() {
+                    return Err(damaged(format!("has a stub in place of entry {seq}")));
+                }
+                if let Some(declaration) = view.released_under(seq)
+                    && let Some(stub) = stub_of(line, declaration)
+                {
+                    sums.push(first, seq, &stub);
+                    has_lines |= Stub::parse(line).is_none();
+                }
+            }
+
             let (compressed, _) = before.split_at(before.len() - rest.len());
             index.add(compressed, &entries);
             leaves = later;
-            tokio::task::yield_now().await;
+            yield_now().await;
         }
 
         if !rest.is_empty() {
             return Err(damaged("was changed after its last entry".to_owned()));
         }
+        if !sums.differences(&view.sums).is_empty() {
+            return Err(damaged("was changed in one of its stubs".to_owned()));
+        }
+
         archived.health.lock().damaged.remove(&first);
-        Ok(index.finish())
+        Ok(CheckedObject {
+            index: index.finish(),
+            has_lines,
+        })
     }
 
     /// Replaces a local file with its index.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use super::archive::{ArchiveStatus, ArchivedOutput, DOWNLOADS_MAX, Remote, object};
 use super::files::LedgerFiles;
 use super::lengths::{byte_len, to_usize};
-use super::{ArchiveError, LedgerReader, StoreError, names};
+use super::{ArchiveError, LedgerReader, Mover, StoreError, names};
 use crate::data::cache::Cache;
 use crate::env::{Disk, Objects};
 
@@ -22,6 +22,14 @@ const SCAN_BLOCKS: usize = 8;
 const LOADS_MAX: usize = 16;
 /// The memory that an entry takes besides its bytes.
 const ENTRY_OVERHEAD: usize = 32;
+
+/// The result of fetching a block.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loaded {
+    Block,
+    /// The object does not match its index, and a node may have replaced lines in it with stubs.
+    OtherObject,
+}
 
 impl<D: Disk> LedgerReader<D> {
     /// Connects the ledger to its archive, with a cache of at most `cache_bytes`. Only the first
@@ -109,7 +117,12 @@ impl<D: Disk> LedgerReader<D> {
     pub(crate) async fn load_missing(&self, error: StoreError) -> Result<(), StoreError> {
         match error {
             StoreError::Archive(ArchiveError::NotLoaded { seq, is_scan }) => {
-                self.report_damage(self.files.load(seq, is_scan).await)
+                let loaded = self.report_damage(self.files.load(seq, is_scan).await)?;
+                if loaded == Loaded::OtherObject {
+                    let first = self.files.entries.file_start(seq);
+                    Box::pin(Mover::new(self.clone()).verify(first)).await?;
+                }
+                Ok(())
             }
             other => Err(other),
         }
@@ -166,7 +179,7 @@ impl<D: Disk> LedgerFiles<D> {
     }
 
     /// Fetches the block of an entry into the cache, and for a scan the next blocks too.
-    async fn load(&self, seq: u64, is_scan: bool) -> Result<(), StoreError> {
+    async fn load(&self, seq: u64, is_scan: bool) -> Result<Loaded, StoreError> {
         let archived = &self.archived;
         let first = self.entries.file_start(seq);
         let remote = archived.remote()?;
@@ -194,7 +207,7 @@ impl<D: Disk> LedgerFiles<D> {
             .expect("invariant: below the length");
         let _downloading = download_lock.lock().await;
         if remote.blocks.lock().get(&wanted.entries.start).is_some() {
-            return Ok(());
+            return Ok(Loaded::Block);
         }
 
         let bytes = archived
@@ -212,6 +225,10 @@ impl<D: Disk> LedgerFiles<D> {
                 _ => None,
             };
             let Some(entries) = entries else {
+                if self.may_be_replaced(first) {
+                    return Ok(Loaded::OtherObject);
+                }
+
                 let Range { start, end } = block.bytes;
                 let problem = format!("was changed between bytes {start} and {end}");
                 let error = archived.report_damaged(&stem, first, problem);
@@ -232,6 +249,12 @@ impl<D: Disk> LedgerFiles<D> {
             // Counts as a read, so that the next blocks cannot evict this one before its reader comes.
             cache.get(&block.entries.start);
         }
-        Ok(())
+        Ok(Loaded::Block)
+    }
+
+    /// An object that is known to be damaged is left to the archiver, which downloads it seldom.
+    fn may_be_replaced(&self, first: u64) -> bool {
+        let is_damaged = self.archived.health.lock().damaged.contains_key(&first);
+        !is_damaged && (self.expiries.is_importing() || self.has_expired_entries(first))
     }
 }

@@ -31,13 +31,22 @@ impl<D: Disk> Compression<D> {
         Ok(())
     }
 
-    /// Begins with the oldest plain file of a compact directory, if both markers are beyond it. No
-    /// restart then truncates any part of it.
+    /// Begins with the oldest plain file, if both markers are beyond it. No restart then truncates
+    /// any part of it. A plain directory compresses only the files with stubs, to free their padding.
     pub(crate) fn begin(reader: &LedgerReader<D>) -> Result<Option<Self>, StoreError> {
         let files = &*reader.files;
-        let first = files.compressed.first_plain(files.archived.size());
+        let oldest = if files.is_compact {
+            Some(files.compressed.first_plain(files.archived.size()))
+        } else {
+            let mut with_stubs = reader.local_files_with_stubs().into_iter();
+            with_stubs.find(|first| !files.compressed.holds(*first))
+        };
+        let Some(first) = oldest else {
+            return Ok(None);
+        };
+
         let end = first + files.archived.per_file;
-        if !files.is_compact || reader.size().0 <= end {
+        if reader.size().0 <= end {
             return Ok(None);
         }
 
@@ -55,6 +64,17 @@ impl<D: Disk> Compression<D> {
             reader: reader.clone(),
             first,
         }))
+    }
+
+    /// Begins with a file that both markers are beyond, compressed or not, to store its stubs.
+    pub(super) fn for_stubs(reader: &LedgerReader<D>, first: u64) -> Result<Self, StoreError> {
+        // A repair of the compressed file may use the usual temporary name meanwhile.
+        let temporary = names::replacement(first);
+        Ok(Self {
+            writer: CompressedWriter::create_at(&reader.files.disk, first, temporary)?,
+            reader: reader.clone(),
+            first,
+        })
     }
 
     /// Does the next part of the work; `false` once nothing is left.

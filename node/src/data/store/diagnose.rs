@@ -5,7 +5,8 @@
 //! damaged location fails two of these checks, which identifies it. With several damaged locations
 //! the reported one may be off by one, but the damage itself is still certain.
 
-use candor_ledger::tree::{NodeHash, leaf_hash, node_hash};
+use candor_ledger::expiry::leaf_of;
+use candor_ledger::tree::{NodeHash, node_hash};
 
 use super::entries::ENTRY_BYTES_MAX;
 use super::files::LedgerFiles;
@@ -20,7 +21,7 @@ impl<D: Disk> LedgerFiles<D> {
             None if self.archived.holds(index) => self.tree.read_node(0, index),
             None => {
                 let entry = self.unchecked_run(index, index + 1, 0)?;
-                Ok(leaf_hash(&entry.concat()))
+                Ok(leaf_of(&entry.concat()))
             }
             Some(below) => {
                 let left = self.tree.read_node(below, index * 2)?;
@@ -85,6 +86,18 @@ impl<D: Disk> LedgerFiles<D> {
         }
     }
 
+    /// Returns the error for a stub at a position that is not released.
+    pub(super) fn diagnose_stub(&self, seq: u64) -> StoreError {
+        if self.archived.holds(seq) {
+            let first = self.entries.file_start(seq);
+            let stem = self.archived.stem(first);
+            let problem = format!("has a stub in place of entry {seq}");
+            return self.archived.report_damaged(&stem, first, problem).into();
+        }
+        let found = "a stub that no expiry accounts for";
+        StoreError::damaged(self.entry_path(seq), seq, "an entry", found)
+    }
+
     /// Returns whether a leaf and its sibling match their parent; `None` if the parent does not
     /// exist yet.
     pub(super) fn parent_matches(&self, seq: u64) -> Result<Option<bool>, StoreError> {
@@ -122,7 +135,7 @@ impl<D: Disk> LedgerFiles<D> {
         let rest = self.entries.bytes(seq, span.start, ENTRY_BYTES_MAX + 1)?;
         let line_end = rest.iter().position(|byte| *byte == b'\n');
         let line = line_end.and_then(|end| rest.get(..end));
-        let is_entry = line.is_some_and(|line| leaf_hash(line) == leaf);
+        let is_entry = line.is_some_and(|line| leaf_of(line) == leaf);
 
         Ok(match (starts_line, is_entry) {
             (true, true) => damaged_offsets(seq),

@@ -44,6 +44,11 @@ impl<D: Disk> DirtyTracker<D> {
         }
     }
 
+    /// Forgets a file that a synced one has replaced.
+    pub(super) fn forget_file(&self, path: &str) {
+        self.0.lock().files.remove(path);
+    }
+
     /// Marks a directory in which an entry was created or removed.
     pub(super) fn mark_dir(&self, path: &str) {
         let mut set = self.0.lock();

@@ -11,6 +11,8 @@
 use std::io;
 use std::sync::Arc;
 
+use parking_lot::RwLock;
+
 use super::dirty::DirtyTracker;
 use super::lengths::{byte_len, to_u64, to_usize};
 use super::open_files::OpenFiles;
@@ -69,6 +71,11 @@ impl<D: Disk> EntryWriter<D> {
     /// Returns the end offset of the last line in the last file.
     pub(super) fn end(&self) -> u64 {
         self.end
+    }
+
+    /// Makes the next append open the file again, which has been replaced.
+    pub(super) fn close(&mut self) {
+        self.current = None;
     }
 
     /// Appends entries that have passed [`check`].
@@ -180,6 +187,8 @@ pub(super) struct EntryFiles<D: Disk> {
     per_file: u64,
     /// The open files, by their first sequence number.
     open: OpenFiles<u64, FilePair<D::File>>,
+    /// A reader holds it while it opens a file, so that it cannot cache one that was replaced.
+    opening: RwLock<()>,
 }
 
 /// An error reading a run of entries.
@@ -210,6 +219,7 @@ impl<D: Disk> EntryFiles<D> {
             disk,
             per_file,
             open: OpenFiles::new(OPEN_FILES_MAX),
+            opening: RwLock::default(),
         }
     }
 
@@ -218,8 +228,9 @@ impl<D: Disk> EntryFiles<D> {
         seq - seq % self.per_file
     }
 
-    /// Closes a file that has been deleted.
+    /// Closes a file that has been deleted or replaced.
     pub(super) fn close(&self, first: u64) {
+        let _no_opening = self.opening.write();
         self.open.close(&first);
     }
 
@@ -364,6 +375,7 @@ impl<D: Disk> EntryFiles<D> {
     fn open_pair(&self, seq: u64) -> Result<Arc<FilePair<D::File>>, StoreError> {
         let first = self.file_start(seq);
         let open = || FilePair::open(&self.disk, first, OpenMode::Read);
+        let _unchanged = self.opening.read();
         self.open
             .file(first, open)
             .map_err(|error| map_not_found(error, first))

@@ -1,5 +1,7 @@
 //! The files and in-memory state that all handles to a ledger share.
 
+use std::ops::Range;
+
 use candor_ledger::digest::ChainHash;
 use candor_ledger::tree::NodeHash;
 use parking_lot::{Mutex, RwLock};
@@ -9,6 +11,7 @@ use super::checkpoints::Checkpoints;
 use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{ENTRIES_PER_FILE, EntryFiles};
+use super::expiry::Expiries;
 use super::registry::DamageRegistry;
 use super::tree::{RecentNodes, TreeFiles};
 use super::values::{HashedValue, PACK_BYTES_MAX, PackWriter, ValueId, Values};
@@ -43,6 +46,7 @@ pub(super) struct LedgerFiles<D: Disk> {
     pub(super) entries: EntryFiles<D>,
     pub(super) compressed: CompressedFiles<D>,
     pub(super) archived: ArchiveTier,
+    pub(super) expiries: Expiries,
     pub(super) tree: TreeFiles<D>,
     pub(super) checkpoints: Checkpoints,
     pub(super) values: Values<D>,
@@ -52,6 +56,9 @@ pub(super) struct LedgerFiles<D: Disk> {
     pub(super) registry: DamageRegistry,
     /// Held while a file is repaired or replaced, and while a marker is written.
     pub(super) repairing: Mutex<()>,
+    /// Held during an append, and after `repairing` while the open entry file is replaced. It says
+    /// whether that has happened since the last append.
+    pub(super) appending: Mutex<bool>,
 }
 
 pub(super) struct PublishedTip {
@@ -93,6 +100,17 @@ impl<D: Disk> LedgerFiles<D> {
             self.values.set_erased(tenant, hash);
         }
         packs.remove(&self.values, &self.dirty, ids)
+    }
+
+    /// Returns the positions of the file that starts at entry `first`, once it is full.
+    pub(super) fn file_range(&self, first: u64) -> Range<u64> {
+        first..first.saturating_add(self.archived.per_file)
+    }
+
+    /// Returns whether an entry of the file that contains `seq` has expired.
+    pub(super) fn has_expired_entries(&self, seq: u64) -> bool {
+        let range = self.file_range(self.entries.file_start(seq));
+        self.expiries.view().removed.count_in(range) > 0
     }
 
     /// Returns the path of the local file that holds an entry.

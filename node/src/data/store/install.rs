@@ -68,12 +68,19 @@ impl<D: Disk> OpenedLedger<D> {
         entries: &mut dyn Iterator<Item = std::io::Result<Vec<u8>>>,
         note: &dyn Fn(TreeSize) -> std::io::Result<Option<String>>,
     ) -> Result<Self, InstallError> {
+        self.ledger.begin_import();
         self.append_until(target.size, entries)?;
         let tip = self.ledger.reader().tip();
         if (tip.size, tip.root, tip.head) != (target.size, target.root, target.head) {
             let reason = format!("at size `{}` the root is `{:?}`", tip.size, tip.root);
             return Err(InstallError::Differs(reason));
         }
+
+        // A node that cannot read an entry here must still start, so that it can be repaired.
+        self.ledger.finish_import().map_err(|error| match error {
+            StoreError::Io(_) => InstallError::Store(error),
+            other => InstallError::Differs(other.to_string()),
+        })?;
 
         let local = self.ledger.retained_checkpoints();
         for size in local.keys().filter(|size| !target.kept.contains_key(size)) {

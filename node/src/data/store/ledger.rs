@@ -1,15 +1,17 @@
 //! The ledger's writer.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use candor_ledger::checkpoint::Checkpoint;
-use candor_ledger::digest::ChainHash;
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
 
 use super::entries::{self, EntryWriter};
+use super::expiry::ExpiryTraces;
 use super::files::LedgerFiles;
 use super::lengths::to_u64;
 use super::thinning::Thinner;
@@ -29,6 +31,16 @@ pub struct Ledger<D: Disk> {
     pub(super) thinner: Thinner,
     /// Set after a failed write. The files may hold part of it, which only a restart truncates.
     pub(super) stopped: bool,
+    pub(super) import: Option<Import>,
+}
+
+/// The part of a snapshot or a backup that has been appended so far (`expiry_import.rs`).
+pub(super) struct Import {
+    /// The ledger's size before it.
+    pub(super) from: u64,
+    /// The positions of the files that it has adopted from the archive.
+    pub(super) adopted: Option<Range<u64>>,
+    pub(super) traces: ExpiryTraces,
 }
 
 impl<D: Disk> Ledger<D> {
@@ -48,9 +60,17 @@ impl<D: Disk> Ledger<D> {
         let Some(last) = entries.last() else {
             return Ok(size);
         };
-        let head = ChainHash::of(last.as_ref());
+        let (_, head) = hashes_of(last.as_ref());
+        if let Some(import) = &mut self.import {
+            import.traces.push(size.0, entries);
+        }
 
         self.write(|ledger| {
+            let mut must_reopen = ledger.files.appending.lock();
+            if std::mem::take(&mut *must_reopen) {
+                ledger.entries.close();
+            }
+
             ledger.entries.append(&ledger.files.dirty, entries)?;
             let new_nodes = ledger.tree.append(&ledger.files.dirty, entries)?;
 
@@ -208,7 +228,7 @@ impl<D: Disk> Ledger<D> {
 
     /// Runs a write. An I/O error leaves the files in an unknown state, and stops all further
     /// writes.
-    fn write<T>(
+    pub(super) fn write<T>(
         &mut self,
         write: impl FnOnce(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {

@@ -357,6 +357,17 @@ pub(super) fn newest_pack_in_both<D: Disk>(
     Ok(newest(read_slot(disk, 0)?).min(newest(read_slot(disk, 1)?)))
 }
 
+/// Returns the markers of the readable slots.
+pub(super) fn readable<D: Disk>(disk: &D) -> Result<Vec<Marker>, StoreError> {
+    let mut markers = Vec::new();
+    for slot in 0..2 {
+        if let SlotState::Good(marker) = read_slot(disk, slot)? {
+            markers.push(*marker);
+        }
+    }
+    Ok(markers)
+}
+
 /// Returns the sealed size that a start reaches with either slot.
 pub(super) fn sealed_in_both<D: Disk>(disk: &D) -> Result<TreeSize, StoreError> {
     Ok(match [read_slot(disk, 0)?, read_slot(disk, 1)?] {

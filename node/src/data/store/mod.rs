@@ -12,6 +12,7 @@
 //! values/<tenant>/….index                where each value is           (values/run.rs)
 //! values-keys/<tenant>/00000000-…        in place of an archived pack  (values/key_table.rs)
 //! values-erasing                         the erasure in progress       (values/erasure.rs)
+//! expired/000000000042                   the positions of an expiry    (expiry/)
 //! compact                                selects the smaller files     (format.rs)
 //! marker.0, marker.1                     the durable state             (marker.rs)
 //! repair                                 the repair in progress        (redo.rs)
@@ -25,15 +26,17 @@
 //! Nothing is durable until a marker that covers it has been written. Startup truncates everything
 //! to the marker and replays the Raft log from there; the same commands produce the same bytes. The
 //! files under `ledger/` depend only on the entries and the retained checkpoints, so nodes with
-//! equal markers have equal directories, once they have compressed and archived the same files.
+//! equal markers have equal directories, once they have compressed and archived the same files,
+//! and apart from the padding of stubs.
 //!
 //! Calls are blocking but short, because appends and reads use the page cache. Only
-//! [`MarkerWriter::write`] and erasures wait for the device.
+//! [`MarkerWriter::write`], erasures and expiries wait for the device.
 
 mod archive;
 mod archive_adoption;
 mod archive_mover;
 mod archive_reader;
+mod archive_rewriter;
 mod checkpoint_index;
 mod checkpoints;
 mod compaction;
@@ -43,6 +46,11 @@ mod diagnose;
 mod dirty;
 mod entries;
 mod error;
+mod expiry;
+mod expiry_import;
+mod expiry_release;
+mod expiry_repair;
+mod expiry_rewriter;
 mod files;
 mod format;
 pub(crate) mod framed;
@@ -54,6 +62,7 @@ mod marker;
 mod marker_writer;
 mod names;
 mod open_files;
+mod pause;
 mod read_only;
 mod reader;
 mod recover;
@@ -80,6 +89,8 @@ pub(crate) use self::compaction::PackCompactor;
 pub(crate) use self::compression::Compression;
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::{ArchiveError, StoreError};
+pub(crate) use self::expiry::{ExpiryTraces, PendingFile};
+pub use self::expiry_release::ExpiryProgress;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;
 pub(crate) use self::format::make_compact_if_new;
@@ -95,6 +106,7 @@ pub use self::recover::OpenedLedger;
 pub use self::registry::{Damage, DamageKind, ledger_damage};
 pub use self::repair::{Chunk, Mismatch, Repairer, ScanCursor};
 pub use self::thinning::ThinningAges;
+pub(crate) use self::tree::leaves_of;
 pub(crate) use self::value_mover::ValueMover;
 pub(crate) use self::value_reader::none_if_damaged;
 pub(crate) use self::values::{ArchivedPack, LocalPack, SparsePack};

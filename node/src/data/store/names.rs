@@ -10,6 +10,9 @@ pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";
 pub(super) const VALUE_KEYS: &str = "values-keys";
+pub(super) const EXPIRED: &str = "expired";
+/// The directory in which a repair saves the replaced bytes for later investigation.
+pub(super) const QUARANTINE: &str = "quarantine";
 pub(super) const COMPACT: &str = "compact";
 pub(super) const PLAIN: &str = "plain";
 
@@ -29,6 +32,16 @@ pub(super) fn offsets(first: u64) -> String {
 /// Returns the path of the compressed file that replaces both.
 pub(super) fn compressed(first: u64) -> String {
     format!("{}.gz", lines(first))
+}
+
+/// Returns the temporary path of the copy with stubs that replaces a plain or compressed file.
+pub(super) fn replacement(first: u64) -> String {
+    format!("{}.tmp", lines(first))
+}
+
+/// Returns the start of the names under which a file's replaced bytes are saved.
+pub(super) fn quarantined(path: &str) -> String {
+    path.replace('/', ".")
 }
 
 /// Returns the common name of an archived file's object and index. `root` is that of the tree at the

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use bytes::Bytes;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, MemberChange};
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::time::Micros;
 use candor_ledger::tree::{
-    Frontier, NodeHash, Nodes, PathError, consistency_path, inclusion_path, leaf_hashes, root_at,
+    Frontier, NodeHash, Nodes, PathError, consistency_path, inclusion_path, root_at,
 };
 use tokio::sync::watch;
 
 use super::entries::ReadError;
 use super::files::LedgerFiles;
 use super::lengths::byte_len;
+use super::tree::leaves_of;
 use super::{Damage, StoreError};
 use crate::env::Disk;
 
@@ -24,6 +26,8 @@ use crate::env::Disk;
 /// Everything read from disk is verified: an entry against its leaf, a tree node against its
 /// children, a checkpoint against its checksum, and a value against its hash. So a corrupted byte
 /// causes an error that names the file and location, and is never returned as data.
+///
+/// The entries of a released expiry are read as stubs without padding, whatever the files have.
 #[derive(Clone)]
 pub struct LedgerReader<D: Disk> {
     pub(super) files: Arc<LedgerFiles<D>>,
@@ -77,7 +81,7 @@ impl<D: Disk> LedgerReader<D> {
 
         match size.last() {
             None => Ok(ChainHash::EMPTY),
-            Some(last) => Ok(ChainHash::of(&self.entry(last)?)),
+            Some(last) => Ok(hashes_of(&self.entry(last)?).1),
         }
     }
 
@@ -268,7 +272,7 @@ impl<D: Disk> LedgerReader<D> {
         let mut bytes = 0_u64;
         while from < until {
             let remaining = bytes_max.saturating_sub(bytes);
-            let run = match self.files.read_verified_run(from, until, remaining) {
+            let run = match self.files.read_visible_run(from, until, remaining) {
                 // The caller asks again for the rest, and may then wait for the archive.
                 Err(StoreError::Archive(_)) if !entries.is_empty() => break,
                 run => run?,
@@ -310,7 +314,26 @@ impl<D: Disk> LedgerFiles<D> {
         Ok(())
     }
 
-    /// Reads entries of one file, and verifies each against its leaf.
+    /// Like [`LedgerFiles::read_verified_run`], with stubs at exactly the released positions.
+    fn read_visible_run(
+        &self,
+        from: u64,
+        until: u64,
+        bytes_max: u64,
+    ) -> Result<Vec<Vec<u8>>, StoreError> {
+        let mut lines = self.read_verified_run(from, until, bytes_max)?;
+        let view = self.expiries.view();
+        for (seq, line) in (from..).zip(&mut lines) {
+            if let Some(stub) = view.stub(seq, line) {
+                *line = stub.encode();
+            } else if view.is_foreign(seq, line) && !self.expiries.is_importing() {
+                return Err(self.diagnose_stub(seq));
+            }
+        }
+        Ok(lines)
+    }
+
+    /// Reads stored lines of one file, and verifies each against its leaf.
     pub(super) fn read_verified_run(
         &self,
         from: u64,
@@ -319,7 +342,7 @@ impl<D: Disk> LedgerFiles<D> {
     ) -> Result<Vec<Vec<u8>>, StoreError> {
         let entries = self.unchecked_run(from, until, bytes_max)?;
         let leaves = self.leaves(from, entries.len())?;
-        for ((seq, leaf), stored) in (from..).zip(leaf_hashes(&entries)).zip(leaves) {
+        for ((seq, leaf), stored) in (from..).zip(leaves_of(&entries)).zip(leaves) {
             if leaf != stored {
                 return Err(self.diagnose_entry(seq, &leaf, &stored));
             }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use candor_ledger::digest::ChainHash;
+use candor_ledger::expiry::hashes_of;
 use candor_ledger::ids::Seq;
 use candor_ledger::tree::{Frontier, NodeHash, inclusion_path, leaf_hash, verify_inclusion};
 use parking_lot::{Mutex, RwLock};
@@ -19,6 +19,7 @@ use super::checkpoints::Checkpoints;
 use super::compressed::CompressedFiles;
 use super::dirty::DirtyTracker;
 use super::entries::{EntryFiles, EntryWriter, OFFSET_BYTES};
+use super::expiry::Expiries;
 use super::files::{LedgerFiles, PublishedTip};
 use super::format;
 use super::marker::{self, Slots};
@@ -88,7 +89,7 @@ impl<D: Disk> Ledger<D> {
             None => initialize(&disk)?,
         };
         let Slots {
-            newest: marker,
+            newest: mut marker,
             older_applied,
             lost,
         } = slots;
@@ -120,6 +121,7 @@ impl<D: Disk> Ledger<D> {
 
         files.archived.recover(&disk)?;
         truncate_to_marker(&files, layout, &marker, lines_end)?;
+        finish_replacement(&files, &mut marker, lines_end)?;
 
         // Nobody has counted the unused bytes of a directory that was plain, so all may be.
         let unused = marker.unused.as_ref().unwrap_or(&marker.packs);
@@ -140,6 +142,7 @@ impl<D: Disk> Ledger<D> {
             files: Arc::clone(&files),
             thinner: Thinner::default(),
             stopped: false,
+            import: None,
         };
         Ok(OpenedLedger {
             ledger,
@@ -198,6 +201,7 @@ fn open_files<D: Disk>(
         entries: EntryFiles::new(disk.clone(), layout.entries_per_file),
         compressed: CompressedFiles::list(disk, layout.entries_per_file, marker.size.0)?,
         archived: ArchiveTier::list(disk, layout.entries_per_file, marker.size.0)?,
+        expiries: Expiries::load(disk, marker.size)?,
         tree: TreeFiles::new(disk.clone(), layout.entries_per_file),
         checkpoints: Checkpoints::new(&marker.checkpoints),
         values: Values::new(disk, layout.entries_per_file),
@@ -205,8 +209,31 @@ fn open_files<D: Disk>(
         dirty: DirtyTracker::default(),
         registry: DamageRegistry::new(),
         repairing: Mutex::default(),
+        appending: Mutex::default(),
         disk: disk.clone(),
     })
+}
+
+/// Completes the replacement of an entry file by one with stubs, if the previous process died during
+/// it (`expiry_rewriter.rs`).
+fn finish_replacement<D: Disk>(
+    files: &LedgerFiles<D>,
+    marker: &mut Marker,
+    lines_end: u64,
+) -> Result<(), StoreError> {
+    if files.expiries.view().released.is_empty() {
+        return Ok(());
+    }
+    files.disk.sync_dir(names::ENTRIES)?;
+
+    // A tail that cannot be read has been reported as damage.
+    if let Ok(tails) = tails::capture(files, marker.size.0, lines_end)
+        && tails.len() > marker.tails.len()
+    {
+        marker.tails = tails;
+        marker::write(&files.disk, marker)?;
+    }
+    Ok(())
 }
 
 /// The cheap startup checks: every file that the marker references exists, is long enough, and ends
@@ -282,7 +309,7 @@ impl<D: Disk> StartupCheck<'_, D> {
         };
 
         let entry = self.files.unchecked_run(last.0, last.0 + 1, 0)?.concat();
-        let head = ChainHash::of(&entry);
+        let (_, head) = hashes_of(&entry);
         if head == self.marker.head {
             return Ok(());
         }

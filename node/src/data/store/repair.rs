@@ -5,7 +5,7 @@
 //! offset. The caller decides which entries are correct, by comparing the resulting root with a
 //! signed one. Files are repaired in place, because appends continue after the repaired region; the
 //! next start completes a repair that a crash interrupts (`redo.rs`). The replaced bytes are saved
-//! in `quarantine/`. A compressed file is replaced as a whole.
+//! in `quarantine/`, unless they may have expired lines. A compressed file is replaced as a whole.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use super::entries::OFFSET_BYTES;
 use super::files::LedgerFiles;
 use super::lengths::{byte_len, to_u64, to_usize};
 use super::marker;
+use super::names::QUARANTINE;
 use super::redo::{self, RedoRecord};
 use super::registry::{Damage, DamageKind};
 use super::tails::BLOCK_BYTES;
@@ -25,9 +26,6 @@ use super::tree::{NODE_BYTES, NewNodes, grow};
 use super::values::{HashedValue, ValueId};
 use super::{LedgerReader, StoreError, names};
 use crate::env::{Disk, DiskFile, MODE_PUBLIC, OpenMode};
-
-/// The directory in which replaced bytes are saved for later investigation.
-const QUARANTINE: &str = "quarantine";
 
 /// The maximum number of bytes saved per damaged region.
 const QUARANTINE_BYTES_MAX: usize = 1 << 20;
@@ -188,7 +186,12 @@ impl<D: Disk> Repairer<D> {
         }
 
         match self.files.unchecked_run(from.0, until.0, bytes_max) {
-            Ok(entries) => Ok(Some(entries)),
+            Ok(entries) => {
+                let view = self.files.expiries.view();
+                let mut lines = (from.0..).zip(&entries);
+                let has_foreign_stub = lines.any(|(seq, line)| view.is_foreign(seq, line));
+                Ok((!has_foreign_stub).then_some(entries))
+            }
             Err(error) if Damage::from_error(&error).is_some() => Ok(None),
             Err(StoreError::Archive(_)) => Ok(None),
             Err(error) => Err(error),
@@ -210,6 +213,19 @@ impl<D: Disk> Repairer<D> {
             frontier: frontier.unwrap_or_default(),
             line_offset: 0,
         }
+    }
+
+    /// Turns a peer's entries after the cursor `from` into the lines that this node must store: stubs
+    /// at exactly the positions that it has released. Returns `None` if that is impossible.
+    pub(crate) fn localize(
+        &self,
+        from: &ScanCursor,
+        entries: Vec<Vec<u8>>,
+    ) -> Option<Vec<Vec<u8>>> {
+        let first = from.size().0;
+        let starts_file = first == self.files.entries.file_start(first);
+        let offset = if starts_file { 0 } else { from.line_offset };
+        self.files.localize(first, offset, entries)
     }
 
     /// Computes the expected file contents if `entries`, all of one file, follow the cursor `from`.
@@ -281,7 +297,7 @@ impl<D: Disk> Repairer<D> {
         let mut repaired = Vec::from_iter(self.files.repair_compressed(chunk)?);
         for expected in std::iter::once(chunk.lines()).chain(chunk.derived()) {
             if let Some(offset) = self.files.first_difference(&expected)? {
-                self.files.overwrite(&expected)?;
+                self.files.overwrite(&expected, chunk)?;
                 repaired.push(chunk.locate(expected, offset));
             }
         }
@@ -530,10 +546,17 @@ impl<D: Disk> LedgerFiles<D> {
         Ok(())
     }
 
+    /// Returns whether an expiry was released since the chunk was made, which would undo it.
+    fn has_released_lines(&self, chunk: &Chunk<'_>) -> bool {
+        let view = self.expiries.view();
+        let mut lines = (chunk.first..).zip(chunk.entries);
+        lines.any(|(seq, line)| view.is_outdated(seq, line))
+    }
+
     /// Rewrites a compressed file that does not have a chunk's entries.
     fn repair_compressed(&self, chunk: &Chunk<'_>) -> Result<Option<Mismatch>, StoreError> {
         let _no_replacing = self.repairing.lock();
-        if !self.is_compressed_locally(chunk.first) {
+        if !self.is_compressed_locally(chunk.first) || self.has_released_lines(chunk) {
             return Ok(None);
         }
 
@@ -551,7 +574,9 @@ impl<D: Disk> LedgerFiles<D> {
 
         let file = self.entry_path(seq);
         let (offset, block) = compressed.stored_block(seq)?;
-        self.quarantine(&file, offset, &block)?;
+        if !self.has_expired_entries(seq) {
+            self.quarantine(&file, offset, &block)?;
+        }
 
         let (_, entries) = chunk.entries.split_at(to_usize(seq - chunk.first));
         self.compressed.rewrite(seq, entries)?;
@@ -583,9 +608,10 @@ impl<D: Disk> LedgerFiles<D> {
     /// Durably writes the expected bytes to a file.
     ///
     /// After a crash, the file is either unchanged, or the next start writes it again.
-    fn overwrite(&self, expected: &ExpectedBytes) -> Result<(), StoreError> {
+    fn overwrite(&self, expected: &ExpectedBytes, chunk: &Chunk<'_>) -> Result<(), StoreError> {
         let _no_marker = self.repairing.lock();
-        if self.is_replaced(expected) {
+        let is_lines = matches!(expected.kind, FileKind::Lines);
+        if self.is_replaced(expected) || (is_lines && self.has_released_lines(chunk)) {
             return Ok(());
         }
 
@@ -594,12 +620,10 @@ impl<D: Disk> LedgerFiles<D> {
         let read = file.and_then(|file| file.read_at(&mut actual, expected.offset));
         actual.truncate(read.unwrap_or(0));
 
-        let saved_len = actual.len().min(QUARANTINE_BYTES_MAX);
-        self.quarantine(
-            &expected.file,
-            expected.offset,
-            actual.get(..saved_len).unwrap_or_default(),
-        )?;
+        if !(is_lines && self.has_expired_entries(expected.first)) {
+            let (saved, _) = actual.split_at(actual.len().min(QUARANTINE_BYTES_MAX));
+            self.quarantine(&expected.file, expected.offset, saved)?;
+        }
 
         let redo = self.redo_record(expected, &actual);
         redo.begin(&self.disk)?;
@@ -664,7 +688,7 @@ impl<D: Disk> LedgerFiles<D> {
     fn quarantine(&self, file: &str, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         self.disk.create_dir_all(QUARANTINE)?;
         self.disk.sync_dir("")?;
-        let name = format!("{QUARANTINE}/{}@{offset}", file.replace('/', "."));
+        let name = format!("{QUARANTINE}/{}@{offset}", names::quarantined(file));
         self.disk.write_durable(&name, bytes, MODE_PUBLIC)?;
         Ok(())
     }

@@ -6,6 +6,7 @@ mod compaction;
 mod compression;
 mod crash;
 mod damage;
+mod expiry;
 mod repairing;
 mod size;
 mod value_archiving;

@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use candor_ledger::tree::{Frontier, NodeHash, leaf_hashes};
+use candor_ledger::expiry::leaf_of;
+use candor_ledger::tree::{Frontier, NodeHash};
 
 use super::dirty::DirtyTracker;
 use super::lengths::to_u64;
@@ -78,9 +79,14 @@ pub(super) fn files(size: u64, per_file: u64) -> impl Iterator<Item = TreeFile> 
 /// The nodes that one append completed, by level: the index of the first, and the hashes.
 pub(super) type NewNodes = BTreeMap<u8, (u64, Vec<NodeHash>)>;
 
+/// Returns the leaves of stored lines, which are entries or their stubs.
+pub(crate) fn leaves_of<B: AsRef<[u8]>>(lines: &[B]) -> Vec<NodeHash> {
+    lines.iter().map(|line| leaf_of(line.as_ref())).collect()
+}
+
 /// Appends entries to a frontier, and returns the nodes that they complete.
 pub(super) fn grow<B: AsRef<[u8]>>(frontier: &mut Frontier, entries: &[B]) -> NewNodes {
-    (0..).zip(frontier.extend(leaf_hashes(entries))).collect()
+    (0..).zip(frontier.extend(leaves_of(entries))).collect()
 }
 
 /// Appends to the tree files, and holds the tree's right edge; owned by apply.
@@ -118,7 +124,7 @@ impl<D: Disk> TreeWriter<D> {
         dirty: &DirtyTracker<D>,
         entries: &[B],
     ) -> Result<NewNodes, StoreError> {
-        self.append_leaves(dirty, leaf_hashes(entries))
+        self.append_leaves(dirty, leaves_of(entries))
     }
 
     /// Appends leaves and every node that they complete.

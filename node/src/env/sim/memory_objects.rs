@@ -19,6 +19,8 @@ pub struct MemoryObjects {
     /// Reports success for uploads, but stores only half of each.
     pub(crate) loses_data: bool,
     pub(crate) is_down: AtomicBool,
+    /// Refuses to delete what a replacement leaves behind.
+    pub(crate) keeps_versions: AtomicBool,
 }
 
 impl MemoryObjects {
@@ -74,6 +76,20 @@ impl Objects for MemoryObjects {
         let mut objects = self.objects();
         objects.entry(name.to_owned()).or_insert(bytes.into());
         self.respond(())
+    }
+
+    fn replace(&self, name: &str, bytes: Bytes) -> BoxFuture<'static, io::Result<()>> {
+        self.objects().insert(name.to_owned(), bytes.into());
+        self.respond(())
+    }
+
+    fn remove_old_versions(
+        &self,
+        _: &str,
+        _: Bytes,
+    ) -> BoxFuture<'static, io::Result<Option<String>>> {
+        let is_kept = self.keeps_versions.load(Ordering::SeqCst);
+        self.respond(is_kept.then(|| "an older version is locked".to_owned()))
     }
 
     fn sync(&self, _: &str) -> BoxFuture<'static, io::Result<()>> {

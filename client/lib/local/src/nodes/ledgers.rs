@@ -4,6 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::Entry;
+use candor_ledger::expiry::hashes_of;
 use candor_node::env::offline::{entry_files, read_entry_file};
 
 use super::cluster::Cluster;
@@ -13,6 +14,7 @@ impl Cluster {
     /// Compares all nodes' `ledger/` directories byte by byte. Call [`Cluster::settle`] first.
     ///
     /// Each node compresses its closed entry files in its own time, so their lines are compared.
+    /// After an expiry, a line equals its stub.
     ///
     /// # Errors
     /// Reports the first file that differs.
@@ -21,21 +23,30 @@ impl Cluster {
         let ledgers: Vec<_> = ledgers.collect();
         let (first, others) = ledgers.split_first().context("there is no node")?;
 
-        let mut closed = entry_files(first)?;
-        let open = closed.pop().unwrap_or_default().with_extension("");
+        let mut by_line = entry_files(first)?;
+        let open = by_line.last().cloned().unwrap_or_default();
+        let open = open.with_extension("");
         let open = open.strip_prefix(first).unwrap_or(Path::new(""));
-        let is_closed = |name: &Path| name.starts_with("entries") && name < open;
-        let mut size = directories::compare_except(&ledgers, is_closed)?;
 
-        for path in &closed {
+        // Only the stubs that a node has made itself are padded, so the open files differ too.
+        let has_expiries = first.with_file_name("expired").is_dir();
+        if !has_expiries {
+            by_line.pop();
+        }
+        let is_by_line = |name: &Path| name.starts_with("entries") && (has_expiries || name < open);
+        let mut size = directories::compare_except(&ledgers, is_by_line)?;
+
+        for path in &by_line {
             let lines = read_entry_file(path)?;
             for other in others {
                 let other = other.join(path.strip_prefix(first)?);
                 let name = other.display();
                 let other_lines =
                     read_entry_file(&other).with_context(|| format!("cannot read `{name}`"))?;
+                let other_hashes = complete_lines(&other_lines).map(hashes_of);
+                let own_hashes = complete_lines(&lines).map(hashes_of);
                 ensure!(
-                    other_lines == lines,
+                    other_lines == lines || (has_expiries && other_hashes.eq(own_hashes)),
                     "`{name}` and `{}` differ",
                     path.display()
                 );
@@ -49,7 +60,7 @@ impl Cluster {
     /// Parses all entries in a node's files, in order. Entries that are not settled may be missing.
     ///
     /// # Errors
-    /// Fails if a file cannot be read or contains an invalid entry.
+    /// Fails if a file cannot be read or contains an invalid entry or a stub.
     pub fn entries(&self, node: u64) -> anyhow::Result<Vec<Entry>> {
         let lines = self.lines(node)?;
         let parse = |(seq, line): (usize, &Vec<u8>)| {

@@ -124,7 +124,9 @@ impl IndexBuilder {
             }
         }
 
-        if let Some(last) = entries.last().and_then(|line| Entry::parse(line).ok()) {
+        // A stub has no time.
+        let mut newest_first = entries.iter().rev();
+        if let Some(last) = newest_first.find_map(|line| Entry::parse(line).ok()) {
             self.index.last_time = last.time;
         }
 

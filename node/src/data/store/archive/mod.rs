@@ -181,6 +181,18 @@ impl ArchiveTier {
         file.expect("invariant: the file is archived").stem.clone()
     }
 
+    /// Names the object of an archived file in a sentence.
+    pub(super) fn describe(&self, first: u64) -> String {
+        let path = self.object_path(&self.stem(first));
+        format!("the archived object `{path}`")
+    }
+
+    fn object_path(&self, stem: &str) -> String {
+        let remote = self.remote.get();
+        let location = remote.map_or("", |remote| remote.objects.location());
+        format!("{}/{}", location.trim_end_matches('/'), names::object(stem))
+    }
+
     /// Returns the position in `files` of the file that starts at `first`.
     pub(super) fn number(&self, first: u64) -> usize {
         usize::try_from(first / self.per_file).unwrap_or(usize::MAX)
@@ -271,12 +283,8 @@ impl ArchiveTier {
         first: u64,
         problem: impl Into<String>,
     ) -> ArchiveError {
-        let location = self
-            .remote
-            .get()
-            .map_or("", |remote| remote.objects.location());
         let error = ArchiveError::Damaged {
-            object: format!("{}/{}", location.trim_end_matches('/'), names::object(stem)),
+            object: self.object_path(stem),
             first,
             last: first + self.per_file - 1,
             problem: problem.into(),

@@ -19,6 +19,7 @@ const LEVEL: Compression = Compression::new(6);
 pub(in crate::data::store) struct CompressedWriter<D: Disk> {
     disk: D,
     first: u64,
+    temporary: String,
     file: D::File,
     table: Table,
     /// The entries of the next block, and their length as lines.
@@ -28,11 +29,21 @@ pub(in crate::data::store) struct CompressedWriter<D: Disk> {
 
 impl<D: Disk> CompressedWriter<D> {
     pub(in crate::data::store) fn create(disk: &D, first: u64) -> io::Result<Self> {
-        let file = disk.open(&temporary_path(first), OpenMode::Create)?;
+        Self::create_at(disk, first, format!("{}.tmp", names::compressed(first)))
+    }
+
+    /// Like [`CompressedWriter::create`], under another temporary name.
+    pub(in crate::data::store) fn create_at(
+        disk: &D,
+        first: u64,
+        temporary: String,
+    ) -> io::Result<Self> {
+        let file = disk.open(&temporary, OpenMode::Create)?;
         file.set_len(0)?;
         Ok(Self {
             disk: disk.clone(),
             first,
+            temporary,
             file,
             table: Table::new(first),
             pending: Vec::new(),
@@ -104,16 +115,12 @@ impl<D: Disk> CompressedWriter<D> {
     /// Durably gives a finished file its name.
     pub(super) fn rename(&self) -> io::Result<()> {
         let path = names::compressed(self.first);
-        self.disk.rename(&temporary_path(self.first), &path)?;
+        self.disk.rename(&self.temporary, &path)?;
         self.disk.sync_dir(names::ENTRIES)
     }
 
     /// Deletes an unfinished file. If that fails, the next start does it.
     pub(in crate::data::store) fn abandon(&self) {
-        drop(self.disk.remove_file(&temporary_path(self.first)));
+        drop(self.disk.remove_file(&self.temporary));
     }
-}
-
-fn temporary_path(first: u64) -> String {
-    format!("{}.tmp", names::compressed(first))
 }

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use anyhow::Context as _;
 use candor_ledger::entry::{Body, Entry};
+use candor_ledger::expiry::Stub;
 use candor_ledger::time::Micros;
 use candor_node::env::offline::{entry_files, read_entry_file};
 use candor_node::principal::Right;
@@ -141,6 +142,10 @@ fn has_other_data(cluster: &Cluster, is_resumed: bool) -> anyhow::Result<bool> {
     // One file at a time, because the user's ledger may be large.
     for path in entry_files(&cluster.folder(1).join("ledger"))? {
         for line in complete_lines(&read_entry_file(&path)?) {
+            if Stub::parse(line).is_some() {
+                continue;
+            }
+
             let entry = Entry::parse(line)?;
             if entry.tenant == *tenant && is_other(&entry) {
                 return Ok(true);

@@ -1,0 +1,222 @@
+//! Takes an expiry from its removal to its release, and reports when it is finished (`expiry/`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use candor_ledger::digest::ChainHash;
+use candor_ledger::expiry::{ExpiredSet, Positions, hashes_of};
+use candor_ledger::ids::{Seq, TreeSize};
+
+use super::expiry::{Record, StubSums, stub_of};
+use super::files::LedgerFiles;
+use super::pause::yield_now;
+use super::{Ledger, LedgerReader, StoreError, marker};
+use crate::env::Disk;
+
+/// The bytes of entries that are read at once.
+const PAGE_BYTES: u64 = 256 << 10;
+/// A locked archive has a sentence for each of its objects.
+const SENTENCES_MAX: usize = 64;
+
+/// How far a node has come in removing expired lines from its files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExpiryProgress {
+    /// Every removal below this size is finished, apart from `unreached`.
+    pub size: TreeSize,
+    /// Sentences that each name a file or object that still has expired lines, and the reason.
+    pub unreached: Vec<String>,
+}
+
+/// What the stubs of one expiry amount to.
+#[derive(Default)]
+pub(super) struct StubSummary {
+    pub(super) sums: StubSums,
+    /// As in a declaration.
+    pub(super) digest: [u8; 32],
+    /// The tenants that the stubs of erasures name.
+    pub(super) tenants: BTreeSet<String>,
+}
+
+impl<D: Disk> Ledger<D> {
+    /// Notes the expiry whose removal has just been appended. Doing so again has no effect.
+    ///
+    /// Cost: four syncs. It is durable with the marker that covers the removal.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`], after which the node must restart.
+    pub fn expire(
+        &mut self,
+        declaration: Seq,
+        removal: Seq,
+        positions: &Positions,
+    ) -> Result<(), StoreError> {
+        self.write(|ledger| ledger.files.expire(declaration, removal, positions))
+    }
+}
+
+impl<D: Disk> LedgerFiles<D> {
+    pub(super) fn expire(
+        &self,
+        declaration: Seq,
+        removal: Seq,
+        positions: &Positions,
+    ) -> Result<(), StoreError> {
+        let view = self.expiries.view();
+        if view.unreleased.contains_key(&declaration) || view.released.contains(&removal) {
+            return Ok(());
+        }
+        // A view that is still in use would have to be copied.
+        drop(view);
+
+        let record = Record {
+            declaration,
+            removal,
+            positions: positions.clone(),
+            sums: None,
+        };
+        Ok(self.expiries.put(&self.disk, record)?)
+    }
+}
+
+impl<D: Disk> LedgerReader<D> {
+    /// Returns the positions of all removed expiries, released or not.
+    pub fn expired(&self) -> Arc<ExpiredSet> {
+        Arc::clone(&self.files.expiries.view().removed)
+    }
+
+    /// Returns the declaration and the removal of each expiry that is not released, oldest first.
+    pub fn unreleased_expiries(&self) -> Vec<(Seq, Seq)> {
+        let view = self.files.expiries.view();
+        let mut expiries: Vec<(Seq, Seq)> = view
+            .unreleased
+            .values()
+            .map(|record| (record.declaration, record.removal))
+            .collect();
+        expiries.sort_unstable_by_key(|(_, removal)| *removal);
+        expiries
+    }
+
+    /// Allows the release of the expiries whose removals are below `size`, until the node restarts.
+    pub fn release_expiries(&self, size: TreeSize) {
+        let releasable = &self.files.expiries.releasable;
+        releasable.fetch_max(size.0, Ordering::AcqRel);
+    }
+
+    /// Returns how far this node has come in removing expired lines.
+    pub fn expiry_progress(&self) -> ExpiryProgress {
+        let progress = self.files.expiries.progress.lock();
+        let sentences = progress.obstacles.values();
+        let sentences = sentences.chain(progress.unreached.values());
+        ExpiryProgress {
+            size: progress.finished,
+            unreached: sentences.take(SENTENCES_MAX).cloned().collect(),
+        }
+    }
+
+    /// Returns the newest removal, unless it is finished.
+    pub(crate) fn unfinished_removal(&self) -> Option<Seq> {
+        let view = self.files.expiries.view();
+        let unreleased = view.unreleased.values().map(|record| record.removal);
+        let newest = unreleased.max().max(view.released.last().copied())?;
+
+        let finished = self.files.expiries.progress.lock().finished;
+        (!finished.covers(newest)).then_some(newest)
+    }
+
+    /// Releases the expiries that may be. Returns a removal that waits for the markers. Cancel-safe.
+    pub(crate) async fn release_due_expiries(&self) -> Result<Option<Seq>, StoreError> {
+        let files = &*self.files;
+        let releasable = TreeSize(files.expiries.releasable.load(Ordering::Acquire));
+        for (declaration, removal) in self.unreleased_expiries() {
+            if !releasable.covers(removal) {
+                break;
+            }
+
+            // With either marker, a start must find the removal, and an auditor its checkpoint.
+            let sealed = {
+                let _no_marker = files.repairing.lock();
+                marker::sealed_in_both(&files.disk)?
+            };
+            if !sealed.covers(removal) {
+                return Ok(Some(removal));
+            }
+
+            let view = files.expiries.view();
+            let Some(record) = view.unreleased.get(&declaration).cloned() else {
+                continue;
+            };
+            drop(view);
+
+            let summary = self.summarize(declaration, &record.positions).await?;
+            let released = Record {
+                sums: Some(summary.sums),
+                ..Arc::unwrap_or_clone(record)
+            };
+            files.expiries.put(&files.disk, released)?;
+            tracing::info!(%removal, "released an expiry; its entries are now stubs");
+        }
+        Ok(None)
+    }
+
+    /// Reads the lines or stubs of an expiry, wherever they are.
+    pub(super) async fn summarize(
+        &self,
+        declaration: Seq,
+        positions: &Positions,
+    ) -> Result<StubSummary, StoreError> {
+        let mut summary = StubSummary::default();
+        for run in positions.runs() {
+            // The digest includes the head before each entry.
+            let mut next = run.start.saturating_sub(1);
+            let mut head = ChainHash::EMPTY;
+            while next < run.end {
+                let page = Seq(next)..Seq(run.end);
+                for line in self.fetch_entries(page, PAGE_BYTES).await? {
+                    let seq = Seq(next);
+                    next += 1;
+                    if seq.0 < run.start {
+                        head = hashes_of(&line).1;
+                        continue;
+                    }
+
+                    let Some(stub) = stub_of(&line, declaration) else {
+                        let problem = format!("it cannot expire under entry `{declaration}`");
+                        return Err(StoreError::BadEntry { seq, problem });
+                    };
+                    let first = self.files.entries.file_start(seq.0);
+                    summary.sums.push(first, seq.0, &stub);
+                    summary.digest = stub.extend_digest(&summary.digest, seq, head);
+                    head = stub.chain;
+                    summary
+                        .tenants
+                        .extend(stub.erased.map(|(tenant, _)| tenant));
+                }
+                yield_now().await;
+            }
+        }
+        Ok(summary)
+    }
+
+    /// Notes which expiries are finished, given that the node has no other copy of the lines of
+    /// the removals below `size`.
+    pub(crate) fn finish_expiries(&self, size: TreeSize) -> Result<(), StoreError> {
+        let expiries = &self.files.expiries;
+        let mut progress = expiries.progress.lock();
+        let view = expiries.view();
+
+        let unreleased = view.unreleased.values().map(|record| record.removal);
+        let end = unreleased.fold(Seq(size.0), Ord::min);
+        let Some(last) = view.released.range(..end).next_back() else {
+            return Ok(());
+        };
+        if !progress.pending.is_empty() || progress.finished.covers(*last) {
+            return Ok(());
+        }
+
+        progress.finished = TreeSize(last.0 + 1);
+        drop(progress);
+        tracing::info!(removal = %last, "removed the expired entries from this node");
+        Ok(expiries.store_progress(&self.files.disk)?)
+    }
+}
