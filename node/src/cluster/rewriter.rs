@@ -15,6 +15,7 @@ use crate::cluster::members::Cluster;
 use crate::cluster::peers::{FETCH_TIMEOUT, Source};
 use crate::cluster::restore::DRILL_FILE;
 use crate::cluster::snapshot::incoming;
+use crate::commit::manifest::{self, Manifest};
 use crate::commit::markers::MarkerRequest;
 use crate::data::store::{ArchiveError, LedgerReader, Mover, PendingFile, StoreError};
 use crate::data::wal::EXIT_DISK;
@@ -276,10 +277,9 @@ async fn try_finish<E: Env>(
     removal: Seq,
     purged: &mut TreeSize,
 ) -> Result<(), StoreError> {
-    let applied = *cluster.ledger.applying.borrow();
-    if !purged.covers(removal) && applied.size.covers(removal) {
-        purge_log(cluster, applied.index).await?;
-        *purged = applied.size;
+    if !purged.covers(removal) {
+        purge_log(cluster, removal).await?;
+        *purged = TreeSize(removal.0 + 1);
     }
 
     // A snapshot that the log has overtaken stays staged. One that is on offer will be installed.
@@ -292,14 +292,26 @@ async fn try_finish<E: Env>(
     cluster.ledger.reader.finish_expiries(*purged)
 }
 
-/// Returns once the Raft log has no segment with a command up to `index`.
-async fn purge_log<E: Env>(cluster: &Cluster<E>, index: u64) -> std::io::Result<()> {
+/// Returns once the Raft log has no segment with the command of an applied removal, or an earlier one.
+async fn purge_log<E: Env>(cluster: &Cluster<E>, removal: Seq) -> std::io::Result<()> {
     let wal = &cluster.log.wal;
+    if let Some(snapshot) = Manifest::load(cluster.env.disk(), manifest::FILE)?
+        && snapshot.size.covers(removal)
+        && wal
+            .first_index()
+            .is_none_or(|first| first > snapshot.at.index)
+    {
+        return Ok(());
+    }
+
     wal.retire_segment(u64::MAX).await?;
+    let Some(last) = wal.retired_index() else {
+        return Ok(());
+    };
 
     // The other nodes do the same, and can then use the same snapshot.
     sleep(QUIET).await;
-    while wal.first_index().is_some_and(|first| first <= index) {
+    while wal.first_index().is_some_and(|first| first <= last) {
         // The purge needs a snapshot after those segments, which both markers have reached.
         if cluster.require_leader().is_ok() {
             let _ = cluster.proposer.request_seal().await;

@@ -7,7 +7,9 @@ use super::incoming;
 use super::values::WANTED;
 use crate::commit::consensus::begin_log_after;
 use crate::commit::manifest::{FILE, Manifest};
-use crate::data::store::{InstallError, InstallTarget, Ledger, OpenedLedger, StoreError};
+use crate::data::store::{
+    InstallError, InstallTarget, Ledger, OpenedLedger, StoreError, has_expiries,
+};
 use crate::data::wal::{Recovered, Wal};
 use crate::env::{Disk, Env, MODE_PUBLIC};
 
@@ -103,6 +105,13 @@ pub async fn finish<E: Env>(
     }
 
     begin_log_after(wal, recovered, manifest.at).await?;
+
+    // An emptied log keeps its commands in its segments, and their entries may have expired.
+    if wal.last_index().is_none() && has_expiries(env.disk())? {
+        wal.retire_segment(u64::MAX).await?;
+        wal.purge(manifest.at.index).await?;
+    }
+
     env.disk().write_durable(WANTED, b"", MODE_PUBLIC)?;
     incoming::clear(env.disk())
 }

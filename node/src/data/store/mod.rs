@@ -89,7 +89,7 @@ pub(crate) use self::compaction::PackCompactor;
 pub(crate) use self::compression::Compression;
 pub use self::entries::{ENTRIES_PER_FILE, ENTRY_BYTES_MAX};
 pub use self::error::{ArchiveError, StoreError};
-pub(crate) use self::expiry::{ExpiryTraces, PendingFile};
+pub(crate) use self::expiry::{ExpiryTraces, PendingFile, has_expiries};
 pub use self::expiry_release::ExpiryProgress;
 pub(crate) use self::files::ERASED;
 pub use self::files::Layout;

@@ -45,10 +45,15 @@ pub(super) struct Expiries {
     pub(super) is_importing: AtomicBool,
 }
 
+/// Returns whether a data directory has ever had a removal.
+pub(crate) fn has_expiries<D: Disk>(disk: &D) -> io::Result<bool> {
+    Ok(disk.stat(names::EXPIRED)?.is_some())
+}
+
 impl Expiries {
     /// Loads the expiries of a ledger that is durable up to `size`.
     pub(super) fn load<D: Disk>(disk: &D, size: TreeSize) -> Result<Self, StoreError> {
-        if disk.stat(names::EXPIRED)?.is_none() {
+        if !has_expiries(disk)? {
             return Ok(Self::default());
         }
 

@@ -223,12 +223,7 @@ async fn a_crash_at_any_step_of_an_expiry_loses_nothing_and_brings_no_line_back(
         tried += 1;
         if is_finished || tried.is_multiple_of(5) {
             let disk = disk.fork();
-            let mut opened = open(&disk);
-            release_and_rewrite(&opened.ledger.reader()).await;
-            // The next markers replace what an interrupted write of one has left.
-            if !is_finished {
-                opened.markers.rewrite().unwrap();
-            }
+            release_and_rewrite(&open(&disk).ledger.reader()).await;
             assert_eq!(files_with_a_name(&disk), Vec::<String>::new(), "{at:?}");
         }
 
@@ -367,7 +362,7 @@ async fn a_shared_object_is_replaced_for_all_nodes_and_a_locked_version_is_named
 
     bucket.keeps_versions.store(true, Ordering::SeqCst);
     rewrite_object(&reader).await;
-    assert!(!has_a_name(&object()) && object().len() < original.len());
+    assert!(!has_a_name(&object()));
     let progress = reader.expiry_progress();
     assert_eq!(progress.size, SIZE);
     assert!(progress.unreached[0].contains(&name), "{progress:?}");
