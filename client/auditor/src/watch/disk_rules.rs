@@ -3,13 +3,11 @@
 use std::path::Path;
 
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::{Declared, Stub};
-use candor_ledger::ids::TreeSize;
+use candor_ledger::expiry::Stub;
 use candor_ledger::rules::{EvolveError, ViewError};
 
 use super::expiries::Expiries;
 use super::store::Store;
-use crate::expiry::DeclaredEntries;
 
 /// The first byte of the caller's keys. Those of the rules start with smaller ones.
 const MARK: u8 = 0xe8;
@@ -18,7 +16,6 @@ const MARK: u8 = 0xe8;
 pub struct DiskRules {
     store: Store,
     expiries: Expiries,
-    size: TreeSize,
 }
 
 impl DiskRules {
@@ -27,47 +24,19 @@ impl DiskRules {
         Ok(Self {
             store: Store::open(path)?,
             expiries: Expiries::default(),
-            size: TreeSize(0),
         })
     }
 
-    /// Checks the next entry against the rules and applies it.
+    /// Checks the next entry against the rules and applies it. Expired entries must come as stubs.
     pub fn apply(&mut self, entry: &Entry, line: &[u8]) -> Result<(), EvolveError> {
         self.expiries.apply(&mut self.store, entry, line)?;
-        self.size.0 += 1;
         Ok(self.commit_if_full()?)
     }
 
     /// Like [`DiskRules::apply`], for a stub.
     pub fn apply_stub(&mut self, stub: &Stub) -> Result<(), EvolveError> {
         self.expiries.apply_stub(&mut self.store, stub)?;
-        self.size.0 += 1;
         Ok(self.commit_if_full()?)
-    }
-
-    /// Returns the declaration that was just applied, if its entries were no stubs. Supply them before
-    /// the next entry, or its removal cannot be applied.
-    pub fn wanted_expiry(&self) -> Option<&Declared> {
-        self.expiries.wanted(self.size)
-    }
-
-    /// Checks the wanted declaration against its lines, which the caller has verified. Returns
-    /// `false` if that could not be done.
-    pub fn supply_expiry(
-        &mut self,
-        lines: impl IntoIterator<Item = impl AsRef<[u8]>>,
-    ) -> Result<bool, EvolveError> {
-        let Some(declared) = self.wanted_expiry() else {
-            return Ok(false);
-        };
-
-        let seq = declared.seq;
-        let mut entries = DeclaredEntries::new(&declared.tenant);
-        for line in lines {
-            entries.push(line.as_ref());
-        }
-        self.expiries
-            .supply(&mut self.store, seq, entries.expiring, &entries.counted)
     }
 
     /// Returns the byte of a key.
