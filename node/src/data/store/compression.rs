@@ -9,8 +9,9 @@
 use candor_ledger::ids::Seq;
 
 use super::compressed::CompressedWriter;
+use super::files::LedgerFiles;
 use super::{LedgerReader, StoreError, marker, names};
-use crate::env::Disk;
+use crate::env::{Disk, MODE_PUBLIC};
 
 /// The bytes of entries that one step compresses, in a few milliseconds.
 const STEP_BYTES: u64 = 256 << 10;
@@ -122,6 +123,8 @@ impl<D: Disk> Compression<D> {
             return Ok(());
         }
 
+        files.warn_earlier_auditors()?;
+
         // If a crash brought back the record of an earlier repair, startup would create a plain file.
         disk.sync_dir("")?;
         files.compressed.commit(self.first, &self.writer)?;
@@ -131,5 +134,22 @@ impl<D: Disk> Compression<D> {
         let file = names::compressed(self.first);
         tracing::info!(file, "compressed an entry file");
         Ok(())
+    }
+}
+
+impl<D: Disk> LedgerFiles<D> {
+    /// Call this for a directory that has compressed files, or is about to. If it has stubs too, the
+    /// auditor of 4111a6b then takes it for an archived one, and says that it cannot check it. That
+    /// auditor would otherwise report the compressed entries as missing.
+    pub(super) fn warn_earlier_auditors(&self) -> Result<(), StoreError> {
+        let disk = &self.disk;
+        let path = format!("{}/{}", names::ARCHIVED, names::AUDITOR_NOTICE);
+        if self.expiries.view().released.is_empty() || disk.stat(&path)?.is_some() {
+            return Ok(());
+        }
+
+        disk.create_dir_all(names::ARCHIVED)?;
+        disk.sync_dir("ledger")?;
+        Ok(disk.write_durable(&path, b"", MODE_PUBLIC)?)
     }
 }

@@ -6,6 +6,8 @@ use candor_ledger::tree::NodeHash;
 pub(super) const ENTRIES: &str = "ledger/entries";
 pub(super) const ARCHIVED: &str = "ledger/archived";
 pub(super) const INDEX_EXTENSION: &str = ".index";
+/// An empty file in [`ARCHIVED`] that is no index; see `LedgerFiles::warn_earlier_auditors`.
+pub(super) const AUDITOR_NOTICE: &str = "000000000000-.index";
 pub(super) const TREE: &str = "ledger/tree";
 pub(super) const CHECKPOINTS: &str = "ledger/checkpoints";
 pub(super) const VALUES: &str = "values";

@@ -144,11 +144,13 @@ fn archived_entries(folder: &Path) -> anyhow::Result<u64> {
     let mut entries = 0;
     if indexes.is_dir() {
         for file in fs::read_dir(indexes)? {
-            if file?
-                .path()
+            // An empty one is a notice for earlier auditors.
+            let file = file?;
+            let path = file.path();
+            let is_index = path
                 .extension()
-                .is_some_and(|extension| extension == "index")
-            {
+                .is_some_and(|extension| extension == "index");
+            if is_index && file.metadata()?.len() > 0 {
                 entries += ENTRIES_PER_FILE;
             }
         }

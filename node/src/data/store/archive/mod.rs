@@ -117,6 +117,7 @@ impl ArchiveTier {
             for entry in disk.list(names::ARCHIVED)? {
                 let first = to_u64(files.len()) * per_file;
                 if let Some(stem) = entry.name.strip_suffix(names::INDEX_EXTENSION)
+                    && entry.name != names::AUDITOR_NOTICE
                     && stem.starts_with(&format!("{first:012}-"))
                     && first + per_file < size
                 {
@@ -162,7 +163,8 @@ impl ArchiveTier {
         for entry in disk.list(names::ARCHIVED)? {
             let stem = entry.name.strip_suffix(names::INDEX_EXTENSION);
             let first = stem.and_then(|stem| stem.split_once('-')?.0.parse().ok());
-            if first.is_some_and(|first| !self.holds(first)) {
+            if first.is_some_and(|first| !self.holds(first)) && entry.name != names::AUDITOR_NOTICE
+            {
                 disk.remove_file(&format!("{}/{}", names::ARCHIVED, entry.name))?;
             }
         }

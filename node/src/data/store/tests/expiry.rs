@@ -156,6 +156,10 @@ async fn lines_become_stubs_once_both_markers_have_the_removal_and_then_leave_ev
             ChainHash::of(&lines()[3])
         );
 
+        // The closed file is compressed now, which earlier auditors must not take for a gap.
+        let notice = format!("{}/{}", names::ARCHIVED, names::AUDITOR_NOTICE);
+        assert!(disk.stat(&notice).unwrap().is_some());
+
         // The open file is compressed once it is closed, which frees the padding of its stubs.
         opened.ledger.append(&entries(15..18)).unwrap();
         mark(&mut opened);
