@@ -41,6 +41,7 @@ mod content;
 pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;
+mod expiry;
 pub(crate) mod hold;
 pub(crate) mod import;
 mod newer;
