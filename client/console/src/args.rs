@@ -9,6 +9,7 @@ use crate::listener::ListenArgs;
 use crate::monitoring::Selection;
 use crate::monitoring::fairness::Analysis;
 use crate::reports::{CaseFilter, ReportArgs};
+use crate::retention::expiry::command::ExpireArgs;
 use crate::settings::command::SettingsCommand;
 use crate::sql::output::Format;
 use crate::trino::TrinoArgs;
@@ -239,6 +240,11 @@ pub(crate) enum RetentionCommand {
         #[arg(long)]
         approver: String,
     },
+    /// Let the cases and cached results expire that are due. This cannot be undone.
+    ///
+    /// It erases their contents and declares them. A run after the grace period leaves only their
+    /// hashes. The settings need `expire = true`, and a `settings confirm`.
+    Expire(ExpireArgs),
 }
 
 #[derive(Args)]

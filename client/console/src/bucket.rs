@@ -8,7 +8,7 @@
 //! v2/summaries/DAY.json   a daily summary: signed checkpoint, record counts and segment digests
 //! ```
 //!
-//! Objects are never overwritten. With object lock enabled, nobody can change or delete them before
+//! Only an expiry replaces objects. With object lock enabled, nobody can change or delete them before
 //! their retention period ends, including the cluster's operator.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
 use candor_runtime::now;
-use candor_storage::file;
+use candor_storage::{Storage, file};
 use futures::TryStreamExt as _;
 use object_store::path::Path as ObjectPath;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
@@ -29,6 +29,7 @@ use serde_json::json;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
+mod expiry;
 pub(crate) mod recent;
 
 use crate::replica::derived::{self, Key};
@@ -55,6 +56,8 @@ const LIMITS: Limits = Limits {
 /// (`AWS_ACCESS_KEY_ID`, `AWS_ENDPOINT_URL` and so on).
 pub(crate) struct Bucket {
     store: std::sync::Arc<dyn ObjectStore>,
+    /// The same location, through which the versions of objects are deleted.
+    versions: Option<Storage>,
     state: Mutex<Option<UploadState>>,
 }
 
@@ -69,6 +72,7 @@ impl Bucket {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         Ok(Self {
             store: candor_storage::Remote::open(address)?.store(),
+            versions: Some(Storage::open(address, false)?),
             state: Mutex::default(),
         })
     }
@@ -142,6 +146,9 @@ impl Bucket {
             Some(uploaded) => uploaded,
             None => self.load_state(replica).await?,
         };
+
+        // After a failure, the state is loaded again: an object may be missing.
+        self.remove_expired(replica, &mut uploaded.names).await?;
 
         // Nothing is due until a segment fills or the day changes.
         let day: String = now().to_string().chars().take("YYYY-MM-DD".len()).collect();

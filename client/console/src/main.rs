@@ -4,7 +4,7 @@
 //! - [`bucket`] uploads the segments to S3 and restores them.
 //! - [`sql`] runs queries over the replica.
 //! - [`publish`] writes tables for other engines to a bucket, and [`trino`] queries them.
-//! - [`retention`] finds and erases record contents that have expired.
+//! - [`retention`] erases record contents that are due, and lets whole cases expire.
 //! - [`governance`] judges cases against their approvals, and [`monitoring`] measures fairness and
 //!   drift.
 //! - [`findings`] tracks what needs attention, and sends it to webhooks.
@@ -47,6 +47,7 @@ mod sql;
 mod testing;
 mod totals;
 mod trino;
+mod uploads;
 mod web;
 
 use args::{AlertsCommand, AnalysisCommand, Arguments, Command, QueryArgs, RetentionCommand};
@@ -367,8 +368,16 @@ async fn run_retention(
     folder: &Path,
     command: RetentionCommand,
 ) -> anyhow::Result<()> {
-    let erases = matches!(command, RetentionCommand::Erase { .. });
-    let result = apply_rules(replica, folder, command).await;
+    let erases = match &command {
+        RetentionCommand::Expire(args) => !args.dry_run,
+        other => matches!(other, RetentionCommand::Erase { .. }),
+    };
+    let result = match command {
+        RetentionCommand::Expire(args) => {
+            Box::pin(retention::expiry::command::run(replica, args)).await
+        }
+        other => apply_rules(replica, folder, other).await,
+    };
     if erases {
         return findings::record_failure(folder, Kind::RetentionFailed, result);
     }
@@ -448,8 +457,8 @@ async fn apply_rules(
                 );
             }
         }
-        // `static_output` has handled these.
-        RetentionCommand::Example | RetentionCommand::Presets => {}
+        // `static_output` and `run_retention` have handled these.
+        RetentionCommand::Example | RetentionCommand::Expire(_) | RetentionCommand::Presets => {}
     }
     Ok(())
 }

@@ -31,6 +31,8 @@ pub(crate) struct Numbering {
     pub(crate) without_outcome: u128,
     /// The actors that used a source's numbers, besides the first.
     pub(crate) other_actors: usize,
+    /// The absent numbers whose records may have expired. `numbered` leaves them out.
+    pub(crate) expired: u128,
 }
 
 impl Numbering {
@@ -41,6 +43,7 @@ impl Numbering {
             sums.recorded += source.recorded;
             sums.without_outcome += source.without_outcome;
             sums.other_actors += source.other_actors;
+            sums.expired += source.expired;
         }
         Ok(sums)
     }
@@ -54,7 +57,12 @@ impl Numbering {
         let mut all = RunsBySource::new();
         let mut settled = RunsBySource::new();
         let mut unordered = RunsBySource::new();
+        let mut expirable = ExpirableNumbers::default();
         for part in snapshot.parts() {
+            let has_expired = snapshot.expiries.has_any_since(part.seqs.clone(), 0);
+            if has_expired {
+                expirable.last_part = Some(part.seqs.start);
+            }
             if !has_numbered_records(part) {
                 continue;
             }
@@ -76,6 +84,7 @@ impl Numbering {
                     read_runs(part, |seq, time| seq < end && time <= cutoff)?,
                 );
             }
+            expirable.add(part.seqs.start, &runs);
             merge(&mut all, runs);
         }
 
@@ -89,22 +98,28 @@ impl Numbering {
             let after_unordered =
                 bounds(&unordered, source).map(|(_, last)| last.saturating_add(1));
             let start = after_unordered.unwrap_or(if first == 0 { 1 } else { lowest });
+            let expirable = expirable.runs.remove(source).unwrap_or_default();
             sums.entry(source.clone())
                 .or_default()
-                .add(runs, (start, highest));
+                .add(runs, (start, highest), &expirable);
         }
         Ok(sums)
     }
 
     /// Adds one source's records within a run of expected numbers.
-    fn add(&mut self, source: &BTreeMap<(String, bool), NumberRuns>, expected: (u64, u64)) {
+    fn add(
+        &mut self,
+        source: &BTreeMap<(String, bool), NumberRuns>,
+        expected: (u64, u64),
+        expirable: &[(u64, u64)],
+    ) {
         let (expected_first, expected_last) = expected;
+        let clip =
+            |&(first, last): &(u64, u64)| (first.max(expected_first), last.min(expected_last));
         let mut actors = BTreeSet::new();
         let mut recorded = Vec::new();
         let mut unknown = Vec::new();
         for ((actor, is_unknown), runs) in source {
-            let clip =
-                |&(first, last): &(u64, u64)| (first.max(expected_first), last.min(expected_last));
             for run in runs.iter().map(clip).filter(|(first, last)| first <= last) {
                 actors.insert(actor);
                 recorded.push(run);
@@ -115,10 +130,52 @@ impl Numbering {
         }
 
         if let Some(others) = actors.len().checked_sub(1) {
-            self.numbered += count(vec![expected]);
-            self.recorded += count(recorded);
+            let mut explained = recorded.clone();
+            explained.extend(
+                expirable
+                    .iter()
+                    .map(clip)
+                    .filter(|(first, last)| first <= last),
+            );
+            let recorded = count(recorded);
+            let expired = count(explained) - recorded;
+
+            self.expired += expired;
+            self.numbered += count(vec![expected]) - expired;
+            self.recorded += recorded;
             self.without_outcome += count(unknown);
             self.other_actors += others;
+        }
+    }
+}
+
+/// The numbers that sources were using where entries have expired. An expiry does not list them.
+#[derive(Default)]
+struct ExpirableNumbers {
+    runs: BTreeMap<String, NumberRuns>,
+    /// The first entry of the latest part with expired entries.
+    last_part: Option<u64>,
+    /// By source, the latest part that has its numbers, and the highest of them.
+    latest: BTreeMap<String, (u64, u64)>,
+}
+
+impl ExpirableNumbers {
+    /// Takes the numbers of the part that starts at this entry.
+    fn add(&mut self, part: u64, sources: &RunsBySource) {
+        for source in sources.keys() {
+            let Some((lowest, highest)) = bounds(sources, source) else {
+                continue;
+            };
+            let earlier = self.latest.insert(source.clone(), (part, highest));
+            let (earlier_part, earlier_highest) = earlier.unwrap_or_default();
+
+            let first = lowest.min(earlier_highest.saturating_add(1));
+            let run = match self.last_part {
+                Some(last) if last == part => (first, highest),
+                Some(last) if last >= earlier_part => (first, lowest),
+                _ => continue,
+            };
+            self.runs.entry(source.clone()).or_default().push(run);
         }
     }
 }

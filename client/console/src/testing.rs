@@ -9,10 +9,11 @@ use std::time::Duration;
 use candor_client::Client;
 use candor_ledger::digest::sha3_256;
 use candor_ledger::entry::{Content, RulesChange};
-use candor_ledger::ids::Seq;
+use candor_ledger::expiry::Forgotten;
+use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::rules::{
     AddRecord, Admin, Change, EraseValue, Item, Operation, Outcome, RULES_V2, Request, Stamp,
-    decide,
+    decide_with, log,
 };
 use candor_records::parse_subject;
 use candor_test_support::mock::{self, Keys, MockCluster, Shared, TENANT, lock};
@@ -23,9 +24,12 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tempfile::TempDir;
 
+mod expiry;
+
 use crate::replica::Replica;
 use crate::replica::derived::Key;
 use crate::sql::{Engine, Tables, output};
+pub(crate) use expiry::has_text;
 
 pub(crate) const SEGMENT_ENTRIES: u64 = 64;
 
@@ -45,6 +49,8 @@ static NEW_LEDGER: LazyLock<Mutex<MockCluster>> = LazyLock::new(|| {
 pub(crate) struct Ledger {
     pub(crate) cluster: Shared,
     pub(crate) client: Client,
+    /// The number of entries that a checker has seen, if there is one.
+    pub(crate) checked_size: Mutex<Option<TreeSize>>,
     directory: TempDir,
 }
 
@@ -67,6 +73,7 @@ impl Ledger {
         let endpoint = mock::serve(&cluster).await;
         let ledger = Self {
             client: mock::client(&[&cluster], std::slice::from_ref(&endpoint)),
+            checked_size: Mutex::default(),
             directory: tempfile::tempdir().unwrap(),
             cluster,
         };
@@ -147,7 +154,7 @@ impl Ledger {
         self.request(TENANT, "service", Operation::Erase(Box::new(erase)));
     }
 
-    fn request(&self, tenant: &str, actor: &str, operation: Operation) {
+    pub(crate) fn request(&self, tenant: &str, actor: &str, operation: Operation) {
         let mut cluster = lock(&self.cluster);
         let request = Request {
             tenant: tenant.to_owned(),
@@ -239,14 +246,23 @@ pub(crate) fn flip(file: &Path, position: usize) {
     std::fs::write(file, bytes).unwrap();
 }
 
-/// Like [`MockCluster::apply`], under the rules that have records.
+/// Like [`MockCluster::apply`], under the rules that are in force.
 fn apply(cluster: &mut MockCluster, items: &[Item], closes: bool) -> Vec<Outcome> {
+    apply_with(cluster, items, closes, &BTreeMap::new())
+}
+
+fn apply_with(
+    cluster: &mut MockCluster,
+    items: &[Item],
+    closes: bool,
+    forgotten: &BTreeMap<usize, Forgotten>,
+) -> Vec<Outcome> {
     let stamp = Stamp {
         time: cluster.now,
         seed: sha3_256(&cluster.size().to_be_bytes()),
-        rules: RULES_V2,
+        rules: log(&cluster.state).unwrap().unwrap().rules,
     };
-    let ruling = decide(&cluster.state, &stamp, items, closes).unwrap();
+    let ruling = decide_with(&cluster.state, &stamp, items, closes, forgotten).unwrap();
     cluster.state.apply(&ruling.changes);
     for (_, line) in ruling.entries {
         cluster.append(line);

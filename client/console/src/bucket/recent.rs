@@ -1,6 +1,6 @@
 //! Uploads the entries that do not fill a segment yet, as `v2/recent/FIRST-END.parquet`.
 //!
-//! Objects are never overwritten, so each upload holds only the entries after the previous one.
+//! Only an expiry replaces objects, so each upload holds only the entries after the previous one.
 
 use std::time::{Duration, Instant};
 

@@ -263,8 +263,8 @@ pub(super) fn gaps(snapshot: &Snapshot) -> anyhow::Result<Vec<TestResult>> {
             ..Facts::new(Kind::Gap, &[&source], summary)
         };
 
-        // A gap may have been pruned, or filled by another actor.
-        let is_proved = snapshot.first == Seq(0) && sums.other_actors == 0;
+        // A gap may have been pruned, filled by another actor, or hidden among expired records.
+        let is_proved = snapshot.first == Seq(0) && sums.other_actors == 0 && sums.expired == 0;
         let outcome = if missing + unknown > 0 {
             TestOutcome::Failed
         } else if is_proved {

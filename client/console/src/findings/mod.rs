@@ -324,6 +324,7 @@ impl Monitor {
 
         let judge = Judge::load(&snapshot, &self.folder)?;
         self.store().approvals.clone_from(&judge.models.approvals);
+        self.store().forget_expired(&snapshot.expiries);
         let mut scan_cursor = self.store().scan_cursor.clone();
         let verdicts = summaries.update(&judge, &snapshot).await?;
         let mut changed_cases =

@@ -20,6 +20,7 @@ use candor_storage::file;
 use serde::{Deserialize, Serialize};
 
 use crate::governance::ScanCursor;
+use crate::replica::expiries::Expiries;
 
 /// The number of findings that are kept after their cause is gone.
 const CLEARED_MAX: usize = 2_000;
@@ -127,6 +128,9 @@ pub(crate) struct FindingStore {
     /// False in the file of a release in which every case had a finding of its own.
     #[serde(default)]
     knows_causes: bool,
+    /// The newest removal whose cases are forgotten.
+    #[serde(default)]
+    removal: u64,
     pub(super) last_number: u64,
     #[serde(rename = "marks")]
     pub(super) scan_cursor: ScanCursor,
@@ -430,6 +434,36 @@ impl FindingStore {
                 self.is_changed = true;
             }
         }
+    }
+
+    /// Forgets the cases that have expired. The next scan brings the shared findings up to date.
+    pub(super) fn forget_expired(&mut self, expiries: &Expiries) {
+        if self.removal == expiries.last_removal() {
+            return;
+        }
+
+        let members = &mut self.members;
+        members.retain(|_, member| !expiries.is_expired(member.first));
+        let remaining: BTreeSet<_> = members.values().map(|member| &member.finding).collect();
+        self.findings.retain(|_, finding| {
+            let facts = &mut finding.facts;
+            let Some(cases) = &mut facts.shared else {
+                let entry = facts.entry.as_ref();
+                return entry.is_none_or(|(seq, _)| !expiries.is_expired(*seq));
+            };
+
+            // Nothing says which of its cases the reasons quote.
+            if !members.contains_key(&cases.first) {
+                cases.first.clear();
+            }
+            facts.details.clear();
+            remaining.contains(&facts.id)
+        });
+
+        // Judging all cases with a violation again restores the reasons.
+        self.scan_cursor = ScanCursor::default();
+        self.removal = expiries.last_removal();
+        self.is_changed = true;
     }
 
     /// Forgets the findings that were pruned with their entries, and the oldest cleared ones.

@@ -831,3 +831,29 @@ fn drift_unfairness_gaps_and_failures_become_findings() {
         );
     });
 }
+
+#[test]
+fn the_findings_forget_expired_cases() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        approve(&ledger);
+        let records = json!([
+            {"id": "gone-1", "category": "trial", "prediction": "maybe"},
+            {"id": "gone-2", "category": "trial", "model": "other"},
+            {"id": "gone-3", "category": "trial", "model": "third"},
+            {"id": "kept", "model": "other"},
+        ]);
+        decide(&ledger, &records);
+
+        let monitor = restart(&ledger).await;
+        let stored = || serde_json::to_string(&*monitor.store()).unwrap();
+        for id in ["gone-1", "gone-2", "gone-3"] {
+            assert!(stored().contains(id), "{id}");
+        }
+
+        ledger.expire(&ledger.replica().await).await;
+        update(&ledger, &monitor).await;
+        assert!(!stored().contains("gone-"), "{}", stored());
+        assert!(stored().contains("kept"));
+    });
+}

@@ -34,6 +34,8 @@ use result_log::ResultBatch;
 #[derive(Default)]
 pub(crate) struct Summaries {
     basis: VerdictInputs,
+    /// The newest removal of expired cases that the headers reflect.
+    removal: u64,
     headers: BTreeMap<u64, SegmentHeader>,
     /// The ID and the rows of the header that was extended last. That is usually the tail's.
     latest: Option<(u64, SegmentRows)>,
@@ -135,9 +137,11 @@ impl Summaries {
             first: snapshot.first.0,
             approvers: judge.approvers.clone(),
         };
-        if self.basis != basis {
+        let removal = snapshot.expiries.last_removal();
+        if self.basis != basis || self.removal != removal {
             *self = Self {
                 basis,
+                removal,
                 ..Self::default()
             };
         }
@@ -159,11 +163,13 @@ impl Summaries {
         let first = part.seqs.start;
         let end = part.seqs.end;
         let name = segment_file_name(first, "tally");
+        // Cases expire whole, so the rows of a segment without their entries still hold.
+        let expired = snapshot.expiries.positions.count_in(first..end);
 
         let header = self
             .headers
             .remove(&first)
-            .or_else(|| snapshot.derived.read(&name, &self.basis));
+            .or_else(|| snapshot.derived.read(&name, &(&self.basis, expired)));
         let mut header = match header {
             Some(header) if header.is_prefix_of(part)? && !header.is_outdated(judge) => header,
             _ => SegmentHeader::empty_at(first),
@@ -192,7 +198,9 @@ impl Summaries {
 
             self.store_rows(snapshot, first, &header, &rows.verdicts);
             self.store_results(snapshot, first, &header, &rows.results);
-            snapshot.derived.write(&name, &self.basis, &header);
+            snapshot
+                .derived
+                .write(&name, &(&self.basis, expired), &header);
             self.latest = Some((header.id, rows));
         }
 

@@ -12,8 +12,10 @@
 //! manifest names it. Creating the next manifest is the commit: a crash before it leaves files that
 //! no reader counts, and of two publishers only one succeeds. A manifest also names the merged files,
 //! so that the loss of any file is noticed.
+//!
+//! After an expiry, one publication writes the affected files again, and the next deletes the former.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,6 +23,7 @@ use anyhow::ensure;
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_runtime::now;
+use candor_storage::Storage;
 use datafusion::arrow::array::RecordBatch;
 use object_store::ObjectStore;
 use serde::Serialize;
@@ -36,8 +39,9 @@ mod tests;
 use crate::governance::{Judge, Summaries};
 use crate::replica::segment::Segment;
 use crate::replica::{Replica, Snapshot};
+use crate::uploads::{Destination, UploadStatus};
 use manifest::Manifest;
-use store::{LedgerStore, merged_name};
+use store::{LedgerStore, block_of_merged, merged_name};
 use tables::{CaseChanges, FileWriter, Table};
 
 /// The entries of a block make a file of about 100 MB.
@@ -48,6 +52,8 @@ const INTERVAL: Duration = Duration::from_mins(5);
 /// Keeps the published tables up to date with a replica.
 pub(crate) struct Publisher {
     store: Arc<dyn ObjectStore>,
+    /// The same location, through which the versions of objects are deleted.
+    versions: Option<Storage>,
     block_entries: u64,
     summaries: Summaries,
     /// The merged files that were uploaded since the last commit, which a retry need not repeat.
@@ -63,17 +69,25 @@ struct Publication<'p> {
     snapshot: &'p Snapshot,
     previous: &'p Manifest,
     next: Manifest,
+    /// The blocks whose files may have expired entries.
+    expired_blocks: BTreeSet<u64>,
+    /// A sentence about each such file that could not be deleted.
+    unreached: Vec<String>,
 }
 
 impl Publisher {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         let store = candor_storage::Remote::open(address)?.store();
-        Ok(Self::new(store, BLOCK_ENTRIES))
+        Ok(Self {
+            versions: Some(Storage::open(address, false)?),
+            ..Self::new(store, BLOCK_ENTRIES)
+        })
     }
 
     fn new(store: Arc<dyn ObjectStore>, block_entries: u64) -> Self {
         Self {
             store,
+            versions: None,
             block_entries,
             summaries: Summaries::default(),
             uncommitted: HashSet::new(),
@@ -120,9 +134,28 @@ impl Publisher {
         let mut next = block_in_place(|| previous.successor(&snapshot))?;
         next.pseudonyms = sample_pseudonyms(client).await.unwrap_or_default();
 
+        let removal = snapshot.expiries.last_removal();
+        let mut status = UploadStatus::open(Destination::Published, &snapshot)?;
+        let is_rewrite = status.needs_rewrite(removal);
+        let mut expired_blocks = BTreeSet::new();
+        if is_rewrite {
+            expired_blocks = self.blocks_expired_since(&snapshot, status.finished);
+            self.uncommitted.clear();
+        } else if status.needs_cleanup {
+            let purged = store.purge_outlived(&previous, self.versions.as_ref());
+            status.note_cleanup(purged.await?);
+            status.write(Destination::Published, &snapshot)?;
+        }
+
+        let merged: Vec<_> = previous.files_of(Table::Entries, None).cloned().collect();
         if let Some(path) = store.find_missing(&previous).await? {
             eprintln!("warning: the published file `{path}` is missing: uploading all files again");
             previous = Manifest::empty(client.origin(), client.tenant());
+            // Those of expired entries must still be deleted.
+            let is_expired = |name: &String| {
+                block_of_merged(name).is_some_and(|block| expired_blocks.contains(&block))
+            };
+            previous.files.extend(merged.into_iter().filter(is_expired));
         }
 
         let mut publication = Publication {
@@ -130,6 +163,8 @@ impl Publisher {
             snapshot: &snapshot,
             previous: &previous,
             next,
+            expired_blocks,
+            unreached: Vec::new(),
         };
         if previous.version == 0 {
             store.put_schemas().await?;
@@ -138,33 +173,77 @@ impl Publisher {
         self.add_blocks(&mut publication).await?;
 
         store.commit(publication.next).await?;
+        if is_rewrite {
+            status.note_rewrite(removal, publication.unreached);
+            status.write(Destination::Published, &snapshot)?;
+        }
+
         self.uncommitted.clear();
         self.to_clean = Some(store);
         Ok(())
+    }
+
+    /// Returns the blocks with entries that a removal after the entry `after` has ended.
+    fn blocks_expired_since(&self, snapshot: &Snapshot, after: u64) -> BTreeSet<u64> {
+        let blocks = 0..snapshot.tail.seqs.end.div_ceil(self.block_entries);
+        let starts = blocks.map(|block| block * self.block_entries);
+        let has_expired = |start: &u64| {
+            let seqs = *start..*start + self.block_entries;
+            snapshot.expiries.has_any_since(seqs, after)
+        };
+        starts.filter(has_expired).collect()
     }
 
     /// Merges the entries of the days and blocks that have ended, and adds the others to `recent`.
     async fn add_entries(&mut self, publication: &mut Publication<'_>) -> anyhow::Result<()> {
         let snapshot = publication.snapshot;
         let previous = publication.previous;
-        let from = previous.merged.max(publication.next.first_entry);
+        let expired_blocks = std::mem::take(&mut publication.expired_blocks);
+        let first_expired = expired_blocks.first().copied().unwrap_or(u64::MAX);
+        let from = previous.merged.min(first_expired);
+        let from = from.max(publication.next.first_entry);
         let (ended, open) = block_in_place(|| days::split(snapshot, from, self.block_entries))?;
 
-        // The earlier merged files stay, except those of the days that were pruned.
+        // The earlier merged files stay, except those of pruned days and of expired entries.
         let first_name = merged_name(&publication.next.first_day, 0);
-        let earlier = previous.files_of(Table::Entries, None);
-        let kept = earlier.filter(|name| name.as_str() >= first_name.as_str());
-        publication.next.files.extend(kept.cloned());
+        let mut outdated = BTreeSet::new();
+        for name in previous.files_of(Table::Entries, None) {
+            if block_of_merged(name).is_some_and(|block| expired_blocks.contains(&block)) {
+                outdated.insert(publication.store.path(Table::Entries, name));
+            } else if name.as_str() >= first_name.as_str() {
+                publication.next.files.insert(name.clone());
+            }
+        }
 
+        let versions = self.versions.as_ref();
         for run in &ended {
+            let is_expired = expired_blocks.contains(&run.block);
+            if run.seqs.end <= previous.merged && !is_expired {
+                continue;
+            }
+
             let name = merged_name(&run.day, run.block);
             let path = publication.store.path(Table::Entries, &name);
             publication.next.files.insert(name);
             if !self.uncommitted.contains(&path) {
                 let file = publication.writer(Table::Entries, "")?;
                 let bytes = block_in_place(|| file.with_entries(snapshot, &run.seqs))?;
+                if is_expired {
+                    outdated.remove(&path);
+                    let refusal = publication.store.purge(&path, versions).await;
+                    publication.unreached.extend(refusal);
+                }
                 publication.store.put(&path, bytes).await?;
                 self.uncommitted.insert(path);
+            }
+        }
+
+        // All entries of these have expired. One that stays is replaced by a file without rows.
+        for path in outdated {
+            if let Some(refusal) = publication.store.purge(&path, versions).await {
+                let bytes = publication.writer(Table::Entries, "")?.finish()?;
+                publication.store.put(&path, bytes).await?;
+                publication.unreached.push(refusal);
             }
         }
 
@@ -175,7 +254,7 @@ impl Publisher {
         publication.next.merged = open.seqs.start;
 
         // The earlier recent files all belong to one run, so either all of them count or none.
-        if open.seqs.start < previous.entries {
+        if open.seqs.start < previous.entries && !expired_blocks.contains(&open.block) {
             let recent = previous.files_of(Table::Recent, None).cloned();
             publication.next.files.extend(recent);
             open.seqs.start = previous.entries;

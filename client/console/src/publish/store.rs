@@ -7,12 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_ledger::time::Micros;
 use candor_runtime::now;
+use candor_storage::Storage;
 use futures::TryStreamExt as _;
 use object_store::path::Path as ObjectPath;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode};
 
 use super::manifest::Manifest;
 use super::tables::{FileWriter, Table};
+use crate::uploads::purge;
 
 /// The directory of all tables. It changes whenever their columns or the manifest change.
 pub(crate) const LAYOUT: &str = "v1";
@@ -145,6 +147,49 @@ impl LedgerStore {
         Ok(())
     }
 
+    /// Deletes a file with its versions. Returns a sentence if something of it stays.
+    pub(super) async fn purge(&self, path: &str, versions: Option<&Storage>) -> Option<String> {
+        purge(&*self.store, versions, path).await
+    }
+
+    /// Deletes the files that no manifest from `kept` on names, with their versions and those of
+    /// the files that were deleted before. Returns a sentence about each that stays.
+    pub(super) async fn purge_outlived(
+        &self,
+        kept: &Manifest,
+        versions: Option<&Storage>,
+    ) -> anyhow::Result<Vec<String>> {
+        let mut unreached = Vec::new();
+        for table in Table::ALL {
+            if table == Table::Entries {
+                continue;
+            }
+
+            let objects = self.list(table.name()).await?;
+            let mut paths: BTreeSet<_> =
+                objects.into_iter().map(|object| object.location).collect();
+            if let Some(storage) = versions {
+                let visit = |name: String| {
+                    paths.insert(ObjectPath::from(name));
+                    true
+                };
+                // The deletion of a file reports a bucket that has versions and lists none.
+                drop(
+                    storage
+                        .visit_versioned(&self.prefix(table.name()), visit)
+                        .await,
+                );
+            }
+
+            for path in paths {
+                if is_unused(table, &path, kept) {
+                    unreached.extend(self.purge(path.as_ref(), versions).await);
+                }
+            }
+        }
+        Ok(unreached)
+    }
+
     async fn read_manifest(&self, location: &ObjectPath) -> anyhow::Result<Manifest> {
         let read = async {
             let bytes = self.store.get(location).await?.bytes().await?;
@@ -174,6 +219,11 @@ impl LedgerStore {
 /// Returns the name under which a manifest lists a merged file. These names sort by day.
 pub(super) fn merged_name(day: &str, block: u64) -> String {
     format!("entries-day={day}/{block:012}")
+}
+
+/// Returns the block in the result of [`merged_name`].
+pub(super) fn block_of_merged(name: &str) -> Option<u64> {
+    name.rsplit('/').next()?.parse().ok()
 }
 
 /// Returns the path of a manifest's file, within the ledger's directory of its table.

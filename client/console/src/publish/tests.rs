@@ -18,7 +18,7 @@ use super::manifest::Manifest;
 use super::store::LedgerStore;
 use super::tables::Table;
 use crate::testing::{
-    Ledger, SEGMENT_ENTRIES, assert_contains, error_text, rows, tables, with_ledger,
+    Ledger, SEGMENT_ENTRIES, assert_contains, error_text, has_text, rows, tables, with_ledger,
 };
 
 const DAY: Duration = Duration::from_hours(24);
@@ -231,5 +231,36 @@ fn a_ledger_that_has_lost_published_entries_publishes_nothing() {
             restored.add(json!({"id": "other"}));
         }
         assert_eq!(bucket.paths("").await, before);
+    });
+}
+
+#[test]
+fn no_published_file_has_an_expired_case_after_two_publications() {
+    with_ledger(async |ledger| {
+        let bucket = Bucket::new();
+        let count_files = async |text: &str| {
+            let mut count = 0;
+            for path in bucket.paths("").await {
+                let object = bucket.0.get(&path.into()).await.unwrap();
+                count += usize::from(has_text(object.bytes().await.unwrap(), text));
+            }
+            count
+        };
+
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        ledger.advance(DAY);
+        ledger.add(json!({"id": "loan-17", "category": "trial"}));
+        ledger.advance(DAY);
+        ledger.add(json!({"id": "loan-17", "kind": "review", "action": "override"}));
+        ledger.fill_segment();
+        ledger.add(json!({"id": "loan-17", "kind": "outcome"}));
+        bucket.publish(&ledger).await.unwrap();
+        assert!(count_files("loan-17").await >= 3);
+
+        ledger.expire(&ledger.replica().await).await;
+        for _ in 0..2 {
+            bucket.publish(&ledger).await.unwrap();
+        }
+        assert_eq!(count_files("loan-17").await, 0);
     });
 }

@@ -65,10 +65,13 @@ impl Replica {
     pub(crate) async fn check(&self) -> anyhow::Result<CheckResult> {
         let (snapshot, tree) = loop {
             let snapshot = self.unchecked_snapshot()?;
+            let generation = block_in_place(|| self.store.settled_generation())?;
             match at_low_priority(|| self.verify_segments_until(snapshot.tail.seqs.start)) {
                 Ok(tree) => break (snapshot, tree),
                 // Another process pruned old segments in the meantime.
                 Err(_) if self.store.start() != snapshot.first => {}
+                // Or it removed expired entries.
+                Err(_) if self.store.generation() != generation => {}
                 Err(corruption) => return Ok(CheckResult::Invalid(format!("{corruption:#}"))),
             }
         };
@@ -153,6 +156,10 @@ impl Replica {
         before: &Frontier,
         segments: &[Arc<Segment>],
     ) -> anyhow::Result<CheckResult> {
+        if let Some(violation) = &snapshot.expiries.violation {
+            return Ok(violation_result(violation));
+        }
+
         let client = &self.client;
         let checkpoint = &snapshot.checkpoint;
         let Some(last) = segments.last().map(|last| Seq(last.seqs.end - 1)) else {
@@ -198,7 +205,11 @@ impl Replica {
             anyhow::Ok(check.finish(&ExpectedExport::default()))
         })?;
 
-        Ok(match report.findings.first() {
+        // With expired entries, the replica of a reader of all tenants passes for one tenant's.
+        let has_expired = !snapshot.expiries.removed.is_empty();
+        let mut findings = report.findings.iter();
+        let finding = findings.find(|finding| !has_expired || finding.code != "entry-foreign");
+        Ok(match finding {
             None => CheckResult::Valid("they follow the ledger's rules".to_owned()),
             Some(finding) => violation_result(&finding.to_string()),
         })

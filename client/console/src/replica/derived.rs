@@ -8,6 +8,7 @@
 //! computed from. A file that does not fit counts as missing, so its value is computed again.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -155,6 +156,31 @@ impl Derived {
         Ok(())
     }
 
+    /// Deletes the files about the selected entries, and those of no segment except `kept`,
+    /// whatever their key. A segment has `segment_entries`.
+    pub(super) fn remove_outdated(
+        &self,
+        is_selected: impl Fn(Range<u64>) -> bool,
+        segment_entries: u64,
+        kept: &[&str],
+    ) -> anyhow::Result<()> {
+        for folder in self.key_folders() {
+            for file in fs::read_dir(&folder).with_context(|| format!("`{}`", folder.display()))? {
+                let path = file?.path();
+                let name = path.file_name().unwrap_or_default().to_string_lossy();
+                let is_outdated = match entries_of(&name, segment_entries) {
+                    Some(seqs) => is_selected(seqs),
+                    None => !kept.contains(&&*name),
+                };
+                if is_outdated {
+                    super::files::remove_if_present(&path)
+                        .with_context(|| format!("`{}`", path.display()))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Lists the directories of all keys, including this one.
     fn key_folders(&self) -> impl Iterator<Item = PathBuf> + use<> {
         super::files::directories(file::parent(&self.folder))
@@ -174,6 +200,15 @@ impl Derived {
 /// Returns the name of a segment's file.
 pub(crate) fn segment_file_name(first: u64, extension: &str) -> String {
     format!("{first:012}.{extension}")
+}
+
+/// Returns the entries that a file is about. The name of a merged index ends with its segments.
+fn entries_of(name: &str, segment_entries: u64) -> Option<Range<u64>> {
+    let (first, extension) = name.split_once('.')?;
+    let first: u64 = first.parse().ok()?;
+    let segments = extension.split_once("-index-");
+    let segments: Option<u64> = segments.and_then(|(_, count)| count.parse().ok());
+    Some(first..first.saturating_add(segments.unwrap_or(1).saturating_mul(segment_entries)))
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {

@@ -21,14 +21,19 @@ mod checks;
 mod columns;
 mod copies;
 pub(crate) mod derived;
+pub(crate) mod expiries;
+mod expiry_follower;
 mod files;
 pub(crate) mod filter;
+mod generation;
+pub(crate) mod hide;
 pub(crate) mod key_index;
 mod lifecycles;
 pub(crate) mod marks;
 pub(crate) mod outline;
 pub(crate) mod partitions;
 mod recovery;
+mod removal;
 mod retractions;
 pub(crate) mod rows;
 pub(crate) mod segment;
@@ -41,7 +46,10 @@ mod tests;
 pub(crate) use checks::{CheckResult, Rechecker};
 use copies::Copies;
 use derived::Key;
+use expiry_follower::ExpiryFollower;
+use generation::Generation;
 use recovery::KnownRecoveries;
+use removal::{Delay, Files};
 use retractions::Retractions;
 use rows::{EntryRow, schema, table};
 use segment::Segment;
@@ -79,6 +87,25 @@ struct RefreshState {
     copies: Copies,
     settings: SettingsFollower,
     recoveries: KnownRecoveries,
+    expiries: ExpiryFollower,
+    /// That of the files from which `segments` were loaded.
+    generation: Generation,
+    /// The newest removal that `segments` and `tail` are known to reflect.
+    removal: u64,
+    delay: Option<Delay>,
+}
+
+impl RefreshState {
+    /// Drops whatever rests on the files of an earlier generation.
+    fn start_generation(&mut self, generation: Generation, store: &SegmentStore) {
+        self.generation = generation;
+        self.segments.clear();
+        self.proved = Frontier::new();
+        self.written = None;
+        self.retractions = Retractions::default();
+        self.copies = Copies::default();
+        self.tail = Arc::new(self.tail.with_derived(&store.derived));
+    }
 }
 
 impl Replica {
@@ -98,6 +125,10 @@ impl Replica {
             copies: Copies::default(),
             settings: SettingsFollower::default(),
             recoveries: KnownRecoveries::default(),
+            expiries: ExpiryFollower::default(),
+            generation: Generation::default(),
+            removal: 0,
+            delay: None,
         };
 
         // Whoever starts the console is about to look at it.
@@ -116,6 +147,69 @@ impl Replica {
     /// segment.
     pub(crate) async fn refresh(&self) -> anyhow::Result<()> {
         let progress = &mut *self.refreshing.lock().await;
+        loop {
+            let generation = block_in_place(|| self.store.settled_generation())?;
+            if generation != progress.generation {
+                progress.start_generation(generation.clone(), &self.store);
+            }
+
+            match Box::pin(self.refresh_generation(progress)).await {
+                Ok(Files::Current | Files::Delayed) => return Ok(()),
+                Ok(Files::Replaced) => {}
+                // Another process has rewritten the files in the meantime.
+                Err(error)
+                    if error.is::<ReplicaMismatch>() && self.store.generation() != generation => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Publishes a snapshot, unless the files show expired entries.
+    async fn refresh_generation(&self, progress: &mut RefreshState) -> anyhow::Result<Files> {
+        let checkpoint = self.catch_up(progress).await?;
+        let tail = &progress.tail;
+        let first = progress.segments.first().unwrap_or(tail).seqs.start;
+        let mut snapshot = Snapshot {
+            first: Seq(first),
+            segments: progress.segments.as_slice().into(),
+            tail: Arc::clone(tail),
+            retracted: Arc::default(),
+            copies: Arc::default(),
+            settings: Arc::default(),
+            expiries: Arc::default(),
+            recoveries: progress.recoveries.up_to(&self.client, &checkpoint).await?,
+            checkpoint,
+            derived: Arc::clone(&self.store.derived),
+        };
+        progress.settings.apply(&mut snapshot, &self.client).await?;
+        let pruned = self.store.removed();
+        progress
+            .expiries
+            .apply(&mut snapshot, &pruned, &self.follower)
+            .await?;
+
+        let may_delay = self.published.lock().is_some();
+        let files = block_in_place(|| progress.follow_removals(&self.store, &snapshot, may_delay))?;
+        if !matches!(files, Files::Current) {
+            return Ok(files);
+        }
+
+        self.write_tail(progress);
+        block_in_place(|| progress.retractions.apply(&mut snapshot))?;
+        block_in_place(|| progress.copies.apply(&mut snapshot))?;
+        progress.segments = snapshot.segments.to_vec();
+        progress.tail = Arc::clone(&snapshot.tail);
+
+        // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
+        *self.published.lock() = Some(snapshot);
+        Ok(files)
+    }
+
+    /// Loads the stored segments, and fetches the entries up to the checkpoint that it returns.
+    async fn catch_up(
+        &self,
+        progress: &mut RefreshState,
+    ) -> anyhow::Result<Arc<VerifiedCheckpoint>> {
         block_in_place(|| self.store.sync(&mut progress.segments))?;
         if self.store.tree_after(&progress.segments) != progress.proved {
             recovery::discard_lost(&self.client, &self.store, &mut progress.segments).await?;
@@ -143,7 +237,10 @@ impl Replica {
         while checkpoint.size().covers(Seq(progress.tail.seqs.end)) {
             self.fetch(progress, &checkpoint).await?;
         }
+        Ok(checkpoint)
+    }
 
+    fn write_tail(&self, progress: &mut RefreshState) {
         let tail = &progress.tail;
         let is_stale = |(written_at, end): (Instant, u64)| {
             end != tail.seqs.end && written_at.elapsed() >= TAIL_INTERVAL
@@ -155,28 +252,6 @@ impl Replica {
             }
             progress.written = Some((Instant::now(), tail.seqs.end));
         }
-
-        let first = progress.segments.first().unwrap_or(tail).seqs.start;
-        let mut snapshot = Snapshot {
-            first: Seq(first),
-            segments: progress.segments.as_slice().into(),
-            tail: Arc::clone(tail),
-            retracted: Arc::default(),
-            copies: Arc::default(),
-            settings: Arc::default(),
-            recoveries: progress.recoveries.up_to(&self.client, &checkpoint).await?,
-            checkpoint,
-            derived: Arc::clone(&self.store.derived),
-        };
-        block_in_place(|| progress.retractions.apply(&mut snapshot))?;
-        block_in_place(|| progress.copies.apply(&mut snapshot))?;
-        progress.settings.apply(&mut snapshot, &self.client).await?;
-        progress.segments = snapshot.segments.to_vec();
-        progress.tail = Arc::clone(&snapshot.tail);
-
-        // Publish atomically, so that no result includes entries beyond the checkpoint it cites.
-        *self.published.lock() = Some(snapshot);
-        Ok(())
     }
 
     /// Notes that a person is looking, so that refreshes also get entries that nobody had sealed.
@@ -295,6 +370,11 @@ impl Replica {
             .is_ok_and(|snapshot| own_entry(&snapshot).is_some())
     }
 
+    /// Returns the number of entries in a segment.
+    pub(crate) fn segment_entries(&self) -> u64 {
+        self.store.entries
+    }
+
     /// Returns the end of the last segment that has only entries before `seq`.
     pub(crate) fn segment_end_before(&self, seq: Seq) -> Option<Seq> {
         let segments = self.unchecked_snapshot().ok()?.segments;
@@ -309,7 +389,11 @@ impl Replica {
         let segments = self.unchecked_snapshot()?.segments;
         let last = segments.iter().find(|segment| segment.seqs.end == until.0);
         match last.and_then(|last| last.tree()) {
-            Some(tree) => block_in_place(|| self.store.remove(tree)),
+            Some(tree) => block_in_place(|| {
+                let before = self.store.removed();
+                expiry_follower::keep_pruned(&self.store.derived, &before, tree, &segments)?;
+                self.store.remove(tree)
+            }),
             // Another process has removed them.
             None => Ok(()),
         }

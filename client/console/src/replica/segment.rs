@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::columns::Columns;
 use super::derived::{Derived, segment_file_name};
 use super::filter::{Filter, KeyColumn};
+use super::generation::Generation;
 use super::outline::Outline;
 use super::rows::raw_entries;
 
@@ -53,6 +54,7 @@ struct SegmentFile {
     tree: Frontier,
     last_leaf: NodeHash,
     is_corrupt: AtomicBool,
+    generation: Generation,
 }
 
 /// The result of reading a whole file, and comparing its columns with its entries.
@@ -87,6 +89,7 @@ impl Segment {
             tree: Frontier::from_nodes(TreeSize(seqs.end), nodes)?,
             last_leaf: NodeHash(verified.last_leaf),
             is_corrupt: AtomicBool::new(false),
+            generation: Generation::read(&derived.replica),
         };
         Ok(Self {
             seqs,
@@ -186,6 +189,12 @@ impl Segment {
             .is_some_and(|file| file.is_corrupt.load(Ordering::Relaxed))
     }
 
+    /// Returns whether an expiry may have replaced the file since it was loaded.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.as_file()
+            .is_some_and(|file| file.generation != Generation::read(&self.derived.replica))
+    }
+
     /// Verifies that the file is the one that was verified. It is read only if its metadata has
     /// changed.
     pub(crate) fn check(&self) -> anyhow::Result<()> {
@@ -220,6 +229,10 @@ impl Segment {
         };
 
         let result = check().with_context(|| corruption_message(&file.path));
+        ensure!(
+            result.is_ok() || !self.is_outdated(),
+            "expired cases are being removed from the console's copy: try again in a moment"
+        );
         file.is_corrupt.store(result.is_err(), Ordering::Relaxed);
         result
     }
@@ -323,7 +336,11 @@ impl Segment {
     }
 
     /// Reads some columns of the entries `seqs`, or of all if it is `None`, whatever their tenant.
-    fn read_rows(&self, columns: &[&str], seqs: Option<&[u64]>) -> anyhow::Result<Columns> {
+    pub(super) fn read_rows(
+        &self,
+        columns: &[&str],
+        seqs: Option<&[u64]>,
+    ) -> anyhow::Result<Columns> {
         let position = |seq: u64| usize::try_from(seq - self.seqs.start).unwrap_or(usize::MAX);
         let len = position(self.seqs.end);
         let selection = seqs.map(|seqs| {

@@ -13,6 +13,7 @@ use candor_records::settings::Settings;
 use tokio::task::block_in_place;
 
 use super::derived::Derived;
+use super::expiries::Expiries;
 use super::filter::{Filter, KeyColumn};
 use super::key_index;
 use super::marks::Marks;
@@ -34,6 +35,8 @@ pub(crate) struct Snapshot {
     /// The records that repeat another observer's call.
     pub(crate) copies: Arc<Marks>,
     pub(crate) settings: Arc<Settings>,
+    /// The parts have only the leaf hashes of the expired entries.
+    pub(crate) expiries: Arc<Expiries>,
     /// The times that the ledger was restored or recovered.
     pub(crate) recoveries: Arc<[Recovery]>,
     pub(crate) checkpoint: Arc<VerifiedCheckpoint>,
@@ -80,6 +83,7 @@ impl Snapshot {
             retracted: Arc::default(),
             copies: Arc::default(),
             settings: Arc::default(),
+            expiries: Arc::clone(&self.expiries),
             recoveries: Arc::clone(&self.recoveries),
             checkpoint: Arc::clone(&self.checkpoint),
             derived,

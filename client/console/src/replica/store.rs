@@ -4,6 +4,7 @@
 //! segments/<first entry, 12 digits>.parquet    the entries, in order
 //! segments/<first entry, 12 digits>.sha256     the segment's digest, written first
 //! segments/tail.parquet                        the newer entries, for other programs only
+//! generation                                   changes whenever an expiry rewrites segments
 //! removed                                      the number of pruned entries and their tree frontier
 //! ```
 //!
@@ -26,6 +27,8 @@ use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
+
+mod rewrite;
 
 use super::derived::{Derived, Key, segment_file_name};
 use super::files::{remove_if_present, remove_numbered};
@@ -287,7 +290,9 @@ impl SegmentStore {
 
     /// Reads a segment's file again, and repairs its link.
     pub(super) fn recheck(&self, segment: &Segment) -> anyhow::Result<()> {
-        if let Some(path) = segment.path().filter(|path| path.is_file()) {
+        if let Some(path) = segment.path().filter(|path| path.is_file())
+            && !segment.is_outdated()
+        {
             self.partitions.link(path, segment.outline.recorded);
         }
         segment.recheck()

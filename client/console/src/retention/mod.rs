@@ -16,6 +16,7 @@ use tokio::task::block_in_place;
 
 mod due;
 mod examined;
+pub(crate) mod expiry;
 pub(crate) mod forecast;
 mod periods;
 mod run;
@@ -86,6 +87,11 @@ pub(crate) struct Preset {
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rules {
+    /// Whether whole cases expire too, and after which grace period. Only the settings have these.
+    #[serde(skip_deserializing, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) expire: bool,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    grace_days: Option<u32>,
     /// The age in days after which segments are pruned from the replica.
     #[serde(alias = "copy_days")]
     pub(crate) replica_days: Option<u32>,
@@ -151,7 +157,7 @@ impl Rules {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rule.is_empty() && self.replica_days.is_none()
+        self.rule.is_empty() && self.replica_days.is_none() && !self.expire
     }
 
     /// Runs each rule's condition by itself, and returns a warning for each that matches nothing. A
@@ -230,7 +236,8 @@ impl Rules {
         client: &Client,
         approver: &str,
     ) -> anyhow::Result<Option<Seq>> {
-        let Some(days) = self.replica_days else {
+        // A case that is pruned could no longer expire.
+        let (Some(days), false) = (self.replica_days, self.expire) else {
             return Ok(None);
         };
 

@@ -66,6 +66,9 @@ pub(crate) struct Run {
     /// The records that keep a content for a later turn.
     #[serde(default)]
     pub(crate) needed: usize,
+    /// What it has declared and removed, in sentences, if expiry is on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) expiry: Option<String>,
     pub(crate) error: Option<String>,
 }
 

@@ -25,6 +25,8 @@ impl Rules {
     /// Validates the ledger's form of the rules, and turns each scope into a condition.
     pub(crate) fn from_setting(retention: &Retention) -> anyhow::Result<Self> {
         let mut rules = Self {
+            expire: retention.expire,
+            grace_days: retention.grace_days,
             replica_days: retention.replica_days,
             rule: Vec::new(),
         };
@@ -46,9 +48,10 @@ impl Rules {
     pub(crate) fn to_setting(&self) -> anyhow::Result<Retention> {
         let rules = self.rule.iter().map(Rule::to_setting);
         Ok(Retention {
+            expire: self.expire,
+            grace_days: self.grace_days,
             replica_days: self.replica_days,
             rules: rules.collect::<anyhow::Result<_>>()?,
-            ..Retention::default()
         })
     }
 }

@@ -11,7 +11,7 @@ use candor_records::settings::{Alerts, Section, Settings};
 use clap::Subcommand;
 use serde_json::{Map, Value};
 
-use super::{Change, from_files};
+use super::{Change, confirm_retention, from_files};
 use crate::replica::format_time;
 
 /// The key that says which revision a table of the file started from.
@@ -28,6 +28,12 @@ pub(crate) enum SettingsCommand {
     Set {
         /// The file, as `show` prints it.
         file: PathBuf,
+    },
+    /// Confirm retention settings that another administrator has saved, so that cases expire by them.
+    Confirm {
+        /// Fail unless this is their `revision`, as `show` printed it.
+        #[arg(long)]
+        revision: Option<u64>,
     },
     /// Move the settings in the files of `--folder` into the ledger, without URLs and secrets.
     ///
@@ -61,6 +67,10 @@ pub(crate) async fn run(
                 change.refuse_new_sql(&settings)?;
             }
             save_all(&changes, &settings, client).await?;
+        }
+        SettingsCommand::Confirm { revision } => {
+            let (revision, seq) = confirm_retention(client, *revision).await?;
+            println!("retention: revision {revision} confirmed in entry {seq}");
         }
         SettingsCommand::Import { keep_sql } => {
             import(&settings, client, folder, *keep_sql).await?;

@@ -7,9 +7,10 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::Client;
+use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::RECORD_LEN_MAX;
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
 use candor_records::json::to_canonical;
 use candor_records::settings::{
@@ -144,6 +145,40 @@ impl Change {
         }
         Err(self.conflict(&after))
     }
+}
+
+/// Confirms the retention settings under the client's actor, if their revision is `expected`. Returns
+/// that revision and the confirmation's entry.
+pub(crate) async fn confirm_retention(
+    client: &Client,
+    expected: Option<u64>,
+) -> anyhow::Result<(u64, Seq)> {
+    let settings = Box::pin(client.settings()).await?;
+    let retention: Option<Retention> = settings.confirmed().map_err(anyhow::Error::msg)?;
+    ensure!(
+        retention.is_some_and(|retention| retention.expire),
+        "there is nothing to confirm: the retention settings do not have `expire = true`"
+    );
+
+    let version = settings.version(Section::Retention);
+    let version = version.context("the ledger has no retention settings")?;
+    let author = escaped(&version.actor).to_string();
+    let revision = version.revision;
+    ensure!(
+        expected.is_none_or(|expected| expected == revision),
+        "nothing was confirmed: the latest revision is {revision}, by `{author}`. Read it first"
+    );
+    ensure!(
+        client
+            .caller()
+            .await?
+            .is_none_or(|caller| caller.actor != version.actor),
+        "`{author}` saved these settings, so another administrator must confirm them"
+    );
+
+    let record = ExpiryRecord::Confirmation(revision);
+    let recorded = Box::pin(client.record_expiry(&record, ChangeOptions::default())).await?;
+    Ok((revision, recorded.seq()))
 }
 
 /// Returns a section's value in the files of the console's directory, if they have one.

@@ -1,10 +1,15 @@
 //! The records that Candor keeps about its own work. They are in the ledger, but they are no cases.
 
 use candor_ledger::entry::{Entry, tenant};
+use candor_ledger::expiry;
 use candor_ledger::rules::{roles, settings};
 use candor_records::view::Record;
 
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 15] = [
+    expiry::CONFIRMATION_KIND,
+    expiry::DECLARATION_KIND,
+    expiry::LIST_KIND,
+    expiry::REMOVAL_KIND,
     roles::KIND,
     settings::KIND,
     tenant::KIND,

@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
+use candor_ledger::expiry::{CACHED, UNJUDGED};
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
@@ -18,8 +19,10 @@ use super::unit::{format_thousands, format_time, pluralize, with_plain_times};
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
-use crate::replica::CheckResult;
+use crate::replica::{CheckResult, Snapshot};
 use crate::reports::verdict::{Verdict, governed};
+
+const EXPIRY_URL: &str = "/retention#expiry";
 
 #[derive(Default, Template)]
 #[template(path = "overview.html")]
@@ -30,6 +33,8 @@ struct OverviewPage {
     bar: Option<GovernedBar>,
     /// Whether nothing has been recorded yet.
     is_new: bool,
+    /// The cases that have expired, such as `2 cases`, if any have.
+    expired: Option<String>,
     tiles: Vec<Tile>,
     charts: Vec<Chart>,
     as_of: String,
@@ -58,7 +63,7 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
 
     let awaits_first_approval = !judge.models.has_approval() && lacks_only_approvals(&tally);
     let bar = GovernedBar::new(&tally, awaits_first_approval);
-    let governed = if awaits_first_approval {
+    let mut governed = if awaits_first_approval {
         Verdict::new("Governed?", None, "Not yet.")
     } else if console.rests_on_retraction(&view.snapshot, &judge, &tally)? {
         let mut verdict = Verdict::new("Governed?", None, &format!("{}.", Rating::AsStated));
@@ -68,11 +73,13 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
     } else {
         governed(&tally, view.tables.is_pruned())
     };
+    let expired = note_expired_cases(&mut governed, &view.snapshot);
 
     render(&OverviewPage {
         attention,
         verdicts: vec![unaltered, completeness(&view)?, governed],
-        is_new: bar.is_none(),
+        is_new: bar.is_none() && expired.is_none(),
+        expired,
         bar,
         tiles: vec![
             figures.decisions_tile(),
@@ -92,6 +99,32 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
         ],
         as_of: view.snapshot.as_of(),
     })
+}
+
+/// Keeps expiry from improving the verdict "Governed?". Returns the number of expired cases in words.
+fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) -> Option<String> {
+    let tenant = snapshot.tenant();
+    let totals = snapshot.expiries.accounting.totals(tenant);
+    if totals.cases == 0 {
+        return None;
+    }
+
+    let removed = snapshot.expiries.removed.iter();
+    let own = removed.filter(|expiry| expiry.tenant == tenant);
+    let mut counts = own.flat_map(|expiry| &expiry.declaration.counts);
+    let in_order = [Rating::Yes.name(), CACHED, UNJUDGED];
+    if governed.passed == Some(true)
+        && counts.any(|count| !in_order.contains(&count.verdict.as_str()))
+    {
+        governed.passed = None;
+        "Only for the cases that remain.".clone_into(&mut governed.answer);
+    }
+
+    let cases = pluralize(totals.cases, "case");
+    let violations = pluralize(totals.violations, "violation");
+    let text = format!("This leaves out {cases} that expired, with {violations}.");
+    governed.add_reason(text, Some(EXPIRY_URL.to_owned()));
+    Some(cases)
 }
 
 /// Answers "Unaltered?" from the last check, the last refresh and the nodes' responses.
@@ -190,6 +223,17 @@ pub(super) fn completeness(view: &View) -> anyhow::Result<Verdict> {
 /// Is "yes" only if every decision and call has a sequence number, and none is missing.
 fn completeness_verdict(sums: &Numbering, unnumbered: u64) -> Verdict {
     let mut verdict = numbering_verdict(sums);
+    if sums.expired > 0 {
+        if verdict.passed == Some(true) {
+            verdict.passed = None;
+            "Only apart from the expired cases.".clone_into(&mut verdict.answer);
+        }
+        let text = format!(
+            "Among expired entries, {} cannot be checked.",
+            pluralize(sums.expired, "number")
+        );
+        verdict.add_reason(text, Some(EXPIRY_URL.to_owned()));
+    }
     if unnumbered > 0 {
         if verdict.passed == Some(true) {
             verdict.passed = None;
@@ -212,6 +256,7 @@ fn numbering_verdict(sums: &Numbering) -> Verdict {
         recorded,
         without_outcome,
         other_actors,
+        ..
     } = *sums;
     if numbered == 0 {
         let mut verdict = Verdict::new("Complete?", None, "Not evidenced.");

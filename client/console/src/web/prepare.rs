@@ -20,8 +20,17 @@ impl Console {
     pub(super) async fn prepare(&self) {
         let mut prepared_size = None;
         let mut next = 0;
+        let mut removal = 0;
         loop {
             let snapshot = self.replica.snapshot().ok();
+            if let Some(snapshot) = &snapshot
+                && snapshot.expiries.last_removal() != removal
+            {
+                // It has rewritten earlier segments.
+                removal = snapshot.expiries.last_removal();
+                next = 0;
+            }
+
             let size = snapshot.map(|snapshot| snapshot.checkpoint.size());
             if let Some(size) = size.filter(|size| prepared_size != Some(*size))
                 && self.prepare_from(&mut next).await.is_ok()

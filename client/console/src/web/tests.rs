@@ -330,3 +330,27 @@ fn a_filter_reads_only_the_segments_that_have_a_match() {
         check().await;
     });
 }
+
+#[test]
+fn the_overview_and_the_retention_page_say_what_has_expired() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        ledger
+            .add(json!({"id": "loan-17", "category": "trial", "model": "m", "model_version": "1"}));
+        let user = Browser::new(&ledger).await.signed_in().await;
+        user.get("/retention")
+            .await
+            .expect(200, "Due now, under the rule r: 1 case");
+        user.get("/retention/rules")
+            .await
+            .expect(200, "name=\"expire\" checked");
+
+        ledger.expire(&user.console.replica).await;
+        user.get("/")
+            .await
+            .expect(200, "1 case that expired, with 1 violation");
+        let page = user.get("/retention").await;
+        page.expect(200, "Expired so far: 1 case");
+        page.expect(200, "Not finished: no node has answered");
+    });
+}

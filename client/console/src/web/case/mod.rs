@@ -10,6 +10,7 @@ use candor_client::{AnchorOptions, AuditTrail, Client, ErrorCode, Story};
 use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::EvidenceFile;
+use candor_ledger::expiry;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{roles, settings};
 use candor_records::review::ReviewAction;
@@ -82,6 +83,8 @@ async fn fetch_story(
         "These are the tenant's roles, not a case. Ledger entries lists their records.".to_owned()
     } else if settings::is_subject(&subject) {
         "These are the tenant's settings, not a case. The page Settings shows them.".to_owned()
+    } else if expiry::is_subject(&subject) {
+        "These are the tenant's expiries, not a case. The page Retention shows them.".to_owned()
     } else {
         let story = match trails {
             Some(trails) => trails.story(client, &subject).await,

@@ -20,6 +20,7 @@ mod answers;
 mod cache;
 mod cached;
 mod erase;
+mod expiry;
 mod integrity;
 pub(super) mod readiness;
 mod retention;
@@ -57,6 +58,7 @@ pub(super) struct Tasks {
     /// Serializes changes of the rules, the schedule, the prices and the drafts.
     pub(super) settings: tokio::sync::Mutex<()>,
     forecast: Cached<crate::retention::forecast::Forecast>,
+    expiry: Cached<expiry::Figures>,
     outside: Cached<witnesses::OutsideEvidence>,
     records: Cached<Vec<ChecklistItem>>,
 }
@@ -85,6 +87,7 @@ impl Tasks {
             runs: runs::Runs::default(),
             settings: tokio::sync::Mutex::default(),
             forecast: Cached::new(),
+            expiry: Cached::new(),
             outside: Cached::new(),
             records: Cached::new(),
         })
@@ -99,6 +102,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/erase", get(erase::page).post(erase::page))
         .route("/erase/confirm", post(erase::confirm))
         .route("/retention", get(retention::page).post(retention::hold))
+        .route("/retention/confirm", post(expiry::confirm))
         .route("/retention/rules", get(rules::page).post(rules::change))
         .route("/retention/run", post(runs::run_now))
         .route("/retention/schedule", post(runs::switch))

@@ -9,6 +9,7 @@ use candor_client::{Client, ErrorCode};
 use candor_records::settings::Section;
 
 use super::cached::Dated;
+use super::expiry::ExpirySection;
 use super::runs::RunRow;
 use super::{escape_text, format_thousands, pluralize};
 use crate::reports::table::Table;
@@ -32,6 +33,7 @@ struct RetentionPage {
     /// The problems with the stored rules and schedule. Holds work regardless.
     errors: Vec<String>,
     plan: Option<Plan>,
+    expiry: ExpirySection,
     schedule: Option<Schedule>,
     runs: Vec<RunRow>,
     tables: Vec<Table>,
@@ -51,6 +53,7 @@ pub(super) struct Plan {
     /// The name, period and condition of each rule.
     rules: Vec<[String; 3]>,
     replica_days: Option<u32>,
+    expires: bool,
     pub(super) digest: String,
     forecast: Arc<Forecast>,
     records: Option<Table>,
@@ -88,8 +91,10 @@ pub(super) async fn page(
     let may_write = Frame::current().may_write();
     let revision = view.snapshot.settings.revision(Section::Schedule);
     let has_recorded_rules = console.is_recorded(Section::Retention)?;
+    let expiry = ExpirySection::load(&console, &user, &view.snapshot, is_administrator).await?;
 
     render(&RetentionPage {
+        expiry,
         may_edit: is_administrator || (may_write && !has_recorded_rules),
         may_switch_off: is_administrator || (may_write && revision == 0),
         revision,
@@ -226,6 +231,7 @@ impl Plan {
         Ok(Self {
             rules: rows,
             replica_days: rules.replica_days,
+            expires: rules.expire,
             digest: rules.digest()?,
             records: table,
             earlier: forecast.earlier().map(format_time),
@@ -234,6 +240,6 @@ impl Plan {
     }
 
     fn is_empty(&self) -> bool {
-        self.rules.is_empty() && self.replica_days.is_none()
+        self.rules.is_empty() && self.replica_days.is_none() && !self.expires
     }
 }

@@ -38,6 +38,7 @@ const HISTORY: &str = "retention-history";
 struct RulesPage {
     rows: Vec<RuleInput>,
     replica_days: String,
+    expiry: ExpiryInput,
     /// Identifies the rules that the user started from.
     base: String,
     error: Option<String>,
@@ -49,6 +50,13 @@ struct RulesPage {
     saves_to_ledger: bool,
     may_save: bool,
     guard: HiddenFields,
+}
+
+/// The settings of expiry as they were typed.
+#[derive(Default)]
+struct ExpiryInput {
+    is_on: bool,
+    grace_days: String,
 }
 
 /// A rule as it was typed.
@@ -82,7 +90,15 @@ pub(super) async fn page(State(console): Shared, user: User) -> PageResult {
     let days = retention.replica_days.map(|days| days.to_string());
     let days = days.unwrap_or_default();
     let page = RulesPage::new(&console, &user, rows, days, base).await?;
-    render(&RulesPage { error, ..page })
+    let grace_days = retention.grace_days.map(|days| days.to_string());
+    render(&RulesPage {
+        expiry: ExpiryInput {
+            is_on: retention.expire,
+            grace_days: grace_days.unwrap_or_default(),
+        },
+        error,
+        ..page
+    })
 }
 
 /// Shows the effect of the posted rules, or saves them if that was shown.
@@ -96,11 +112,21 @@ pub(super) async fn change(
     let base = form.get("base").to_owned();
     let days = form.get("replica-days").to_owned();
     let mut page = RulesPage::new(&console, &submission.user, rows, days, base.clone()).await?;
+    page.expiry = ExpiryInput {
+        is_on: form.has("expire"),
+        grace_days: form.get("grace-days").to_owned(),
+    };
 
     let settings = console.replica.settings()?;
-    let checked = parsed.and_then(|retention| {
+    let checked = parsed.and_then(|mut retention| {
         let mut change = None;
+        ensure!(
+            page.saves_to_ledger || !page.expiry.is_on,
+            "Only rules in the settings can let whole cases expire."
+        );
         if page.saves_to_ledger {
+            retention.expire = page.expiry.is_on;
+            retention.grace_days = parse_days(&page.expiry.grace_days).in_field("grace-days")?;
             let recorded = Change::of(base.parse().unwrap_or(0), &retention)?;
             recorded.refuse_new_sql(&settings)?;
             change = Some(recorded);
@@ -277,6 +303,7 @@ impl RulesPage {
             may_save: is_administrator || (!is_recorded && Frame::current().may_write()),
             rows,
             replica_days,
+            expiry: ExpiryInput::default(),
             base,
             error: None,
             invalid_part: String::new(),

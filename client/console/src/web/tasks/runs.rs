@@ -8,6 +8,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
+use candor_ledger::expiry::Obstacle;
 use candor_records::settings::{self, Section};
 use candor_runtime::now;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use tokio::task::block_in_place;
 use super::{pluralize, record_task};
 use crate::replica::CheckResult;
 use crate::retention::Rules;
+use crate::retention::expiry::{self, recorder::Cluster};
 use crate::retention::schedule::{self, Run, Schedule, follows_another_run, next_hour};
 use crate::settings::Change;
 use crate::sql::{Engine, Limits};
@@ -352,7 +354,7 @@ impl Job {
         self.console.tasks.runs.set_progress(None);
         update_stored_state(&self.console, |state| state.start(&run))?;
 
-        let result = self.erase(&mut run).await;
+        let result = Box::pin(self.erase(&mut run)).await;
         if result.as_ref().is_err_and(anyhow::Error::is::<Postponed>) {
             // Its start has put the next attempt off by an hour.
             update_stored_state(&self.console, |state| {
@@ -367,7 +369,7 @@ impl Job {
         Ok(run)
     }
 
-    /// Records the run, erases what is due and prunes the replica. `run` gets the actor and counts.
+    /// Records the run, and erases, prunes and expires what is due. `run` gets the actor and counts.
     async fn erase(&self, run: &mut Run) -> anyhow::Result<()> {
         let console = &self.console;
         let client = &self.client;
@@ -440,7 +442,25 @@ impl Job {
         rules
             .prune_replica(&console.replica, &tables, client, approver)
             .await?;
-        Ok(())
+        Box::pin(self.expire(run)).await
+    }
+
+    /// Lets the cases expire that are due, if the settings say so.
+    async fn expire(&self, run: &mut Run) -> anyhow::Result<()> {
+        let replica = &self.console.replica;
+        let binding = expiry::binding(&replica.snapshot()?);
+        if matches!(binding, Err(Obstacle::Off | Obstacle::Unconfirmed)) {
+            return Ok(());
+        }
+
+        let cluster = Cluster {
+            client: &self.client,
+            approver: &self.approver,
+            policy: self.console.tasks.outside_args.policy(&self.client)?,
+        };
+        let outcome = expiry::run::expire(replica, &cluster).await?;
+        run.expiry = Some(outcome.summary());
+        outcome.check()
     }
 }
 
@@ -499,11 +519,15 @@ impl RunRow {
                 format!(" Partly kept {count} until the later turns that repeat them are due.")
             }
         };
-        let counts = format!(
+        let mut counts = format!(
             "Erased the contents of {}; skipped {} under a legal hold.{needed}",
             pluralize(run.erased, "record"),
             run.held
         );
+        if let Some(expiry) = &run.expiry {
+            counts = format!("{counts} {expiry}");
+        }
+
         let (status, state, result) = match (&run.error, progress) {
             (Some(error), _) => (
                 Status::Failed,

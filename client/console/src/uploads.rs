@@ -1,0 +1,139 @@
+//! Removes expired entries from buckets, and keeps the result in the console's directory.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use candor_ledger::time::Micros;
+use candor_runtime::now;
+use candor_storage::{Storage, file};
+use object_store::{Error, ObjectStore, ObjectStoreExt as _};
+use serde::{Deserialize, Serialize};
+
+use crate::replica::Snapshot;
+
+/// The time after which objects that could not be deleted are tried again.
+const RETRY_AFTER_MS: u64 = 24 * 3_600_000;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Destination {
+    /// That of `--bucket`.
+    Bucket,
+    /// That of `--publish`.
+    Published,
+}
+
+/// How far a destination has followed the removals. Without its file, all of it is done again.
+#[derive(Default, Deserialize, Serialize)]
+pub(crate) struct UploadStatus {
+    /// The newest removal of which nothing is left.
+    pub(crate) finished: u64,
+    /// The newest that the current objects reflect, and since when.
+    rewritten: u64,
+    time: u64,
+    /// Whether the objects that these have replaced are still to be deleted.
+    pub(crate) needs_cleanup: bool,
+    /// A sentence about each object that could not be deleted.
+    pub(crate) unreached: Vec<String>,
+}
+
+impl Destination {
+    pub(crate) const ALL: [Self; 2] = [Self::Bucket, Self::Published];
+
+    pub(crate) fn option(self) -> &'static str {
+        match self {
+            Self::Bucket => "--bucket",
+            Self::Published => "--publish",
+        }
+    }
+
+    fn path(self, folder: &Path) -> PathBuf {
+        folder.join(match self {
+            Self::Bucket => "expiry-bucket.json",
+            Self::Published => "expiry-published.json",
+        })
+    }
+}
+
+impl UploadStatus {
+    /// Returns `None` if the console has not uploaded there while expiry was in use.
+    pub(crate) fn read(destination: Destination, folder: &Path) -> Option<Self> {
+        let bytes = std::fs::read(destination.path(folder)).ok()?;
+        Some(serde_json::from_slice(&bytes).unwrap_or_default())
+    }
+
+    /// Like [`Self::read`], for the uploader. It makes the destination known to other processes.
+    pub(crate) fn open(destination: Destination, snapshot: &Snapshot) -> anyhow::Result<Self> {
+        if !snapshot.expiries.is_in_use() {
+            return Ok(Self::default());
+        }
+
+        // A restore can lose the removal that the file names.
+        let is_lost = |seq: u64| {
+            (1..snapshot.tail.seqs.end).contains(&seq) && !snapshot.expiries.is_removal(seq)
+        };
+        if let Some(status) = Self::read(destination, snapshot.directory())
+            && !is_lost(status.rewritten)
+        {
+            return Ok(status);
+        }
+
+        let status = Self::default();
+        status.write(destination, snapshot)?;
+        Ok(status)
+    }
+
+    pub(crate) fn write(
+        &self,
+        destination: Destination,
+        snapshot: &Snapshot,
+    ) -> anyhow::Result<()> {
+        let path = destination.path(snapshot.directory());
+        file::replace(&path, serde_json::to_vec_pretty(self)?)
+            .with_context(|| format!("cannot write `{}`", path.display()))
+    }
+
+    /// Returns whether the removals up to this one have had their turn.
+    pub(crate) fn covers(&self, removal: u64) -> bool {
+        removal <= self.rewritten && !self.needs_cleanup
+    }
+
+    pub(crate) fn needs_rewrite(&self, removal: u64) -> bool {
+        let is_retry_due = Micros(self.time).plus_millis(RETRY_AFTER_MS) <= now();
+        removal > self.rewritten || (!self.unreached.is_empty() && is_retry_due)
+    }
+
+    pub(crate) fn note_rewrite(&mut self, removal: u64, unreached: Vec<String>) {
+        self.rewritten = removal;
+        self.time = now().0;
+        self.needs_cleanup = true;
+        self.unreached = unreached;
+    }
+
+    pub(crate) fn note_cleanup(&mut self, unreached: Vec<String>) {
+        self.needs_cleanup = false;
+        self.unreached.extend(unreached);
+        if self.unreached.is_empty() {
+            self.finished = self.rewritten;
+        }
+    }
+}
+
+/// Deletes an object, with all its versions if `versions` gives access to them. Returns a sentence
+/// if something of it stays.
+pub(crate) async fn purge(
+    store: &dyn ObjectStore,
+    versions: Option<&Storage>,
+    name: &str,
+) -> Option<String> {
+    let reason = match versions {
+        Some(storage) => {
+            let purged = storage.purge(name).await;
+            purged.unwrap_or_else(|error| Some(format!("{error:#}")))
+        }
+        None => match store.delete(&name.into()).await {
+            Ok(()) | Err(Error::NotFound { .. }) => None,
+            Err(error) => Some(error.to_string()),
+        },
+    };
+    Some(format!("`{name}` cannot be deleted: {}", reason?))
+}
