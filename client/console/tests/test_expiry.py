@@ -194,9 +194,6 @@ class Expiry(unittest.TestCase):
             files = ["--file", str(self.dev / "tokens"), "--out", str(self.dev / f"{actor}.token")]
             self.candor("a token is issued", "keys", "token", *grant, *files)
             config = client.replace("service-a.token", f"{actor}.token")
-            # With the checker in its policy, the console has to wait for it.
-            if actor == "dpo":
-                config = config.replace('"policy"', '"witnessed.policy"')
             (self.dev / f"{actor}.toml").write_text(config)
 
         # The backup's token is the last in the file.
@@ -367,10 +364,14 @@ class Expiry(unittest.TestCase):
     def turn_expiry_on(self):
         (self.desk / "settings.toml").write_text(SETTINGS)
         self.console("expiry is turned on", "root", "settings", "set", "settings.toml")
-        self.console("a second person confirms that", "dpo", "CONFIRM")
+        self.console("a second person confirms that", "dpo", "settings", "confirm", "--revision=1")
 
-    def expire(self) -> str:
-        return self.console("the cases expire", "dpo", "EXPIRE")
+    def expire(self):
+        result = self.console("the cases expire", "dpo", "retention", "expire", "--approver=dpo")
+        totals = r"Expired so far: [1-9] cases and 1 cached result, with [1-9] violation"
+        self.assertRegex(result, totals, "the result must count the cases and the loan's violation")
+        for copy in ("backups", "dead letters", "erasure request"):
+            self.assertIn(copy, result, "the result must name what it cannot reach")
 
     def add_node(self):
         """Adds a fourth node, which gets the ledger from the others."""
@@ -414,8 +415,7 @@ class Expiry(unittest.TestCase):
         self.candor("the person is erased again", *erase, "--person", ANN)
         self.candor("the hold blocks an erasure", *erase, LOANS[BOB], code=1)
 
-        result = self.expire()
-        self.assertIn("backup", result, "the result must name the copies that it cannot see")
+        self.expire()
         self.assertEqual(self.find("--person", ANN), [], "a search must no longer find the person")
         for case in (CHATS[BOB], LOANS[BOB]):
             shown = self.candor(f"`{case}` is still there", "record", "show", case, "--contents")
@@ -443,7 +443,8 @@ class Expiry(unittest.TestCase):
         page = (self.desk / "period.html").read_text()
         self.assertIn(LOANS[BOB], page, "the report must have the held case")
         self.assertNotIn(LOANS[ANN], page, "the report must not have the expired case")
-        self.assertIn("expired", page, "the report must say what expired")
+        counts = r"have expired: [1-9]; violations among them: [1-9]"
+        self.assertRegex(page, counts, "the report must count what expired, with the violation")
         self.candor("the report verifies", "audit", "verify", "period.html", *self.trust)
 
     def check_audits(self):
@@ -463,9 +464,15 @@ class Expiry(unittest.TestCase):
         numbers = [generation["generation"] for generation in json.loads(listed)["generations"]]
         self.assertGreaterEqual(len(numbers), 3, "the generations before the expiry must stay")
 
+        # It has stubs now, and ends before their removal.
+        restore = ["backup", "restore", "--from", backup, "--folder"]
+        oldest = f"--generation={min(numbers)}"
+        refused = self.attempt(CANDOR, *restore, str(self.site / "oldest"), oldest)
+        self.assertNotEqual(refused.returncode, 0, "the oldest generation must be refused")
+        self.assertIn("have expired since", refused.stderr, "the refusal must give its reason")
+
         restored = self.site / "restored"
-        options = ["--from", backup, "--generation", str(min(numbers)), "--folder", str(restored)]
-        self.candor("the oldest generation is restored", "backup", "restore", *options)
+        self.candor("the newest generation is restored", *restore, str(restored))
         approval = scan(restored, {"the approval": b"model:credit/1"})
         self.assertTrue(approval, "the restored ledger must have what has not expired")
 

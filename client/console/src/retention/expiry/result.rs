@@ -16,8 +16,10 @@ pub(crate) const FINISHED: &str =
 
 /// The copies about which a console can know nothing.
 pub(crate) const UNSEEN: &str = "Not visible from here: backups until their next run, other \
-    consoles, the feed's receiver, and exports and reports that were handed out. An erasure \
-    request's own record stays, with a hash of the person's pseudonym or of the case's ID.";
+    consoles, gateways' dead letters, the feed's receiver, and exports and reports that were \
+    handed out. An erasure request's own record stays, with a hash of the person's pseudonym or \
+    of the case's ID. One from before expiry was on has the pseudonym itself, until any minimum \
+    period for all records has passed. A cached result stays as long as any case that stored it.";
 
 /// The copies that may still have expired entries.
 pub(crate) struct Unreached {
