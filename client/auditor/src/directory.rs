@@ -193,6 +193,11 @@ impl LedgerDir {
         self.end() > self.end_at_open
     }
 
+    /// Returns whether `candor backup restore` made the directory, and no node has run on it yet.
+    pub(crate) fn is_newly_restored(&self) -> bool {
+        self.root.join("../restored").is_file()
+    }
+
     /// Returns whether the entry file that starts at `first` has a compressed form now.
     pub(crate) fn is_compressed(&self, first: u64) -> bool {
         self.path(&compressed_file(first)).exists()

@@ -301,6 +301,7 @@ fn replay_directory<'a>(
     audit.read_checkpoints_beyond();
     audit.compare_ends();
     audit.resolve_deferred_findings();
+    audit.allow_for_restore();
     audit.progress.finish();
     audit.remark_on_unknown_files();
     audit.end_pass()?;
@@ -591,6 +592,17 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
         let remark = "a node appended to the directory during the audit: the verdict is as of the \
                       newest checkpoint when it began";
         self.replay.remark(remark.to_owned());
+    }
+
+    /// A backup's tail and a feed have only some of their checkpoints. The entry that excuses the
+    /// others comes when the restored node first runs.
+    fn allow_for_restore(&mut self) {
+        if self.folder.is_newly_restored() {
+            self.replay.excuse_unkept();
+            let remark = "the directory was restored from a backup: the ledger may have had later \
+                          entries";
+            self.replay.remark(remark.to_owned());
+        }
     }
 
     fn end_pass(&mut self) -> Result<(), ReadError> {
