@@ -85,7 +85,7 @@ pub(crate) fn audit(
             replay.push_beyond(NEWEST, &newest);
         }
     }
-    expiries.end_pass(&replay, read_page)?;
+    expiries.end_pass(&mut replay, read_page)?;
     Ok(replay.finish_with_outside())
 }
 

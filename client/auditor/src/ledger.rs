@@ -608,7 +608,7 @@ impl<I: Iterator<Item = u64>> DirectoryAudit<'_, I> {
     fn end_pass(&mut self) -> Result<(), ReadError> {
         let read_page =
             |start| pages::from_directory(self.folder, self.archive, start, &mut self.cursor);
-        self.expiries.end_pass(&self.replay, read_page)
+        self.expiries.end_pass(&mut self.replay, read_page)
     }
 
     fn report_unreadable(&mut self, name: &str, error: &dyn std::error::Error) {

@@ -75,7 +75,7 @@ pub(crate) fn audit(
         audit.replay.push_checkpoint("checkpoint", &note);
     }
     audit.progress.finish();
-    expiries.end_pass(&audit.replay, |start| remote.read_page(start, size))?;
+    expiries.end_pass(&mut audit.replay, |start| remote.read_page(start, size))?;
     Ok(audit.replay.finish_with_outside())
 }
 

@@ -1,6 +1,6 @@
 //! Feeds a full audit's replay, and checks each declaration whose entries still exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::Entry;
 use candor_ledger::expiry::{Declared, Expiry, Stub};
@@ -35,6 +35,8 @@ struct Pass {
     named: BTreeSet<Seq>,
     /// The entries that verdicts depend on.
     context: Vec<Entry>,
+    /// The declarations whose counts are false.
+    miscounted: BTreeMap<Seq, Finding>,
 }
 
 impl ExpiryAudit {
@@ -74,10 +76,12 @@ impl ExpiryAudit {
     /// Ends a pass, after its last checkpoint.
     pub(crate) fn end_pass(
         &mut self,
-        replay: &Replay<'_>,
+        replay: &mut Replay<'_>,
         read_page: impl FnMut(Seq) -> Result<Page, ReadError>,
     ) -> Result<(), ReadError> {
         self.removed = replay.expiries().to_vec();
+        self.report_miscounted(replay);
+
         let mut named = std::mem::take(&mut self.pass).named;
         for expiry in &self.removed {
             if replay.sealed().covers(expiry.removed) {
@@ -88,6 +92,26 @@ impl ExpiryAudit {
         let has_failed = replay.stopped().is_some() || replay.unaccounted_stub().is_some();
         self.must_repeat = has_failed && self.known.learn(&named, read_page)?;
         Ok(())
+    }
+
+    /// Any writer can declare false counts, and nodes cannot tell. They conceal something only once
+    /// the entries are removed.
+    fn report_miscounted(&mut self, replay: &mut Replay<'_>) {
+        for expiry in &mut self.removed {
+            if let Some(finding) = self.pass.miscounted.remove(&expiry.declared) {
+                expiry.is_checked = false;
+                expiry.is_vouched = false;
+                replay.report(finding);
+            }
+        }
+
+        if let Some((_, newest)) = self.pass.miscounted.last_key_value() {
+            let number = self.pass.miscounted.len();
+            replay.remark(format!(
+                "declarations of expiry with false counts, which have removed nothing: {number}; \
+                 the newest is {newest}"
+            ));
+        }
     }
 
     /// Returns the stub that must take the place of what was read at `seq`, if any.
@@ -118,7 +142,7 @@ impl ExpiryAudit {
         if replay.supply_expiry(entries.expiring)
             && let Some(finding) = check_counts(declared, &entries.counted, &self.pass.context)
         {
-            replay.report(finding);
+            self.pass.miscounted.insert(declared.seq, finding);
         }
     }
 

@@ -43,7 +43,10 @@ pub(super) struct Tally {
     pub(super) checked_from: u64,
     /// The size up to which a checker has recomputed the index, perhaps in an earlier replay.
     pub(super) vouched: u64,
-    /// The expired entries that this replay has checked, and those that it got as stubs.
+    /// The declarations with false counts that can still be removed. A checker's cosignature would
+    /// vouch for them.
+    pub(super) miscounted: BTreeSet<u64>,
+    /// The expired entries that have passed this replay's check, and the others.
     pub(super) checked: u64,
     pub(super) unchecked: u64,
     /// Whether files may still name expired subjects.
@@ -117,7 +120,9 @@ impl Expiries {
             store.put(&key, Some(line.to_vec()));
         }
         if !Accounting::concerns(entry) {
-            return rules::apply(store, entry, line, &self.accounting.context());
+            rules::apply(store, entry, line, &self.accounting.context())?;
+            self.close_miscounted(entry);
+            return Ok(());
         }
 
         let was_settled = self.is_settled();
@@ -131,6 +136,7 @@ impl Expiries {
             }
             self.forget(store, &expiry)?;
         }
+        self.close_miscounted(entry);
         Ok(())
     }
 
@@ -211,12 +217,49 @@ impl Expiries {
         Some(Finding::at(fault, "not-readable", declared.seq, problem))
     }
 
+    /// Drops the declarations with false counts that can no longer be removed after this entry. A head
+    /// that covers the entry vouches for none of them.
+    fn close_miscounted(&mut self, entry: &Entry) {
+        if self.tally.miscounted.is_empty() {
+            return;
+        }
+
+        let removable: BTreeSet<u64> = self
+            .accounting
+            .open()
+            .map(|(declared, _)| declared)
+            .filter(|declared| self.tally.miscounted.contains(&declared.seq.0))
+            .filter(|declared| !self.is_voided(declared, entry))
+            .map(|declared| declared.seq.0)
+            .collect();
+        if removable != self.tally.miscounted {
+            self.tally.miscounted = removable;
+            self.tally.checked_from = entry.seq.0 + 1;
+        }
+    }
+
+    /// Returns whether, after this entry, even a replay of stubs would reject the removal: the entry
+    /// continues one of the declaration's subjects, or newer settings are confirmed.
+    fn is_voided(&self, declared: &Declared, entry: &Entry) -> bool {
+        let is_declared = |seq: Seq| declared.positions().contains(seq);
+        if entry.subject_prev.is_some_and(is_declared) {
+            return true;
+        }
+
+        let cited = declared.declaration.revision;
+        let policy = self.accounting.policy(&declared.tenant);
+        policy.is_some_and(|policy| {
+            let mut revisions = policy.revisions().iter();
+            revisions.any(|revision| revision.number > cited && revision.confirmed.is_some())
+        })
+    }
+
     /// Deletes what the rules do not: the keys about holds, and the lists of them.
     fn forget(&mut self, store: &mut Store, expiry: &Expiry) -> Result<(), ViewError> {
         self.named.remove(&expiry.declared);
-        if expiry.is_checked {
+        self.tally.needs_purge |= expiry.is_checked;
+        if expiry.is_checked && !self.tally.miscounted.contains(&expiry.declared.0) {
             self.tally.checked += expiry.declaration.entries;
-            self.tally.needs_purge = true;
         } else {
             self.tally.unchecked += expiry.declaration.entries;
         }

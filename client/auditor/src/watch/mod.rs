@@ -421,7 +421,7 @@ fn catch_up_and_report(
     }
     if checked + unchecked > 0 {
         let expired =
-            format_args!("entries that this replay checked: {checked}; as stubs only: {unchecked}");
+            format_args!("entries that this replay checked: {checked}; others: {unchecked}");
         page.line("expired", expired);
     }
     if let Some((explanation, file)) = explanation.zip(file) {

@@ -32,14 +32,10 @@ pub(crate) fn false_expiries() -> Vec<(Sample, &'static str)> {
 
     let mut partial = expired::ledger("expiry", 0);
     expired::declare(&mut partial, &[3], UNJUDGED);
-
-    let mut miscounted = expired::ledger("expiry", 0);
-    expired::declare(&mut miscounted, &[3, 5], VIOLATION);
     vec![
         (early, "must be kept until"),
         (held, "under a legal hold"),
         (partial, "does not list"),
-        (miscounted, "misstates"),
     ]
 }
 
@@ -150,11 +146,27 @@ fn lines_stubs_and_any_mix_of_them_pass_from_every_source() {
 }
 
 #[test]
-fn an_early_held_partial_or_miscounted_expiry_is_tampering() {
+fn an_early_held_or_partial_expiry_is_tampering() {
     for (sample, words) in false_expiries() {
         let (status, report, _) = Fixture::from_sample(&sample).audit("node", &[]);
         let problem = report["findings"][0]["problem"].to_string();
         assert!(status == 1 && problem.contains(words), "{report:#}");
+    }
+}
+
+#[test]
+fn false_counts_are_a_remark_until_their_removal_makes_them_tampering() {
+    let mut sample = expired::ledger("expiry", 0);
+    let declared = expired::declare(&mut sample, &[3, 5], VIOLATION);
+    let (status, report, _) = Fixture::from_sample(&sample).audit("node", &[]);
+    assert_eq!(status, 0, "{report:#}");
+    assert!(report["caveats"].to_string().contains("misstates"));
+
+    expired::remove(&mut sample, &declared);
+    for (status, report) in audit_each(&sample) {
+        assert_eq!(status, 1, "{report:#}");
+        assert_eq!(report["findings"][0]["code"], "expiry-counts-false");
+        assert_eq!(report["expiries"][0]["checked_by"], "operator");
     }
 }
 

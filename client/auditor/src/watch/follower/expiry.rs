@@ -42,10 +42,12 @@ impl Follower {
         }
 
         let context = expiries::context(&self.store, &declared.tenant).map_err(WatchError::from)?;
-        match check_counts(&declared, counted, &context) {
-            Some(finding) => Err(EntryFault::Evident(finding.to_string())),
-            None => Ok(()),
+        if let Some(finding) = check_counts(&declared, counted, &context) {
+            // Any writer can declare false counts, and nodes cannot tell. So it is not the log's fault.
+            eprintln!("candor-audit: {finding}");
+            self.expiries.tally.miscounted.insert(seq.0);
         }
+        Ok(())
     }
 
     /// Prepares another replay after one that failed over stubs. Fails with the finding if that one
@@ -129,13 +131,23 @@ impl Follower {
 
     /// Returns the size of the smallest head that the checker's key may cosign, if there is one.
     pub(super) fn checked_from(&mut self) -> Option<TreeSize> {
+        if let Some(seq) = self.expiries.tally.miscounted.first().copied().map(Seq) {
+            if self.reported_obstacle.replace(seq) != Some(seq) {
+                eprintln!(
+                    "candor-audit: entry {seq} declares an expiry with false counts: the checker's \
+                     key cosigns nothing until it is void, such as by a hold on one of its cases"
+                );
+            }
+            return None;
+        }
+
         let size = TreeSize(self.expiries.tally.checked_from);
         let Some(record) = self.unvouched_index_record() else {
             return Some(size);
         };
 
         let is_accepted = self.accepted.covers(record);
-        if self.reported_record.replace(record) != Some(record) {
+        if self.reported_obstacle.replace(record) != Some(record) {
             let advice = if is_accepted {
                 format!(
                     "policies that name this checker need the line `checked-after NAME {record}`"

@@ -69,8 +69,8 @@ pub(super) struct Follower {
     known: KnownExpiries,
     /// `--accept-expiries-before`.
     accepted: TreeSize,
-    /// The index record that was last reported as not recomputed.
-    reported_record: Option<Seq>,
+    /// The entry that was last reported as one that the checker's key cannot vouch for.
+    reported_obstacle: Option<Seq>,
     next_purge: Instant,
     /// The checkpoint that covers the tree. The replay may be behind it.
     signed: Option<SignedCheckpoint>,
@@ -167,7 +167,7 @@ impl Follower {
             expiries: Expiries::load(&store)?,
             known: KnownExpiries::default(),
             accepted,
-            reported_record: None,
+            reported_obstacle: None,
             next_purge: Instant::now(),
             store,
             index: Checker::open(index).map_err(WatchError::damaged)?,

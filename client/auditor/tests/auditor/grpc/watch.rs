@@ -12,7 +12,7 @@ use candor_ledger::entry::{
     Body, Content, Erase, KeysChange, LogKeys, Member, MemberChange, RecordAdd, RulesChange,
     Subject, reserved,
 };
-use candor_ledger::expiry::UNJUDGED;
+use candor_ledger::expiry::{UNJUDGED, VIOLATION};
 use candor_ledger::head::Head;
 use candor_ledger::ids::{NodeId, Seq, TreeSize};
 use candor_ledger::note::{Note, NoteSignature, VerifierKey};
@@ -703,9 +703,35 @@ fn a_checker_vouches_for_an_expiry_goes_on_after_it_and_keeps_no_name() {
 }
 
 #[test]
-fn an_early_held_partial_or_miscounted_expiry_raises_the_alarm() {
+fn an_early_held_or_partial_expiry_raises_the_alarm() {
     for (sample, words) in false_expiries() {
         Outsider::from_sample(&sample).assert_accuses(&sample, words);
+    }
+}
+
+#[test]
+fn false_counts_raise_no_alarm_and_no_head_vouches_for_them() {
+    for is_removed in [false, true] {
+        let mut sample = expired::ledger("watch", 0);
+        let declared = expired::declare(&mut sample, &[3, 5], VIOLATION);
+        expired::note(&mut sample, "loan-of-bob");
+        let open = sample.seal().0;
+        let outsider = Outsider::from_sample(&sample);
+        outsider.assert_follows(&sample);
+        assert_eq!(outsider.cosign(&sample, 0, &[open], &[]), ["witness"]);
+
+        if is_removed {
+            expired::remove(&mut sample, &declared);
+        } else {
+            expired::hold(&mut sample, "set");
+            sample.seal();
+        }
+        let (status, report) = outsider.once(NodeState::from_sample(&sample));
+        let checked = report["expired"]["checked"].as_u64();
+        assert_eq!((status, checked), (0, Some(0)), "{report}");
+
+        let signers = outsider.cosign(&sample, open, &[open, sample.sealed().0], &[]);
+        assert_eq!(signers, ["witness", "checker witness"]);
     }
 }
 
