@@ -89,7 +89,8 @@ pub struct WatchArgs {
     pub(crate) interval: Duration,
 
     /// Cosign as a checker although the index before this entry cannot be recomputed, because entries
-    /// expired before the watcher saw them.
+    /// expired before the watcher saw them. Every policy that names this checker then needs the
+    /// `checked-after` line that it prints.
     #[arg(long, value_name = "SEQ", requires = "sources")]
     pub(crate) accept_expiries_before: Option<u64>,
 

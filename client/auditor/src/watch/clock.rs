@@ -57,7 +57,7 @@ impl ClockMonitor {
     }
 
     /// If a replayed entry stores a cosigned head, compares its times with the ledger's clock.
-    /// Returns that head if a checker has cosigned it.
+    /// Returns that head if a checker has cosigned it that vouches for all index records.
     pub(super) fn push(&mut self, entry: &Entry) -> Option<Head> {
         let stored = stored_head(entry, &self.policy)?;
         let dated = (entry.seq, entry.time);
@@ -68,7 +68,10 @@ impl ClockMonitor {
         let has_signed = |name: &str| stored.cosignatures.iter().any(|signer| signer.name == name);
         let mut witnesses = self.policy.witnesses().into_iter();
         let is_vouched = has_signed(OWN_CHECKER)
-            || witnesses.any(|witness| witness.is_checker && has_signed(&witness.name));
+            || witnesses.any(|witness| {
+                let is_late = self.policy.checked_after(&witness.name).is_some();
+                witness.is_checker && !is_late && has_signed(&witness.name)
+            });
         is_vouched.then_some(stored.head)
     }
 

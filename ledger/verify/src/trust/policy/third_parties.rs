@@ -182,7 +182,7 @@ impl Policy {
     }
 
     /// Returns the position after which a checker vouches for index records, if not for all.
-    pub(crate) fn checked_after(&self, checker: &str) -> Option<Seq> {
+    pub fn checked_after(&self, checker: &str) -> Option<Seq> {
         self.v2.checked_after.get(checker).copied()
     }
 
