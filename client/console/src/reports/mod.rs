@@ -524,24 +524,25 @@ async fn select_cases(
 
     let last = events.snapshot.checkpoint.size().last().unwrap_or_default();
     let records = assemble::expiry_records(events.client, scope, last).await?;
-    match Expired::of(scope, &records) {
+    let apart = match Expired::of(scope, &records) {
         Some(expired) if expired.cases > 0 => return Ok((ids, period_cases)),
-        Some(expired) if !scope.is_period() => bail!(
-            "no records found for {scope}, apart from any among the {} entries that expired: check \
-             that the names are spelled as recorded and that the tenant key is the same",
-            expired.totals.entries
-        ),
-        _ => {}
-    }
+        Some(expired) => {
+            let count = expired.totals.entries;
+            format!(", apart from any among the {count} entries that expired")
+        }
+        None => String::new(),
+    };
 
     if scope.is_period()
         && let Some(strays) = events::describe_open(&events.count(&[], last).await?)
     {
-        bail!("no records found for {scope}, but {strays}: check the names, or widen the scope");
+        bail!(
+            "no records found for {scope}{apart}, but {strays}: check the names, or widen the scope"
+        );
     }
     bail!(
-        "no records found for {scope}: check that the names are spelled as recorded and that the \
-         tenant key is the same"
+        "no records found for {scope}{apart}: check that the names are spelled as recorded and that \
+         the tenant key is the same"
     )
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A declaration counts its cases by one model and one month, that of the case's last event. A period
 //! selects a case by any of its events. So some counts are surely in the scope, some are near it, and
-//! a violation in any later month may have begun in it.
+//! a case of any later month may have begun in it.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -27,6 +27,8 @@ pub struct Expired {
     pub violations: u64,
     /// The violations outside those that may have belonged to the scope. For a person, all.
     pub possible_violations: u64,
+    /// For a period, the cases outside those that lacked evidence, and may have belonged to it.
+    pub possible_gaps: u64,
     /// Whether one of `violations` was surely in the scope.
     is_violated: bool,
     is_period: bool,
@@ -82,6 +84,10 @@ impl Expired {
         let has_model = scope.model.iter().all(|model| *model == count.model);
         if count.month > month(end) || !has_model {
             self.possible_violations += violations;
+            let gaps = [Rating::AsStated, Rating::NotEvidenced];
+            if gaps.iter().any(|rating| count.verdict == rating.name()) {
+                self.possible_gaps += count.subjects;
+            }
             return;
         }
         self.cases += count.subjects;
@@ -99,7 +105,8 @@ impl Expired {
         if self.is_violated {
             return Some(Rating::No);
         }
-        (self.cases > 0 || self.possible_violations > 0).then_some(Rating::NotEvidenced)
+        let is_in_doubt = self.cases > 0 || self.possible_violations > 0 || self.possible_gaps > 0;
+        is_in_doubt.then_some(Rating::NotEvidenced)
     }
 
     /// Says what has expired, without a full stop.
@@ -112,14 +119,21 @@ impl Expired {
             );
         }
 
-        let text = format!(
+        let mut parts = vec![format!(
             "Cases of this scope's months that have expired: {}; violations among them: {}",
             self.cases, self.violations
-        );
-        match self.possible_violations {
-            0 => text,
-            more => format!("{text}; other expired violations that may belong here: {more}"),
+        )];
+        for (what, count) in [
+            ("violations", self.possible_violations),
+            ("cases without full evidence", self.possible_gaps),
+        ] {
+            if count > 0 {
+                parts.push(format!(
+                    "other expired {what} that may belong here: {count}"
+                ));
+            }
         }
+        parts.join("; ")
     }
 
     /// Returns the form that a verdict in JSON has.
@@ -128,6 +142,7 @@ impl Expired {
             "cases": self.is_period.then_some(self.cases),
             "violations": self.is_period.then_some(self.violations),
             "possible_violations": self.possible_violations,
+            "possible_gaps": self.is_period.then_some(self.possible_gaps),
             "tenant": expired_json(self.totals),
         })
     }

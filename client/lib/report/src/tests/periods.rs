@@ -686,3 +686,21 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     let silent = ledger.report(&may, &[bad]);
     assert_eq!(ledger.codes(&silent), ["expiries-hidden"]);
 }
+
+#[test]
+fn a_case_that_lacked_evidence_and_is_counted_under_another_model_rules_out_a_yes() {
+    let scope = Scope {
+        since: Some("2025-05-01".to_owned()),
+        model: Some("scorer".to_owned()),
+        ..Scope::default()
+    };
+    for (verdict, rating) in [("yes", None), ("not_evidenced", Some(Rating::NotEvidenced))] {
+        let mut ledger = Ledger::new();
+        let case = ledger.decide("two-models", &json!({}));
+        let sample = &mut ledger.indexed.sample;
+        indexed::expire(sample, &[case], "other", verdict);
+
+        let expired = crate::Expired::of(&scope, &sample.entries).unwrap();
+        assert_eq!(expired.rating(), rating, "{verdict}");
+    }
+}
