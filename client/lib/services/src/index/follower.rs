@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use candor_client::{Client, Diverged, RangeItem, VerifiedCheckpoint};
@@ -28,6 +28,10 @@ const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 /// The most pauses before it is rewritten anyway.
 const REMOVAL_PAUSES_MAX: u32 = 60;
 
+/// A rewrite costs the builder and every checker as much as the runs that lost leaves. The schedule
+/// starts the next after this many times as long, so that they take at most a twentieth of the time.
+const REWRITE_PAUSE_FACTOR: u32 = 19;
+
 /// The attempts to record runs that further removals overtake.
 const ATTEMPTS_MAX: u32 = 5;
 
@@ -49,6 +53,8 @@ pub(super) struct Indexer {
     /// `None` before the first use and after an error, so that the files are opened again.
     builder: Mutex<Option<Builder>>,
     must_rebuild: AtomicBool,
+    /// Until then, only a request causes a rewrite.
+    next_rewrite: Mutex<Instant>,
     covered: Gauge,
     runs: Gauge,
     rebuilds: Counter,
@@ -67,6 +73,7 @@ impl Indexer {
             directory: directory.with_context(|| format!("cannot open `{}`", dir.display()))?,
             builder: Mutex::new(None),
             must_rebuild: AtomicBool::new(false),
+            next_rewrite: Mutex::new(Instant::now()),
             covered: Gauge::default(),
             runs: Gauge::default(),
             rebuilds: Counter::default(),
@@ -144,17 +151,15 @@ impl Indexer {
 
             let until = builder.cover().runs().last().map(|run| run.until);
             let is_old = until.is_none_or(|until| until.plus_millis(IDLE_REUSE_MS) < sealed);
+            let is_paused = Instant::now() < *self.next_rewrite.lock().await;
             let is_due = match freshness {
+                Freshness::NewEntries if is_paused && builder.is_outdated() => false,
                 Freshness::NewEntries => builder.has_new_leaves()?,
                 Freshness::Removals => builder.is_outdated(),
                 Freshness::Request(_) => is_old || builder.has_new_leaves()?,
             };
             if is_due {
-                builder = self.record_run(builder).await?;
-                // After a removal, the earlier runs come first.
-                while builder.has_new_leaves()? {
-                    builder = self.record_run(builder).await?;
-                }
+                builder = self.record_runs(builder).await?;
             }
         }
 
@@ -280,6 +285,24 @@ impl Indexer {
             );
         }
         blocking(move || builder.sync().map(|()| builder)).await
+    }
+
+    /// Covers all that was read. After a removal, the earlier runs come first.
+    async fn record_runs(&self, mut builder: Builder) -> anyhow::Result<Builder> {
+        let started = Instant::now();
+        let is_rewrite = builder.is_outdated();
+        loop {
+            builder = self.record_run(builder).await?;
+            if !builder.has_new_leaves()? {
+                break;
+            }
+        }
+
+        if is_rewrite {
+            let pause = started.elapsed() * REWRITE_PAUSE_FACTOR;
+            *self.next_rewrite.lock().await = Instant::now() + pause;
+        }
+        Ok(builder)
     }
 
     async fn record_run(&self, mut builder: Builder) -> anyhow::Result<Builder> {
