@@ -17,7 +17,7 @@ use candor_client::index_wire::{
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::index::{
     By, Cover, Group, IndexError, Leaf, MATCHES_MAX, NAMES_MAX_V2, Name, ProvedExpiries,
-    ProvedRegister, is_indexed,
+    ProvedRegister, Run, is_indexed,
 };
 use candor_ledger::verify::quoted;
 use candor_proto::ErrorCode;
@@ -98,12 +98,6 @@ async fn prove(
     let cover =
         authorized_cover(indexer, tenants, &request.tenant, request.min_size, token).await?;
 
-    // An earlier client would take such a run for a false one.
-    if has_expired(&cover) && !request.knows_expiry {
-        let message = "entries of this ledger have expired: upgrade the client to get proofs";
-        return Err(Status::failed_precondition(message));
-    }
-
     let last = cover.size().0.saturating_sub(1);
     let to = request.to.map_or(last, |to| to.min(last));
     if cover.size().0 <= request.from || to < request.from {
@@ -113,6 +107,7 @@ async fn prove(
         );
         return Err(Status::invalid_argument(message));
     }
+    require_readable_runs(&cover, &request, to)?;
 
     let permit = PROOFS.acquire().await;
     let permit = Arc::new(permit.expect("invariant: the semaphore is never closed"));
@@ -163,6 +158,18 @@ async fn prove(
     let mut response = Response::new(proof);
     response.extensions_mut().insert(Permit { _held: permit });
     Ok(response)
+}
+
+/// Refuses an earlier client if its proof needs a run that it would take for a false one.
+fn require_readable_runs(cover: &Cover, request: &ProveRequest, to: u64) -> Result<(), Status> {
+    let is_needed = |run: &Run| request.register || (run.from.0 <= to && request.from <= run.to.0);
+    if request.knows_expiry || !cover.runs().any(|run| run.expired > 0 && is_needed(run)) {
+        return Ok(());
+    }
+
+    let message = "entries of this ledger have expired, perhaps another tenant's: upgrade the client \
+         to get proofs";
+    Err(Status::failed_precondition(message))
 }
 
 fn has_expired(cover: &Cover) -> bool {
