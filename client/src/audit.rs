@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use candor_ledger::entry::{Attestation, Entry, Op, Subject, Verdict};
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::Stub;
 use candor_ledger::fingerprint::{FieldError, Fingerprint};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::receipt::Receipt;
@@ -342,7 +341,6 @@ impl Client {
         };
 
         let verify = |channel: NodeChannel, _, response: wire::GetEntryResponse| async move {
-            reject_stub(response.proof.as_ref(), seq, &channel)?;
             let checkpoint = inner
                 .verify_checkpoint(&channel, response.checkpoint.as_ref())
                 .await?;
@@ -572,23 +570,6 @@ impl From<wire::AttestResponse> for ChangeResponse {
             refused: response.refused,
         }
     }
-}
-
-/// A reader of all tenants gets the stub of an expired entry. Others are told that it is gone.
-fn reject_stub(
-    proof: Option<&wire::Proof>,
-    seq: Seq,
-    channel: &NodeChannel,
-) -> Result<(), VerificationError> {
-    let Some(stub) = proof.and_then(|proof| Stub::parse(&proof.entry)) else {
-        return Ok(());
-    };
-    Err(VerificationError::Final(Error::Rejected {
-        code: ErrorCode::EntryNotFound.as_str().to_owned(),
-        message: format!("entry {seq} has expired, as entry {} declares", stub.expiry),
-        field: None,
-        endpoint: channel.uri.clone(),
-    }))
 }
 
 const EXPECTED_DIGITS: &str = "expected 64 hex digits, or at least the first 8";

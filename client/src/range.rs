@@ -13,6 +13,8 @@ use candor_ledger::tree::{Frontier, NodeHash, leaf_hash, verify_consistency};
 use candor_proto::audit_v1 as wire;
 use candor_proto::audit_v1::get_receipt_request::Entry as EntrySelector;
 use candor_proto::audit_v1::range_item::Item;
+use candor_proto::header;
+use tonic::metadata::MetadataValue;
 
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
@@ -225,7 +227,9 @@ impl RangeReader<'_> {
             page_size,
         };
         let send = |channel: NodeChannel, _| {
-            let request = channel.request(message);
+            let mut request = channel.request(message);
+            let wanted = MetadataValue::from_static("1");
+            request.metadata_mut().insert(header::STUBS, wanted);
             async move { channel.audit().list_range(request).await }
         };
 

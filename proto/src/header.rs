@@ -30,6 +30,10 @@ pub const NOT_AFTER: &str = "candor-not-after";
 /// batch before it has the outcome of the last. Every node of a ledger under rules 5 obeys it.
 pub const AFTER: &str = "candor-after-bin";
 
+/// Request header of `ListRange`, with any value: a reader of all tenants gets the stub of each expired
+/// entry as its `entry`. Without it, the item is the leaf hash.
+pub const STUBS: &str = "candor-stubs";
+
 /// Encodes the value of [`KNOWN_WRITES`].
 pub fn known_writes(seqs: impl Iterator<Item = u64>) -> Vec<u8> {
     seqs.flat_map(u64::to_be_bytes).collect()

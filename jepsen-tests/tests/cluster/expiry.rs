@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use candor_client::RangeItem;
 use candor_jepsen::expiry::{
@@ -13,6 +13,9 @@ use candor_jepsen::harness::{Cluster, Setup};
 use candor_ledger::expiry::{ExpiryRecord, Removal, Stub, Totals, leaf_of};
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_proto::audit_v1::audit_service_client::AuditServiceClient;
+use candor_proto::audit_v1::{ListRangeRequest, range_item};
+use tonic::Request;
 use tonic::transport::Channel;
 use walkdir::WalkDir;
 
@@ -78,6 +81,7 @@ async fn expired_entries_leave_every_node_and_their_names_can_be_used_again() {
         }
     }
     assert_hidden(&cluster, &expiring).await;
+    assert_stub_only_on_request(&cluster, *expiring.first().unwrap()).await;
 
     // The workload requires that the case begins anew. All nodes must decide that alike.
     expirer.write().await.unwrap();
@@ -124,6 +128,35 @@ async fn assert_hidden(cluster: &Cluster, expired: &[Seq]) {
             "{page:?}"
         );
     }
+}
+
+/// Asserts that a reader of all tenants gets a stub, unless its client is too old to ask for it.
+async fn assert_stub_only_on_request(cluster: &Cluster, expired: Seq) {
+    let client = cluster.client("operator").unwrap();
+    let error = client.entry(expired).await.unwrap_err().to_string();
+    assert!(error.contains("has expired"), "{error}");
+
+    let under = client.checkpoint(None).await.unwrap();
+    let mut request = Request::new(ListRangeRequest {
+        start: expired.0,
+        end: expired.0 + 1,
+        size: under.size().0,
+        page_size: 0,
+    });
+    let mut range = client.range(expired, expired, under).unwrap();
+    range.page().await.unwrap();
+    let leaf = range.stub(expired).unwrap().leaf;
+
+    let token = format!("Bearer {}", cluster.principal("operator").unwrap().token);
+    let headers = request.metadata_mut();
+    headers.insert("authorization", token.parse().unwrap());
+    request.set_timeout(Duration::from_secs(10));
+
+    let leader = cluster.leader().await.unwrap();
+    let mut released = AuditServiceClient::new((access(cluster).connect)(leader).unwrap());
+    let mut page = released.list_range(request).await.unwrap().into_inner();
+    let hidden = range_item::Item::LeafHash(leaf.0.to_vec().into());
+    assert_eq!(page.items.pop().unwrap().item, Some(hidden));
 }
 
 /// Asserts that exactly the expired lines are stubs, and that no leaf has changed.

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use candor_ledger::entry::Subject;
-use candor_ledger::expiry::{ExpiredSet, leaf_of};
+use candor_ledger::expiry::{ExpiredSet, Stub, leaf_of};
 use candor_ledger::ids::{RequestId, Seq, TreeSize};
 use candor_ledger::rules::{self, Answer};
 use candor_proto::audit_v1::audit_service_server::AuditService;
@@ -15,6 +15,8 @@ use candor_proto::audit_v1::{
     ListLifecycleRequest, ListLifecycleResponse, ListRangeRequest, ListRangeResponse, RangeItem,
     ResolveFingerprintRequest, ResolveFingerprintResponse, get_receipt_request, range_item,
 };
+use candor_proto::header;
+use tonic::{Request, Response, Status};
 
 use super::cache::{ProofOptions, refused};
 use super::call::Call;
@@ -94,11 +96,7 @@ impl<E: Env> Api<E> {
     ) -> Result<GetEntryResponse, ApiError> {
         let seq = Seq(request.seq);
         self.require_entry(seq).await?;
-        let line = if call.principal.may(Right::AuditAll) && self.expiry_of(seq).is_some() {
-            self.read_entry(call, seq).await?
-        } else {
-            self.read_visible_entry(call, seq).await?
-        };
+        let line = self.read_visible_entry(call, seq).await?;
         self.seal_for_reader(Some(seq), call.deadline).await;
 
         let known = TreeSize(request.known_size);
@@ -463,6 +461,39 @@ fn range_item_for(
     Ok(RangeItem { item: Some(item) })
 }
 
+impl<E: Env> super::Service<E> {
+    /// Handles `ListRange`. A client that predates expiry would take a stub for a forged entry. A
+    /// forwarded call has no headers, so the node that the client called hides the stubs.
+    async fn range_with_or_without_stubs(
+        &self,
+        request: Request<ListRangeRequest>,
+    ) -> Result<Response<ListRangeResponse>, Status> {
+        let wants_stubs = request.metadata().contains_key(header::STUBS);
+        let method = "/candor.audit.v1.AuditService/list_range";
+        let mut response = self
+            .handle(request, method, async |api, call, message| {
+                api.list_range(call, message).await
+            })
+            .await?;
+
+        if !wants_stubs {
+            hide_stubs(&mut response.get_mut().items);
+        }
+        Ok(response)
+    }
+}
+
+fn hide_stubs(items: &mut [RangeItem]) {
+    for RangeItem { item } in items {
+        if let Some(range_item::Item::Entry(line)) = &*item
+            && let Some(stub) = Stub::parse(line)
+        {
+            let leaf = Bytes::copy_from_slice(&stub.leaf.0);
+            *item = Some(range_item::Item::LeafHash(leaf));
+        }
+    }
+}
+
 methods! {
     impl AuditService in "candor.audit.v1", forwarded by forwarded_audit;
     attest(AttestRequest) -> AttestResponse;
@@ -473,7 +504,14 @@ methods! {
     get_checkpoint(GetCheckpointRequest) -> GetCheckpointResponse;
     get_consistency(GetConsistencyRequest) -> GetConsistencyResponse;
     list_entries(ListEntriesRequest) -> ListEntriesResponse;
-    list_range(ListRangeRequest) -> ListRangeResponse;
     list_checkpoints(ListCheckpointsRequest) -> ListCheckpointsResponse;
     get_values(GetValuesRequest) -> GetValuesResponse;
+    [list_range] {
+        async fn list_range(
+            &self,
+            request: Request<ListRangeRequest>,
+        ) -> Result<Response<ListRangeResponse>, Status> {
+            self.range_with_or_without_stubs(request).await
+        }
+    }
 }

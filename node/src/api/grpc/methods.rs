@@ -2,7 +2,7 @@
 
 /// Implements a service by the methods of `Api` with the same names. With `forwarded by NAME`, it
 /// also defines `Api::NAME`, which handles the requests that other nodes forward. Methods in a
-/// final block are implemented by hand.
+/// final block are implemented by hand. In a forwarded service, their names precede it in brackets.
 macro_rules! methods {
     (
         impl $service:ident in $package:literal;
@@ -28,10 +28,12 @@ macro_rules! methods {
     (
         impl $service:ident in $package:literal, forwarded by $forwarded:ident;
         $($name:ident($request:ty) -> $response:ty;)*
+        $([$($by_hand:ident),+] { $($custom:tt)* })?
     ) => {
         methods! {
             impl $service in $package;
             $($name($request) -> $response;)*
+            $({ $($custom)* })?
         }
 
         impl<E: Env> Api<E> {
@@ -47,6 +49,9 @@ macro_rules! methods {
                     $(stringify!($name) => Some(super::relay(call, method, message, async |message| {
                         self.$name(call, message).await
                     }).await),)*
+                    $($(stringify!($by_hand) => Some(super::relay(call, method, message, async |message| {
+                        self.$by_hand(call, message).await
+                    }).await),)+)?
                     _ => None,
                 }
             }
