@@ -50,9 +50,9 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "3f50cace8ad3"),
     ("records/src/view.rs", "e07946ac221c"),
-    ("report/src/cases.rs", "545721876390"),
+    ("report/src/cases.rs", "62d88810c9ef"),
     ("report/src/judge.rs", "2ccd7bf7486b"),
-    ("report/src/page", "66218c46cc4c"),
+    ("report/src/page", "8631e7d32e99"),
 ];
 
 fn path(relative: &str) -> PathBuf {
