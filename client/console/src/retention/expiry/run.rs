@@ -184,6 +184,7 @@ impl Run<'_> {
                     due.push(expiry.declared);
                 }
             }
+            block_in_place(|| self.retain_well_counted(&mut due, &snapshot))?;
             self.retain_checked(&mut due).await?;
 
             let totals = snapshot.expiries.accounting.totals(snapshot.tenant());
@@ -198,6 +199,39 @@ impl Run<'_> {
             }
             self.pause().await;
         }
+    }
+
+    /// Leaves out the expiries with false counts, so that their subjects are declared again. Any writer
+    /// can make one, and its removal would be tampering.
+    fn retain_well_counted(
+        &mut self,
+        due: &mut Vec<Declared>,
+        snapshot: &Snapshot,
+    ) -> anyhow::Result<()> {
+        for declared in &*due {
+            let mut counted = Vec::new();
+            subjects::each_line_at(snapshot, declared.positions(), |line| {
+                let entry = Entry::parse(line.as_bytes())?;
+                if is_counted(&entry) {
+                    counted.push(entry);
+                }
+                Ok(())
+            })?;
+
+            let declaration = &declared.declaration;
+            let first_list = declaration.lists.first().unwrap_or(declared.seq);
+            self.extend_context(snapshot)?;
+            if count(&self.context, first_list, &counted) != declaration.counts {
+                let seq = declared.seq;
+                tracing::warn!(
+                    "entry {seq} declares an expiry with false counts, so it is ignored"
+                );
+                self.void.insert(seq);
+            }
+        }
+
+        due.retain(|declared| !self.void.contains(&declared.seq));
+        Ok(())
     }
 
     /// Leaves out the expiries that a checker must still see, after waiting for it.
@@ -519,6 +553,15 @@ fn values_to_erase(
     values
 }
 
+/// Returns whether the counts depend on an expiring entry.
+fn is_counted(entry: &Entry) -> bool {
+    entry.n == 1
+        || matches!(
+            entry.body,
+            Body::Erase(_) | Body::RecordAdd(_) | Body::Write(_)
+        )
+}
+
 /// Returns the summary of some groups' entries, and those of them that the counts depend on.
 fn read(snapshot: &Snapshot, groups: &[Group]) -> anyhow::Result<(Expiring, Vec<Entry>)> {
     let mut entries = Expiring::new(snapshot.tenant());
@@ -526,12 +569,7 @@ fn read(snapshot: &Snapshot, groups: &[Group]) -> anyhow::Result<(Expiring, Vec<
     subjects::each_line(snapshot, &names_of(groups), |line| {
         entries.push(line.as_bytes());
         let entry = Entry::parse(line.as_bytes())?;
-        if entry.n == 1
-            || matches!(
-                entry.body,
-                Body::Erase(_) | Body::RecordAdd(_) | Body::Write(_)
-            )
-        {
+        if is_counted(&entry) {
             counted.push(entry);
         }
         Ok(())
