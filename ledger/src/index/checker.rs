@@ -153,7 +153,8 @@ impl Checker {
         }
 
         let absorbed = self.known.range(stated.from..=stated.to);
-        for from in Vec::from_iter(absorbed.map(|(from, _)| *from)) {
+        let absorbed: Vec<_> = absorbed.map(|(from, _)| *from).collect();
+        for from in absorbed {
             self.known.remove(&from);
         }
         self.known.insert(stated.from, stated);
