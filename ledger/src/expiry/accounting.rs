@@ -222,6 +222,11 @@ impl Accounting {
         self.tenants.get(tenant).map(|tenant| &tenant.policy)
     }
 
+    /// Returns whether any tenant has turned expiry on.
+    pub fn is_expiry_on(&self) -> bool {
+        self.tenants.values().any(|tenant| tenant.policy.is_on())
+    }
+
     /// Returns everything that has expired of a tenant.
     pub fn totals(&self, tenant: &str) -> Totals {
         let tenant = self.tenants.get(tenant);

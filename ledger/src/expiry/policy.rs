@@ -87,6 +87,13 @@ impl RetentionPolicy {
         &self.revisions
     }
 
+    /// Returns whether the latest revision has `expire`, without which nothing is removed.
+    pub(super) fn is_on(&self) -> bool {
+        let latest = self.revisions.last();
+        let terms = latest.and_then(|revision| Terms::read(&revision.value));
+        terms.is_some_and(|terms| terms.is_on)
+    }
+
     /// Returns what binds at a time, which must not be before the last entry that was pushed. Until
     /// the next such entry, a later time allows at least as much.
     pub fn binding(&self, time: Micros) -> Result<Binding, Obstacle> {

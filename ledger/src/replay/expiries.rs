@@ -61,6 +61,12 @@ impl Replay<'_> {
             .find(|declared| declared.seq == seq)
     }
 
+    /// Returns whether any tenant has turned expiry on.
+    #[doc(hidden)]
+    pub fn is_expiry_on(&self) -> bool {
+        self.expiries.accounting.is_expiry_on()
+    }
+
     /// Returns the expiries that were removed so far, oldest first.
     #[doc(hidden)]
     pub fn expiries(&self) -> &[Expiry] {

@@ -71,6 +71,8 @@ pub(super) struct AuditSummary {
     /// See [`Audit::list_erasures`].
     pub(super) erased: BTreeSet<ValueName>,
     pub(super) expired: ExpiredSet,
+    /// Whether any tenant has turned expiry on.
+    pub(super) is_expiry_on: bool,
     /// The state from which the next audit can resume.
     pub(super) saved: Option<Vec<u8>>,
 }
@@ -331,6 +333,7 @@ impl<'a> Audit<'a> {
 
         let saved = self.replay.save();
         let log = self.replay.log();
+        let is_expiry_on = self.replay.is_expiry_on();
         self.replay.ignore_clock();
         let report = require_proved(self.replay.finish(), self.has_met_expiry)?;
 
@@ -351,6 +354,7 @@ impl<'a> Audit<'a> {
             values: self.state,
             erased: self.erased,
             expired: self.expired,
+            is_expiry_on,
             saved,
         })
     }

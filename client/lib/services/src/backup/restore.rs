@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::expiry::ExpiredSet;
@@ -19,7 +19,7 @@ use candor_node::cluster::redo::Redo;
 use candor_node::cluster::restore::Restore;
 use candor_node::env::real::RealEnv;
 
-use super::audit::{Audit, references};
+use super::audit::{Audit, NotProved, references};
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::{DamagedFile, catch_damage};
 use super::encoding::{Value, ValueName, decode_values};
@@ -118,10 +118,39 @@ async fn run(
     let node = Restore::begin(env).with_context(context)?;
 
     let audit = Audit::new(policy, location, &plan.manifest, progress)?;
-    let written = Box::pin(plan.write(node, audit, &sources)).await;
+    let mut written = Box::pin(plan.write(node, audit, &sources)).await;
+
+    // Stubs that the nodes made after the backup's last run are no evidence of tampering.
+    if let Err(error) = &written
+        && let Some(not_proved) = error.downcast_ref::<NotProved>()
+        && not_proved.involves_expiry
+        && let Some(file) = find_rewritten(location, &plan.manifest).await?
+    {
+        written = Err(anyhow!(
+            "{file} has changed since the backup's last run, as it does when entries expire, and \
+             cannot be verified without the entries up to their removal: pass a copy that has \
+             those to `--reapply-from`, or an earlier copy of the archive to `--archive`"
+        ));
+    }
     written.with_context(|| {
         format!("the restore into `{name}` is incomplete; the next attempt starts over")
     })
+}
+
+/// Describes an archived file that the nodes have rewritten, if there is one.
+async fn find_rewritten(
+    location: &Location,
+    manifest: &Manifest,
+) -> anyhow::Result<Option<String>> {
+    for stored in &manifest.entries {
+        let file = &stored.file;
+        if location.load_rewritten(file).await?.is_some()
+            && catch_damage(location.load(file).await)?.is_err()
+        {
+            return Ok(Some(location.storage_for(file)?.describe(&file.name)));
+        }
+    }
+    Ok(None)
 }
 
 struct Plan<'a> {

@@ -1,6 +1,8 @@
 //! Backups in buckets that keep versions, and backups that refer to the archive.
 
 use candor_node::principal::Right;
+use candor_records::json::to_canonical;
+use candor_records::settings::Section;
 
 use super::*;
 use crate::backup::{spawn, wait_for};
@@ -10,6 +12,7 @@ const SECRET: &str = "an output that must be erased";
 async fn cluster_with(s3: &WithBucket, sections: &str) -> Cluster {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor")).hosts(s3.clone());
     let setup = setup.nodes(1).principal("ops", "backup", &[Right::Backup]);
+    let setup = setup.principal("acme", "lead", &[Right::Read, Right::Write, Right::Admin]);
     let cluster = setup.sections(sections).bootstrap().await.unwrap();
     write_backup_config(cluster.root());
     cluster
@@ -114,6 +117,16 @@ async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_a
 
     assert!(create("late", "") >= whole);
     s3.expect(root, 0, "backup verify late");
+
+    // An expiry would change the archive, so a backup no longer depends on it.
+    let value = to_canonical(serde_json::json!({"expire": true}).as_object().unwrap());
+    let lead = cluster.client("lead").unwrap();
+    let saving = lead.record_setting(Section::Retention, 1, value);
+    Box::pin(saving).await.unwrap();
+    for name in ["early", "early", "new"] {
+        assert!(create(name, &with_archive) >= whole, "{name}");
+        s3.expect(root, 0, &format!("backup verify {name}"));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

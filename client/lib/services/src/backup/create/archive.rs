@@ -10,11 +10,12 @@ use anyhow::Context as _;
 use candor_ledger::expiry::ExpiredSet;
 use candor_storage::Storage;
 
-use super::Run;
+use super::{Run, SAVE_INTERVAL};
 use crate::backup::encoding::push_line;
 use crate::backup::expiry::stored_file;
 use crate::backup::location::{EntryReader, Location, digest, unpack};
 use crate::backup::manifest::{EntryFile, File};
+use crate::backup::published::ENTRIES;
 
 /// The number of entries in an archived object.
 pub(super) const OBJECT_ENTRIES: u64 = 65_536;
@@ -87,6 +88,33 @@ impl<'a> ArchivedObjects<'a> {
 }
 
 impl Run<'_> {
+    /// Replaces every reference to the archive with a copy. An expiry after this run would put stubs
+    /// into the objects, and a backup that has stubs without their removal cannot be restored.
+    pub(super) async fn copy_from_archive(&mut self) -> anyhow::Result<()> {
+        let location = self.context.location;
+        if location.archive.is_none() {
+            return Ok(());
+        }
+        let warning = "the backup keeps its own copies of archived entries, because a tenant has \
+                       turned expiry on, which changes the archive";
+        self.warnings.push(warning.to_owned());
+
+        let run = self.manifest.number;
+        loop {
+            let mut files = self.manifest.entries.iter_mut();
+            let Some(stored) = files.find(|stored| stored.file.archived) else {
+                return Ok(());
+            };
+
+            let contents = location.load(&stored.file).await?;
+            let copy = stored_file(&ExpiredSet::default(), 0, &contents);
+            stored.file = location.store(ENTRIES, run, copy).await?;
+            if self.last_save.elapsed() >= SAVE_INTERVAL {
+                self.save().await?;
+            }
+        }
+    }
+
     /// Replaces the copies of the entries that were archived after they were backed up.
     pub(super) async fn refer_to_archive(&mut self) -> anyhow::Result<()> {
         let location = self.context.location;

@@ -15,8 +15,7 @@ use crate::backup::manifest::EntryFile;
 use crate::backup::published::{ENTRIES, run_number};
 
 impl Run<'_> {
-    /// Rewrites the files that hold expired entries. An archived one becomes a copy, until the nodes
-    /// have rewritten theirs.
+    /// Rewrites the files that hold expired entries. An archived one becomes a copy.
     pub(super) async fn remove_expired_entries(
         &mut self,
         expired: &ExpiredSet,

@@ -272,10 +272,15 @@ impl<'a> Run<'a> {
         let audited = audit.finish().await?;
 
         self.keep_changes(&audited.changes).await?;
+        if audited.is_expiry_on {
+            self.copy_from_archive().await?;
+        }
         self.remove_expired_entries(&audited.expired).await?;
         self.update_values(&audited.erased, &audited.expired)
             .await?;
-        self.refer_to_archive().await?;
+        if !audited.is_expiry_on {
+            self.refer_to_archive().await?;
+        }
         Ok(audited)
     }
 
