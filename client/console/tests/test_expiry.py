@@ -462,14 +462,12 @@ class Expiry(unittest.TestCase):
         backup = str(self.site / "backup")
         listed = self.candor("the backup is listed", "backup", "list", backup, "--output", "json")
         numbers = [generation["generation"] for generation in json.loads(listed)["generations"]]
-        self.assertGreaterEqual(len(numbers), 3, "the generations before the expiry must stay")
+        self.assertGreaterEqual(max(numbers), 3, "there must have been earlier generations")
+        self.assertNotIn(1, numbers, "a generation with stubs and no removal must be dropped")
 
-        # It has stubs now, and ends before their removal.
         restore = ["backup", "restore", "--from", backup, "--folder"]
-        oldest = f"--generation={min(numbers)}"
-        refused = self.attempt(CANDOR, *restore, str(self.site / "oldest"), oldest)
-        self.assertNotEqual(refused.returncode, 0, "the oldest generation must be refused")
-        self.assertIn("have expired since", refused.stderr, "the refusal must give its reason")
+        oldest = [str(self.site / "oldest"), f"--generation={min(numbers)}"]
+        self.candor("the oldest listed generation is restored", *restore, *oldest)
 
         restored = self.site / "restored"
         self.candor("the newest generation is restored", *restore, str(restored))

@@ -182,7 +182,8 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
     until(root, "feed --once --config feed.toml", "\"stub\"");
     assert!(feed("lines").contains(CASE));
     assert!(!feed("stubs").contains(CASE));
-    run(root, "backup create stopped --config backup.toml");
+    let created = run(root, "backup create stopped --config backup.toml");
+    assert!(created.contains("have expired: 1;"), "{created}");
     run(root, "backup create new --config backup.toml");
     cluster.stop_all().await.unwrap();
 
@@ -199,7 +200,7 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
 
     let restore = "backup restore --trust policy --generation 1";
     let refusal = refused(root, &format!("{restore} --from stopped --folder early"));
-    assert!(refusal.contains("restore generation 2"), "{refusal}");
+    assert!(refusal.contains("no such generation"), "{refusal}");
 
     // Going back in a backup that never learned of the expiry cannot repeat it.
     let arguments = "--from stale --reapply-from stubs.jsonl --folder back";

@@ -2,6 +2,7 @@
 //! cluster.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::{Body, Entry, Params};
@@ -53,6 +54,8 @@ pub(super) struct Audit<'a> {
     erased_from: u64,
     /// The entries of the removals from there on.
     expired: ExpiredSet,
+    /// See [`AuditSummary::invalid_sizes`].
+    invalid_sizes: Vec<RangeInclusive<u64>>,
     /// See [`NotProved::involves_expiry`].
     has_met_expiry: bool,
     progress: Progress<'a>,
@@ -71,6 +74,8 @@ pub(super) struct AuditSummary {
     /// See [`Audit::list_erasures`].
     pub(super) erased: BTreeSet<ValueName>,
     pub(super) expired: ExpiredSet,
+    /// For each of those expiries, the sizes at which a ledger has its stubs without its removal.
+    pub(super) invalid_sizes: Vec<RangeInclusive<u64>>,
     /// Whether any tenant has turned expiry on.
     pub(super) is_expiry_on: bool,
     /// The state from which the next audit can resume.
@@ -166,6 +171,7 @@ impl<'a> Audit<'a> {
             erased: BTreeSet::new(),
             erased_from: u64::MAX,
             expired: ExpiredSet::default(),
+            invalid_sizes: Vec::new(),
             has_met_expiry: false,
             progress: &|_, _| {},
             total: manifest.sealed,
@@ -267,6 +273,8 @@ impl<'a> Audit<'a> {
             && seq.0 >= self.erased_from
         {
             self.expired.insert(declaration, &positions);
+            let sizes = positions.first().map(|first| first.0 + 1..=seq.0);
+            self.invalid_sizes.extend(sizes);
         }
 
         match &entry.body {
@@ -354,6 +362,7 @@ impl<'a> Audit<'a> {
             values: self.state,
             erased: self.erased,
             expired: self.expired,
+            invalid_sizes: self.invalid_sizes,
             is_expiry_on,
             saved,
         })

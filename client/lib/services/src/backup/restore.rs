@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::expiry::ExpiredSet;
@@ -405,30 +405,18 @@ impl<'a> Plan<'a> {
         }
 
         // A ledger that has stubs and ends before their removal is invalid.
-        let has_expired_since = audit.has_unaccounted_stub();
-        let refusal = format!(
+        ensure!(
+            size == self.manifest.size || !audit.has_unaccounted_stub(),
             "generation {} cannot be restored, because some of its entries have expired since",
             self.generation.number
         );
 
-        let generations = &self.manifest.generations;
         let mut reader = self.entries(size..self.audited_size, expired);
         while let Some(lines) = reader.next().await? {
             for line in &lines {
                 audit.push_entry(line).await?;
-                if has_expired_since
-                    && !audit.has_unaccounted_stub()
-                    && let Some(next) = generations.iter().find(|next| next.entries == audit.size())
-                {
-                    bail!("{refusal}: restore generation {}", next.number);
-                }
             }
         }
-
-        ensure!(
-            !has_expired_since || self.audited_size == self.manifest.size,
-            "{refusal}, and a later one is damaged"
-        );
         Ok(())
     }
 

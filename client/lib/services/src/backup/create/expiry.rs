@@ -1,7 +1,7 @@
 //! Removes what has expired from the files of all generations.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::Seq;
@@ -47,6 +47,27 @@ impl Run<'_> {
         }
         self.manifest.entries = files;
         Ok(())
+    }
+
+    /// Drops the generations that end at these sizes, because they can no longer be restored.
+    pub(super) fn drop_generations_at(&mut self, invalid_sizes: &[RangeInclusive<u64>]) {
+        let mut dropped = Vec::new();
+        self.manifest.generations.retain(|generation| {
+            let mut ranges = invalid_sizes.iter();
+            let is_invalid = ranges.any(|sizes| sizes.contains(&generation.entries));
+            if is_invalid {
+                dropped.push(generation.number.to_string());
+            }
+            !is_invalid
+        });
+
+        if !dropped.is_empty() {
+            self.warnings.push(format!(
+                "generations that are dropped, because some of their entries have expired: {}; the \
+                 newest contains their other entries",
+                dropped.join(", ")
+            ));
+        }
     }
 
     /// Drops the values that only expired entries referred to. A cached output expires without an

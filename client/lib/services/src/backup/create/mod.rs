@@ -290,7 +290,9 @@ impl<'a> Run<'a> {
         let manifest = &mut self.manifest;
         let generation = Generation::after(&manifest.generations, manifest.size, context.started);
         manifest.generations.push(generation);
+        self.drop_generations_at(&audited.invalid_sizes);
 
+        let manifest = &mut self.manifest;
         context.options.retention.apply(&mut manifest.generations);
         thin(manifest, &audited.params, audited.sealed);
         manifest.audit = audited.saved.as_ref().map(hex::encode);
