@@ -145,10 +145,12 @@ fn spawn(
 impl Shared {
     async fn follow(&self, location: &Location) {
         let mut writer = None;
+        let mut last_audit = Vec::new();
         let mut reported: Option<Instant> = None;
         loop {
             let started = Instant::now();
-            let copied = timeout(COPY_TIMEOUT, Box::pin(self.copy(location, &mut writer))).await;
+            let copy = Box::pin(self.copy(location, &mut writer, &last_audit));
+            let copied = timeout(COPY_TIMEOUT, copy).await;
             let copied = copied.context("no response").flatten();
 
             match &copied {
@@ -160,8 +162,10 @@ impl Shared {
                 }
                 copied => self.record(Step::Copy, copied.as_ref().err()),
             }
-            if copied.is_err() {
-                writer = None;
+            if copied.is_err()
+                && let Some(failed) = writer.take()
+            {
+                last_audit = failed.into_audit();
             }
 
             let status = self.state.borrow().status;
@@ -180,13 +184,15 @@ impl Shared {
         &self,
         location: &'a Location,
         slot: &mut Option<TailWriter<'a>>,
+        last_audit: &[u8],
     ) -> anyhow::Result<()> {
         let writer = if let Some(writer) = slot {
             writer
         } else {
             let client = &self.settings.client;
             let tls = Connection::read(client)?.tls;
-            slot.insert(TailWriter::open(&Config::read(client)?, tls, location).await?)
+            let config = Config::read(client)?;
+            slot.insert(TailWriter::open(&config, tls, location, last_audit).await?)
         };
 
         let started = Instant::now();

@@ -36,7 +36,7 @@ pub(super) struct Segment {
     /// The first after each change of keys or members, and last the one that ends the segment.
     pub(super) checkpoints: Vec<ParsedCheckpoint>,
     pub(super) values: Vec<Value>,
-    /// The state from which the audit of the next segment resumes.
+    /// The state from which the audit of the next segment resumes. Empty if it is too large.
     pub(super) audit: Vec<u8>,
 }
 

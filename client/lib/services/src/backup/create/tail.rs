@@ -23,6 +23,9 @@ use crate::clock::now;
 
 /// A segment is built in memory. A generation copies more than this, file by file.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
+/// A larger state of the audit is not repeated in every segment. It has the positions of all open
+/// declarations of expiry, which can take megabytes.
+const AUDIT_BYTES_MAX: usize = 32 << 10;
 /// Short, so that a node which has gone silent costs little of the lag.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The leader seals a trickle only every 8 seconds, to spare the disks. Asking for a seal just before
@@ -54,17 +57,28 @@ pub(in crate::backup) struct TailWriter<'a> {
 }
 
 impl<'a> TailWriter<'a> {
+    /// `last_audit` is the result of [`TailWriter::into_audit`] of the previous writer, or empty.
     pub(in crate::backup) async fn open(
         settings: &Config,
         tls: Option<TlsFiles>,
         location: &'a Location,
+        last_audit: &[u8],
     ) -> anyhow::Result<Self> {
         let cluster = Cluster::connect(settings, tls, CALL_TIMEOUT)?;
         let policy = Policy::parse(&settings.policy)?.without_witnessed();
         let (manifest_number, manifest) = continued_manifest(&cluster, location).await?;
 
         let (end, audit) = if let Some(segment) = tail::newest(location, manifest.size).await? {
-            (Some(segment.end().clone()), Some(segment.audit))
+            let end = segment.end().clone();
+            let mut audit = segment.audit;
+            if audit.is_empty() {
+                ensure!(
+                    Audit::resume_at(&policy, location, last_audit, &end).is_some(),
+                    NeedsGeneration("the last segment does not have the state of the audit")
+                );
+                audit.extend_from_slice(last_audit);
+            }
+            (Some(end), Some(audit))
         } else {
             let end = ParsedCheckpoint::end_at(location, &manifest, manifest.size).await;
             let audit = manifest.audit.and_then(|state| hex::decode(state).ok());
@@ -92,6 +106,11 @@ impl<'a> TailWriter<'a> {
             progressed: Instant::now(),
             has_removal: false,
         })
+    }
+
+    /// Returns the state of the audit at the last segment, which may not have it.
+    pub(in crate::backup) fn into_audit(self) -> Vec<u8> {
+        self.audit
     }
 
     /// Returns the number of entries in the backup.
@@ -190,6 +209,7 @@ impl<'a> TailWriter<'a> {
         audit.push_checkpoint(&newest);
         let stale_at = audit.stale_at();
         let AuditSummary { saved, expired, .. } = audit.finish().await?;
+        let saved = saved.context("the checkpoint does not settle the audit")?;
         checkpoints.push(newest.clone());
 
         // A value that no node has was erased or has expired.
@@ -199,7 +219,11 @@ impl<'a> TailWriter<'a> {
             entries: entries.into(),
             checkpoints,
             values,
-            audit: saved.context("the checkpoint does not settle the audit")?,
+            audit: if saved.len() <= AUDIT_BYTES_MAX {
+                saved.clone()
+            } else {
+                Vec::new()
+            },
         };
         ensure!(
             segment.store(&self.location.storage).await?,
@@ -207,7 +231,7 @@ impl<'a> TailWriter<'a> {
         );
 
         self.end = newest;
-        self.audit = segment.audit;
+        self.audit = saved;
         self.stale_at = stale_at;
         self.has_removal |= !expired.declarations().is_empty();
         Ok(())
