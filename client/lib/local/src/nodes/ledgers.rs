@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use candor_ledger::entry::Entry;
-use candor_ledger::expiry::hashes_of;
+use candor_ledger::expiry::{Stub, hashes_of};
 use candor_node::env::offline::{entry_files, read_entry_file};
 
 use super::cluster::Cluster;
@@ -57,16 +57,19 @@ impl Cluster {
         Ok(size)
     }
 
-    /// Parses all entries in a node's files, in order. Entries that are not settled may be missing.
+    /// Parses all entries in a node's files, in order, apart from those that have expired. Entries
+    /// that are not settled may be missing.
     ///
     /// # Errors
-    /// Fails if a file cannot be read or contains an invalid entry or a stub.
+    /// Fails if a file cannot be read or contains an invalid entry.
     pub fn entries(&self, node: u64) -> anyhow::Result<Vec<Entry>> {
         let lines = self.lines(node)?;
         let parse = |(seq, line): (usize, &Vec<u8>)| {
             Entry::parse(line).with_context(|| format!("line {seq}"))
         };
-        lines.iter().enumerate().map(parse).collect()
+        let numbered = lines.iter().enumerate();
+        let remaining = numbered.filter(|(_, line)| Stub::parse(line).is_none());
+        remaining.map(parse).collect()
     }
 
     /// Returns the entries in a node's files as raw lines, without their LF.
