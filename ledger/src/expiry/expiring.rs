@@ -8,6 +8,7 @@ use candor_verify::ids::{RequestId, Seq};
 
 use super::facts::Facts;
 use crate::codec::{Malformed, Reader, Writer};
+use crate::rules::erasure_request;
 use crate::rules::expiry::{Forgotten, Obstacle};
 
 /// The bytes of numbers in one list. The rest of a record's 8,192 is for its key and its first gap.
@@ -147,8 +148,13 @@ impl Expiring {
             }
         }
 
+        // Only the subject of erasure requests may be counted as neither.
+        let requests = Subject::Decision(erasure_request::DECISION.to_owned());
         let stated = declaration.totals();
-        if stated.cases != cases || stated.results != results {
+        if declaration.subjects() != cases + results
+            || stated.results != results
+            || stated.cases + u64::from(subjects.contains_key(&requests)) < cases
+        {
             return Err(Obstacle::Invalid("its counts are not those of its entries"));
         }
         Ok(())

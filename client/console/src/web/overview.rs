@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{CACHED, UNJUDGED};
+use candor_ledger::expiry::{CACHED, REQUESTS, UNJUDGED};
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
@@ -112,7 +112,7 @@ fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) -> Option<Str
     let removed = snapshot.expiries.removed.iter();
     let own = removed.filter(|expiry| expiry.tenant == tenant);
     let mut counts = own.flat_map(|expiry| &expiry.declaration.counts);
-    let in_order = [Rating::Yes.name(), CACHED, UNJUDGED];
+    let in_order = [Rating::Yes.name(), CACHED, REQUESTS, UNJUDGED];
     if governed.passed == Some(true)
         && counts.any(|count| !in_order.contains(&count.verdict.as_str()))
     {

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::entry::{Body, Entry, Subject};
-use candor_ledger::expiry::{CACHED, Count, UNJUDGED};
+use candor_ledger::expiry::{CACHED, Count, REQUESTS, UNJUDGED};
 use candor_ledger::fingerprint::name_problem;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::Event;
-use candor_ledger::rules::{model_of, roles};
+use candor_ledger::rules::{erasure_request, model_of, roles};
 use candor_ledger::time::Micros;
 
 use crate::mandate::{Approvals, Rating, judge_under, retracted_violations_under};
@@ -61,13 +61,16 @@ pub fn count<'c, 'e>(
     let mut counts = BTreeMap::<(String, String, &str), u64>::new();
     for (subject, mut entries) in subjects {
         entries.sort_by_key(|entry| entry.seq);
-        let (origin, verdict) = match subject {
+        let (origin, mut verdict) = match subject {
             Subject::Fingerprint(_) => (result_origin(&entries), CACHED),
             _ => (
                 case_origin(&entries),
                 case_verdict(&entries, &approvals, &approvers.actors),
             ),
         };
+        if verdict == UNJUDGED && erasure_request::is_request(subject, erasure_request::KIND) {
+            verdict = REQUESTS;
+        }
 
         let first = entries.first().map(|entry| entry.time).unwrap_or_default();
         let (model, time) = origin.unwrap_or((None, first));

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use candor_ledger::entry::{Entry, Subject};
-use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, Totals, VIOLATION};
+use candor_ledger::expiry::{self, CACHED, Count, ExpiryRecord, REQUESTS, Totals, VIOLATION};
 use candor_ledger::time::Micros;
 use candor_records::mandate::Rating;
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ impl Expired {
     fn add(&mut self, count: &Count, scope: &Scope, period: &RangeInclusive<Micros>) {
         let start = *period.start();
         let end = *period.end();
-        if count.verdict == CACHED || count.month < month(start) {
+        if count.verdict == CACHED || count.verdict == REQUESTS || count.month < month(start) {
             return;
         }
 

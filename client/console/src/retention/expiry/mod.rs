@@ -59,6 +59,10 @@ fn require_support(snapshot: &Snapshot) -> anyhow::Result<()> {
 
 /// Returns a phrase such as `2 cases and 1 cached result`.
 pub(crate) fn describe(totals: Totals) -> String {
+    if totals.entries > 0 && totals.cases + totals.results == 0 {
+        return "the originals of earlier erasure requests".to_owned();
+    }
+
     let cases = pluralize(totals.cases, "case");
     let results = pluralize(totals.results, "cached result");
     format!("{cases} and {results}")

@@ -252,7 +252,8 @@ fn a_request_ends_only_the_cases_that_it_has_wholly_erased_once_their_minimum_ha
         );
 
         let replica = ledger.replica().await;
-        ledger.expire(&replica).await;
+        let summary = ledger.expire(&replica).await;
+        assert_contains(&summary, "Removed 2 cases and");
         let kept = [
             "minimum",
             "not-carried-out",

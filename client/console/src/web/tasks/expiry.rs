@@ -7,7 +7,7 @@ use askama::Template;
 use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
-use candor_ledger::expiry::{CACHED, Obstacle, UNJUDGED};
+use candor_ledger::expiry::{CACHED, Obstacle, REQUESTS, UNJUDGED};
 use candor_records::mandate::Rating;
 use candor_records::names;
 use tokio::task::block_in_place;
@@ -190,6 +190,7 @@ fn describe_verdict(verdict: &str) -> String {
     match (rating, verdict) {
         (Some(rating), _) => rating.to_string(),
         (None, CACHED) => "Cached result".to_owned(),
+        (None, REQUESTS) => "Erasure requests".to_owned(),
         (None, UNJUDGED) => "Nothing to judge".to_owned(),
         (None, other) => other.to_owned(),
     }

@@ -36,16 +36,19 @@ pub const SUBJECTS_MAX: u64 = 2_000;
 
 /// The verdict under which cached results are counted.
 pub const CACHED: &str = "cached";
+/// The verdict under which the subject of erasure requests is counted. It is no case.
+pub const REQUESTS: &str = "requests";
 /// The verdict of a case that has nothing to judge.
 pub const UNJUDGED: &str = "unjudged";
 /// The verdict of a case that is a violation.
 pub const VIOLATION: &str = "no";
 
-const VERDICTS: [&str; 6] = [
+const VERDICTS: [&str; 7] = [
     "as_stated",
     CACHED,
     VIOLATION,
     "not_evidenced",
+    REQUESTS,
     UNJUDGED,
     "yes",
 ];
@@ -95,7 +98,7 @@ pub struct Count {
     pub model: String,
     /// `YYYY-MM`, in UTC.
     pub month: String,
-    /// `yes`, `as_stated`, `not_evidenced`, [`VIOLATION`], [`UNJUDGED`] or [`CACHED`].
+    /// `yes`, `as_stated`, `not_evidenced`, [`VIOLATION`], [`UNJUDGED`], [`CACHED`] or [`REQUESTS`].
     pub verdict: String,
     /// At least 1.
     pub subjects: u64,
@@ -121,7 +124,7 @@ pub struct Totals {
     pub violations: u64,
     /// The number of cached results.
     pub results: u64,
-    /// The number of entries of both.
+    /// The number of entries, also of erasure requests.
     pub entries: u64,
 }
 
@@ -204,6 +207,11 @@ impl ExpiryRecord {
 }
 
 impl Declaration {
+    /// Returns the number of its subjects.
+    pub fn subjects(&self) -> u64 {
+        self.counts.iter().map(|count| count.subjects).sum()
+    }
+
     /// Returns the size of this expiry.
     pub fn totals(&self) -> Totals {
         let mut totals = Totals {
@@ -213,7 +221,7 @@ impl Declaration {
         for count in &self.counts {
             if count.verdict == CACHED {
                 totals.results += count.subjects;
-            } else {
+            } else if count.verdict != REQUESTS {
                 totals.cases += count.subjects;
             }
             if count.verdict == VIOLATION {
@@ -252,10 +260,9 @@ impl Declaration {
             counts: counts.collect::<Option<_>>()?,
         };
 
-        let totals = declaration.totals();
-        let subjects = totals.cases + totals.results;
+        let subjects = declaration.subjects();
         let keys = declaration.counts.iter().map(Count::key);
-        let is_valid = (1..=SUBJECTS_MAX.min(totals.entries)).contains(&subjects)
+        let is_valid = (1..=SUBJECTS_MAX.min(declaration.entries)).contains(&subjects)
             && keys.is_sorted_by(|left, right| left < right);
         is_valid.then_some(declaration)
     }
