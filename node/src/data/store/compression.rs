@@ -138,13 +138,13 @@ impl<D: Disk> Compression<D> {
 }
 
 impl<D: Disk> LedgerFiles<D> {
-    /// Call this for a directory that has compressed files, or is about to. If it has stubs too, the
-    /// auditor of 4111a6b then takes it for an archived one, and says that it cannot check it. That
-    /// auditor would otherwise report the compressed entries as missing.
+    /// Call this for a directory that has compressed files, or is about to. The auditor of 4111a6b
+    /// then takes it for an archived one, and says that it cannot check it. That auditor would
+    /// otherwise report the compressed entries as missing.
     pub(super) fn warn_earlier_auditors(&self) -> Result<(), StoreError> {
         let disk = &self.disk;
         let path = format!("{}/{}", names::ARCHIVED, names::AUDITOR_NOTICE);
-        if self.expiries.view().released.is_empty() || disk.stat(&path)?.is_some() {
+        if self.archived.size() > 0 || disk.stat(&path)?.is_some() {
             return Ok(());
         }
 

@@ -118,11 +118,6 @@ impl<D: Disk> LedgerReader<D> {
 impl<D: Disk> LedgerFiles<D> {
     /// Notes that a file or object has no released lines, and deletes what repairs saved of it.
     pub(super) fn finish_rewriting(&self, file: PendingFile) -> Result<(), StoreError> {
-        let first_local = self.archived.size();
-        if self.compressed.first_plain(first_local) > first_local {
-            self.warn_earlier_auditors()?;
-        }
-
         let start = names::quarantined(&names::lines(file.first));
         let saved = truncate::list(&self.disk, names::QUARANTINE)?;
         for entry in &saved {

@@ -122,6 +122,9 @@ impl<D: Disk> Ledger<D> {
         files.archived.recover(&disk)?;
         truncate_to_marker(&files, layout, &marker, lines_end)?;
         finish_replacement(&files, &mut marker, lines_end)?;
+        if files.compressed.holds(0) {
+            files.warn_earlier_auditors()?;
+        }
 
         // Nobody has counted the unused bytes of a directory that was plain, so all may be.
         let unused = marker.unused.as_ref().unwrap_or(&marker.packs);

@@ -34,7 +34,10 @@ impl Cluster {
             by_line.pop();
         }
         let is_by_line = |name: &Path| name.starts_with("entries") && (has_expiries || name < open);
-        let mut size = directories::compare_except(&ledgers, is_by_line)?;
+        // A node writes this empty file when it first compresses one.
+        let notice = Path::new("archived/000000000000-.index");
+        let is_skipped = |name: &Path| is_by_line(name) || name == notice;
+        let mut size = directories::compare_except(&ledgers, is_skipped)?;
 
         for path in &by_line {
             let lines = read_entry_file(path)?;

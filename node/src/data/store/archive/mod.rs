@@ -333,11 +333,18 @@ impl ArchiveTier {
     }
 }
 
-/// Replaces the first entry file with [`NOTICE`], unless that is done.
+/// Replaces the first entry file with [`NOTICE`], unless that is done. Its index takes the place of
+/// [`names::AUDITOR_NOTICE`], which the auditor of 4111a6b could mistake for that index.
 pub(super) fn write_notice<D: Disk>(disk: &D) -> Result<(), StoreError> {
     let path = names::lines(0);
     if disk.stat(&path)?.map(|stat| stat.len) != Some(byte_len(NOTICE)) {
         disk.write_durable(&path, NOTICE, MODE_PUBLIC)?;
+    }
+
+    let empty = format!("{}/{}", names::ARCHIVED, names::AUDITOR_NOTICE);
+    if disk.stat(&empty)?.is_some() {
+        disk.remove_file(&empty)?;
+        disk.sync_dir(names::ARCHIVED)?;
     }
     Ok(())
 }

@@ -38,6 +38,11 @@ fn long_entries() -> Vec<Vec<u8>> {
     entries(0..SIZE).into_iter().map(lengthen).collect()
 }
 
+fn has_auditor_notice(disk: &SimDisk) -> bool {
+    let path = format!("{}/{}", names::ARCHIVED, names::AUDITOR_NOTICE);
+    disk.stat(&path).unwrap().is_some()
+}
+
 fn compressed_ledger() -> SimDisk {
     let disk = SimDisk::new();
     compress(&filled(&disk, &long_entries()));
@@ -104,6 +109,10 @@ async fn a_crash_at_any_step_of_compression_loses_nothing_and_ends_with_the_same
     };
     let mut seen = BTreeSet::new();
     every_crash(&disk.history().unwrap(), sampling, async |disk, at| {
+        // The auditor of 4111a6b must never find a plain file gone without the notice.
+        let is_plain = disk.stat(&names::lines(0)).unwrap().is_some();
+        assert!(is_plain || has_auditor_notice(disk), "{at:?}");
+
         let reader = open(disk).ledger.reader();
         read_all(&reader).unwrap_or_else(|error| panic!("{at:?}: {error}"));
         assert_eq!(reader.size().0, SIZE, "{at:?}");
@@ -217,6 +226,7 @@ async fn compressed_files_move_to_the_archive_also_during_a_compression() {
         Mover::new(reader.clone()).move_next().await.unwrap();
     }
     assert!(!second.step().unwrap());
+    assert!(!has_auditor_notice(&disk));
 
     // The first is the notice for earlier auditors.
     let left = [names::lines(0), names::lines(16), names::offsets(16)];
