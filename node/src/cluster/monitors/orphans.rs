@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
-use candor_ledger::rules::{Key, StateView as _, ViewError};
+use candor_ledger::rules::{Key, Prefix, StateView as _, ViewError};
 use tokio::sync::oneshot;
 use tokio::task::coop::consume_budget;
 
 use crate::cluster::members::Cluster;
 use crate::commit::markers::MarkerRequest;
 use crate::data::pages::Pages;
-use crate::data::store::{Repairer, StoreError};
+use crate::data::store::{ArchivedMarks, HashStart, Repairer, StoreError};
 use crate::env::Env;
 use crate::error::{ApiError, ErrorCode};
 
@@ -31,6 +31,8 @@ struct Orphans<'a, E: Env> {
     repairer: &'a Repairer<E::Disk>,
     expired: &'a ExpiredSet,
     marked: BTreeSet<ValueName>,
+    /// Those of archived packs, if no line names them any more.
+    archived: ArchivedMarks,
 }
 
 /// Durably deletes the outputs of these expiries that nothing else needs, and returns their number.
@@ -48,6 +50,7 @@ pub(super) async fn delete<E: Env>(
         repairer,
         expired,
         marked: BTreeSet::new(),
+        archived: ArchivedMarks::default(),
     };
     orphans.mark(declarations).await?;
 
@@ -65,7 +68,7 @@ impl<E: Env> Orphans<'_, E> {
         let mut readable: Vec<_> = unreleased.map(|(declaration, _)| declaration).collect();
         readable.retain(|declaration| declarations.contains(declaration));
         if readable.len() < declarations.len() {
-            self.mark_all_outputs();
+            self.mark_all_outputs()?;
         }
 
         let mut pages = Pages::expired_under(self.expired, &readable, reader.size());
@@ -84,11 +87,27 @@ impl<E: Env> Orphans<'_, E> {
     }
 
     /// For a node whose lines went in a catch-up, and which cannot tell any more what they named.
-    fn mark_all_outputs(&mut self) {
+    fn mark_all_outputs(&mut self) -> Result<(), StoreError> {
         // The sweep reports a state that cannot be read.
         let is_output = |name: &ValueName| self.is_content(name) != Ok(true);
         self.repairer.mark_values_if(&is_output);
         self.marked.extend(self.repairer.marked_values(usize::MAX));
+
+        // These come last, so that a pack which moves meanwhile is not missed.
+        let reader = &self.cluster.ledger.reader;
+        let archived = ArchivedMarks::mark_if(reader, |tenant, start| {
+            self.has_content_like(tenant, start) != Ok(true)
+        })?;
+        self.archived = archived;
+        Ok(())
+    }
+
+    fn has_marks(&self) -> bool {
+        !self.marked.is_empty() || !self.archived.is_empty()
+    }
+
+    fn is_marked(&self, name: &ValueName) -> bool {
+        self.marked.contains(name) || self.archived.contains(&name.0, &name.1)
     }
 
     /// Unmarks the outputs of the remaining writes among the first `size` entries.
@@ -96,12 +115,12 @@ impl<E: Env> Orphans<'_, E> {
         let cluster = self.cluster;
         let reader = &cluster.ledger.reader;
         let mut from = 0;
-        while !self.marked.is_empty() && reader.archived_size().covers(Seq(from)) {
+        while self.has_marks() && reader.archived_size().covers(Seq(from)) {
             let (outputs, end) = reader.archived_outputs(Seq(from))?;
             let names = outputs
                 .into_iter()
                 .map(|output| (output.tenant, output.hash));
-            let names: Vec<_> = names.filter(|name| self.marked.contains(name)).collect();
+            let names: Vec<_> = names.filter(|name| self.is_marked(name)).collect();
 
             // A file's index does not say which entry names an output.
             if self.expired.count_in(from..end.0) == 0 {
@@ -120,7 +139,7 @@ impl<E: Env> Orphans<'_, E> {
     async fn unmark_lines(&mut self, mut seq: u64, end: u64) -> Result<(), StoreError> {
         let cluster = self.cluster;
         let mut pages = Pages::new((seq < end).then_some(seq..end));
-        while !self.marked.is_empty()
+        while self.has_marks()
             && let Some(lines) = pages.read(&cluster.ledger.reader).await?
         {
             for line in &lines {
@@ -150,6 +169,12 @@ impl<E: Env> Orphans<'_, E> {
             tokio::task::yield_now().await;
         }
 
+        // If the state cannot be read, the value stays, and the copy of the state fails the round.
+        let reader = &self.cluster.ledger.reader;
+        removed += self.archived.sweep(reader, |tenant, start| {
+            self.has_content_like(tenant, start) == Ok(false)
+        })?;
+
         // A marker makes the deletions durable, including those of a round that failed later.
         let (reply, written) = oneshot::channel();
         let request = MarkerRequest::Again { reply };
@@ -161,6 +186,7 @@ impl<E: Env> Orphans<'_, E> {
     }
 
     fn unmark(&mut self, name: &ValueName) {
+        self.archived.unmark(&name.0, &name.1);
         if self.marked.remove(name) {
             self.repairer.unmark_value(&name.0, &name.1);
         }
@@ -172,6 +198,21 @@ impl<E: Env> Orphans<'_, E> {
         let digest = *digest;
         let state = self.cluster.ledger.state.read();
         Ok(state.get(&Key::Content { tenant, digest })?.is_some())
+    }
+
+    /// Like [`Orphans::is_content`], for any value whose hash starts with these bytes.
+    fn has_content_like(&self, tenant: &str, start: &HashStart) -> Result<bool, ViewError> {
+        let mut lowest = [0; 32];
+        lowest.split_at_mut(start.len()).0.copy_from_slice(start);
+        let lowest = Key::Content {
+            tenant: tenant.to_owned(),
+            digest: lowest,
+        };
+
+        let state = self.cluster.ledger.state.read();
+        let next = state.keys(&Prefix::contents(), Some(&lowest), 1)?.pop();
+        Ok(matches!(next, Some(Key::Content { tenant: owner, digest })
+            if owner == tenant && digest.starts_with(start)))
     }
 }
 

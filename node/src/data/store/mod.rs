@@ -77,6 +77,7 @@ mod truncate;
 mod value_cache;
 mod value_mover;
 mod value_reader;
+mod value_sweep;
 mod values;
 
 #[doc(hidden)]
@@ -109,6 +110,7 @@ pub use self::thinning::ThinningAges;
 pub(crate) use self::tree::leaves_of;
 pub(crate) use self::value_mover::ValueMover;
 pub(crate) use self::value_reader::none_if_damaged;
+pub(crate) use self::value_sweep::{ArchivedMarks, HashStart};
 pub(crate) use self::values::{ArchivedPack, LocalPack, SparsePack};
 pub use self::values::{HashedValue, PACK_BYTES_MAX};
 

@@ -170,6 +170,30 @@ async fn a_value_that_is_erased_while_its_pack_is_archived_gets_no_key() {
 }
 
 #[tokio::test]
+async fn a_sweep_destroys_the_marked_keys_but_no_copy_that_was_stored_since() {
+    let (disk, bucket) = archived().await;
+    let mut opened = attached(&disk, &bucket);
+    let reader = opened.ledger.reader();
+    let is_one_of = |numbers: &[u64], start: &HashStart| {
+        let mut hashes = numbers.iter().map(|number| content(*number).0);
+        hashes.any(|hash| hash.starts_with(start))
+    };
+
+    let marks = ArchivedMarks::mark_if(&reader, |_, start| is_one_of(&[1, 2, 3, 4, 9], start));
+    let mut marks = marks.unwrap();
+    marks.unmark(TENANT, &content(2).0);
+    let (_, again) = content(3);
+    let again = HashedValue::of(&again);
+    opened.ledger.put_value(TENANT, again).unwrap();
+
+    let removed = marks.sweep(&reader, |_, start| !is_one_of(&[4], start));
+    assert_eq!(removed.unwrap(), 3);
+    make_durable(&mut opened);
+    assert_eq!(keys_and_plain_values(&disk), [9, 1]);
+    assert_eq!(unreadable(&attached(&disk, &bucket)).await, [1, 9]);
+}
+
+#[tokio::test]
 async fn a_damaged_key_loses_one_value_and_is_still_erased() {
     let (disk, bucket) = archived().await;
     let table = dump(&disk, "values-keys").into_keys().next().unwrap();

@@ -66,7 +66,7 @@ pub(in crate::data::store) struct Row {
     pub(super) offset: u32,
     len: u32,
     object_offset: u32,
-    hash_start: [u8; 16],
+    pub(in crate::data::store) hash_start: [u8; 16],
     key: Zeroizing<[u8; 32]>,
 }
 

@@ -204,6 +204,18 @@ impl<D: Disk> PackWriter<D> {
         Ok(stored.len())
     }
 
+    /// Destroys one archived copy of a value, and leaves its other copies.
+    pub(in crate::data::store) fn remove_archived(
+        &self,
+        values: &Values<D>,
+        dirty: &DirtyTracker<D>,
+        table: &str,
+        slot: Slot,
+    ) -> Result<(), StoreError> {
+        self.check_running()?;
+        values.with_wipe_lock(&[], || Ok(self.wipe_key(dirty, table, slot)?))
+    }
+
     /// Overwrites frames, given by tenant and pack, with zeros.
     fn wipe_frames(
         &mut self,
