@@ -136,7 +136,7 @@ impl<D: Disk> Rebuild<D> {
         until: TreeSize,
     ) -> Self {
         Self {
-            expiries: ReplayedExpiries::new(ledger, state.size, until),
+            expiries: ReplayedExpiries::new(ledger, state.size, durable.min(until)),
             state,
             ledger: ledger.clone(),
             durable,

@@ -22,15 +22,20 @@ pub(super) struct ReplayedExpiries {
 }
 
 impl ReplayedExpiries {
-    /// Prepares the replay of the entries from size `from` to size `until`.
-    pub(super) fn new<D: Disk>(ledger: &LedgerReader<D>, from: TreeSize, until: TreeSize) -> Self {
+    /// Prepares a replay from size `from`. It takes lines for a removal after the size `durable`: a
+    /// crash could undo that, and leave a stored state that lacks them.
+    pub(super) fn new<D: Disk>(
+        ledger: &LedgerReader<D>,
+        from: TreeSize,
+        durable: TreeSize,
+    ) -> Self {
         let expired = ledger.expired();
         let begun = expired.runs_in(0..from.0);
         let mut as_lines = BTreeSet::new();
         as_lines.extend(begun.map(|(_, declaration)| declaration));
 
         for (declaration, removal) in ledger.unreleased_expiries() {
-            if !until.covers(removal) {
+            if !durable.covers(removal) {
                 as_lines.insert(declaration);
             }
         }
@@ -51,7 +56,7 @@ impl ReplayedExpiries {
     /// Returns what the rules need to apply an entry. They refuse a removal whose lines are needed
     /// and gone.
     ///
-    /// It blocks the thread for archived lines. A replay from the first entry reads none.
+    /// It blocks the thread for archived lines. A rebuild at startup reads none.
     pub(super) fn context<D: Disk>(
         &self,
         ledger: &LedgerReader<D>,
