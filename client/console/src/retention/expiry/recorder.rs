@@ -19,8 +19,9 @@ const OPTIONS: ChangeOptions = ChangeOptions {
 /// The newest heads, among which those of the checkers are sought.
 const HEADS_MAX: usize = 20;
 
-/// A cosigner that is not in the policy is waited for until it has been silent for this long.
-const SILENCE_MAX_MS: u64 = 5 * 60_000;
+/// A cosigner that is not in the policy is waited for until it has been silent for this long. An
+/// idle ledger gets only one head an hour.
+const SILENCE_MAX_MS: u64 = 2 * 3_600_000;
 
 #[async_trait]
 pub(crate) trait Recorder: Sync {
