@@ -21,7 +21,7 @@ use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_ledger::ids::Seq;
 use candor_runtime::now;
-use candor_storage::{Storage, file};
+use candor_storage::file;
 use futures::TryStreamExt as _;
 use object_store::path::Path as ObjectPath;
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
@@ -40,6 +40,7 @@ use crate::replica::{Replica, Snapshot};
 use crate::reports::table::Table;
 use crate::sql::saved;
 use crate::sql::{Engine, Limits};
+use crate::uploads::Versions;
 
 /// The key prefix. It changes whenever the Parquet columns change.
 const VERSION: &str = "v2";
@@ -57,7 +58,7 @@ const LIMITS: Limits = Limits {
 pub(crate) struct Bucket {
     store: std::sync::Arc<dyn ObjectStore>,
     /// The same location, through which the versions of objects are deleted.
-    versions: Option<Storage>,
+    versions: Option<Versions>,
     state: Mutex<Option<UploadState>>,
 }
 
@@ -72,7 +73,7 @@ impl Bucket {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         Ok(Self {
             store: candor_storage::Remote::open(address)?.store(),
-            versions: Some(Storage::open(address, false)?),
+            versions: Some(Versions::open(address)?),
             state: Mutex::default(),
         })
     }
@@ -147,7 +148,7 @@ impl Bucket {
             None => self.load_state(replica).await?,
         };
 
-        // After a failure, the state is loaded again: an object may be missing.
+        // After a failure, the state is loaded again.
         self.remove_expired(replica, &mut uploaded.names).await?;
 
         // Nothing is due until a segment fills or the day changes.

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use axum::body::Bytes;
 use candor_ledger::time::Micros;
 use candor_runtime::now;
-use candor_storage::{Storage, file};
+use candor_storage::{Archive, Storage, file};
 use object_store::{Error, ObjectStore, ObjectStoreExt as _};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +21,14 @@ pub(crate) enum Destination {
     Bucket,
     /// That of `--publish`.
     Published,
+}
+
+/// Access to the old versions of a location's objects.
+pub(crate) struct Versions {
+    /// It deletes an object with all its versions.
+    pub(crate) storage: Storage,
+    /// It deletes all but the newest.
+    archive: Archive,
 }
 
 /// How far a destination has followed the removals. Without its file, all of it is done again.
@@ -50,6 +59,15 @@ impl Destination {
         folder.join(match self {
             Self::Bucket => "expiry-bucket.json",
             Self::Published => "expiry-published.json",
+        })
+    }
+}
+
+impl Versions {
+    pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
+        Ok(Self {
+            storage: Storage::open(address, false)?,
+            archive: Archive::open(address)?,
         })
     }
 }
@@ -118,16 +136,42 @@ impl UploadStatus {
     }
 }
 
+/// Overwrites an object, so that it is never absent, and then deletes its former versions. Returns a
+/// sentence if one stays.
+pub(crate) async fn replace(
+    store: &dyn ObjectStore,
+    versions: Option<&Versions>,
+    name: &str,
+    bytes: Bytes,
+) -> anyhow::Result<Option<String>> {
+    store.put(&name.into(), bytes.clone().into()).await?;
+    let Some(versions) = versions else {
+        return Ok(None);
+    };
+
+    let removed = versions.archive.remove_old_versions(name, &bytes).await;
+    let reason = removed.unwrap_or_else(|error| Some(format!("{error:#}")));
+    Ok(reason.map(|reason| format!("the former `{name}` cannot be deleted: {reason}")))
+}
+
+/// Returns whether [`replace`] has failed because the store lets nobody change the object.
+pub(crate) fn is_immutable(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref::<Error>(),
+        Some(Error::AlreadyExists { .. } | Error::PermissionDenied { .. })
+    )
+}
+
 /// Deletes an object, with all its versions if `versions` gives access to them. Returns a sentence
 /// if something of it stays.
 pub(crate) async fn purge(
     store: &dyn ObjectStore,
-    versions: Option<&Storage>,
+    versions: Option<&Versions>,
     name: &str,
 ) -> Option<String> {
     let reason = match versions {
-        Some(storage) => {
-            let purged = storage.purge(name).await;
+        Some(versions) => {
+            let purged = versions.storage.purge(name).await;
             purged.unwrap_or_else(|error| Some(format!("{error:#}")))
         }
         None => match store.delete(&name.into()).await {

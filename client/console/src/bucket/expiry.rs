@@ -6,14 +6,14 @@ use std::ops::Range;
 use anyhow::Context as _;
 use axum::body::Bytes;
 use candor_ledger::digest::sha256_parts;
-use object_store::{Error, ObjectStoreExt as _};
+use object_store::ObjectStoreExt as _;
 use tokio::task::block_in_place;
 
 use super::{Bucket, VERSION};
 use crate::replica::hide::hide_in_file;
 use crate::replica::store::encode;
 use crate::replica::{Replica, Snapshot};
-use crate::uploads::{Destination, UploadStatus, purge};
+use crate::uploads::{Destination, UploadStatus, is_immutable, replace};
 
 impl Bucket {
     /// Makes the bucket follow the replica's removals. `names` becomes the list of its objects.
@@ -50,11 +50,7 @@ impl Bucket {
 
     /// Returns a sentence if the former object stays.
     async fn replace(&self, name: &str, snapshot: &Snapshot) -> anyhow::Result<Option<String>> {
-        let stored = match self.store.get(&name.into()).await {
-            // Another console is replacing it.
-            Err(Error::NotFound { .. }) => return Ok(None),
-            stored => stored?.bytes().await?,
-        };
+        let stored = self.store.get(&name.into()).await?.bytes().await?;
 
         // Even an object without such entries can have an earlier version with them.
         let expired = &snapshot.expiries.positions;
@@ -64,12 +60,12 @@ impl Bucket {
         };
         let digest = hex::encode(sha256_parts(&[&bytes]));
 
-        let refusal = purge(&*self.store, self.versions.as_ref(), name).await;
-        let written = self.store.put(&name.into(), bytes.into()).await;
-        if refusal.is_some() && written.is_err() {
-            return Ok(refusal);
-        }
-        written?;
+        let refusal = match replace(&*self.store, self.versions.as_ref(), name, bytes).await {
+            Err(error) if is_immutable(&error) => {
+                return Ok(Some(format!("`{name}` cannot be replaced: {error}")));
+            }
+            replaced => replaced?,
+        };
 
         if let Some(stem) = name.strip_suffix(".parquet")
             && name.contains("/segments/")

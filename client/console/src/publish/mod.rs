@@ -23,7 +23,6 @@ use anyhow::ensure;
 use candor_client::Client;
 use candor_ledger::digest::sha256_parts;
 use candor_runtime::now;
-use candor_storage::Storage;
 use datafusion::arrow::array::RecordBatch;
 use object_store::ObjectStore;
 use serde::Serialize;
@@ -39,7 +38,7 @@ mod tests;
 use crate::governance::{Judge, Summaries};
 use crate::replica::segment::Segment;
 use crate::replica::{Replica, Snapshot};
-use crate::uploads::{Destination, UploadStatus};
+use crate::uploads::{Destination, UploadStatus, Versions};
 use manifest::Manifest;
 use store::{LedgerStore, block_of_merged, merged_name};
 use tables::{CaseChanges, FileWriter, Table};
@@ -53,7 +52,7 @@ const INTERVAL: Duration = Duration::from_mins(5);
 pub(crate) struct Publisher {
     store: Arc<dyn ObjectStore>,
     /// The same location, through which the versions of objects are deleted.
-    versions: Option<Storage>,
+    versions: Option<Versions>,
     block_entries: u64,
     summaries: Summaries,
     /// The merged files that were uploaded since the last commit, which a retry need not repeat.
@@ -79,7 +78,7 @@ impl Publisher {
     pub(crate) fn open(address: &str) -> anyhow::Result<Self> {
         let store = candor_storage::Remote::open(address)?.store();
         Ok(Self {
-            versions: Some(Storage::open(address, false)?),
+            versions: Some(Versions::open(address)?),
             ..Self::new(store, BLOCK_ENTRIES)
         })
     }
@@ -230,10 +229,11 @@ impl Publisher {
                 let bytes = block_in_place(|| file.with_entries(snapshot, &run.seqs))?;
                 if is_expired {
                     outdated.remove(&path);
-                    let refusal = publication.store.purge(&path, versions).await;
+                    let refusal = publication.store.replace(&path, bytes, versions).await?;
                     publication.unreached.extend(refusal);
+                } else {
+                    publication.store.put(&path, bytes).await?;
                 }
-                publication.store.put(&path, bytes).await?;
                 self.uncommitted.insert(path);
             }
         }

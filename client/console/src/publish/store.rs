@@ -7,14 +7,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use candor_ledger::time::Micros;
 use candor_runtime::now;
-use candor_storage::Storage;
 use futures::TryStreamExt as _;
 use object_store::path::Path as ObjectPath;
 use object_store::{Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode};
 
 use super::manifest::Manifest;
 use super::tables::{FileWriter, Table};
-use crate::uploads::purge;
+use crate::uploads::{Versions, purge, replace};
 
 /// The directory of all tables. It changes whenever their columns or the manifest change.
 pub(crate) const LAYOUT: &str = "v1";
@@ -147,8 +146,19 @@ impl LedgerStore {
         Ok(())
     }
 
+    /// Overwrites a file, and deletes its former versions. Returns a sentence if one stays.
+    pub(super) async fn replace(
+        &self,
+        path: &str,
+        bytes: Vec<u8>,
+        versions: Option<&Versions>,
+    ) -> anyhow::Result<Option<String>> {
+        let replaced = replace(&*self.store, versions, path, bytes.into()).await;
+        replaced.with_context(|| format!("cannot publish `{path}`"))
+    }
+
     /// Deletes a file with its versions. Returns a sentence if something of it stays.
-    pub(super) async fn purge(&self, path: &str, versions: Option<&Storage>) -> Option<String> {
+    pub(super) async fn purge(&self, path: &str, versions: Option<&Versions>) -> Option<String> {
         purge(&*self.store, versions, path).await
     }
 
@@ -157,7 +167,7 @@ impl LedgerStore {
     pub(super) async fn purge_outlived(
         &self,
         kept: &Manifest,
-        versions: Option<&Storage>,
+        versions: Option<&Versions>,
     ) -> anyhow::Result<Vec<String>> {
         let mut unreached = Vec::new();
         for table in Table::ALL {
@@ -168,7 +178,7 @@ impl LedgerStore {
             let objects = self.list(table.name()).await?;
             let mut paths: BTreeSet<_> =
                 objects.into_iter().map(|object| object.location).collect();
-            if let Some(storage) = versions {
+            if let Some(Versions { storage, .. }) = versions {
                 let visit = |name: String| {
                     paths.insert(ObjectPath::from(name));
                     true
