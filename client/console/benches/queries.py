@@ -114,6 +114,7 @@ def benchmark(program: str, folder: Path) -> None:
     for view, kind in KINDS.items():
         duck.execute(f"CREATE VIEW {view} AS SELECT * FROM entries WHERE kind = '{kind}'")
     duck.execute("CREATE VIEW copy AS SELECT 0 AS first_entry, MAX(time) AS sealed FROM entries")
+    duck.execute("CREATE TABLE expired_numbers (source VARCHAR, numbers BIGINT)")
     duck.execute(
         "CREATE MACRO field(line, path) AS json_extract_string(line, '$.body.record.' || path)"
     )

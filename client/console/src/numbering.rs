@@ -48,6 +48,21 @@ impl Numbering {
         Ok(sums)
     }
 
+    /// Returns [`Self::expired`] for each source that has such numbers.
+    pub(crate) fn expired_by_source(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, i64>> {
+        let mut expired = BTreeMap::new();
+        if snapshot.expiries.removed.is_empty() {
+            return Ok(expired);
+        }
+
+        for (source, sums) in Self::by_source(snapshot)? {
+            if sums.expired > 0 {
+                expired.insert(source, i64::try_from(sums.expired).unwrap_or(i64::MAX));
+            }
+        }
+        Ok(expired)
+    }
+
     /// Sums each source's numbers, up to the highest one that is settled.
     pub(crate) fn by_source(snapshot: &Snapshot) -> anyhow::Result<BTreeMap<String, Self>> {
         let sealed = snapshot.checkpoint.sealed().0;

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::days::day;
 use super::tables::Table;
+use crate::numbering::Numbering;
 use crate::replica::Snapshot;
 
 /// One publication of one tenant of one ledger. It is stored as one line of JSON.
@@ -32,6 +33,9 @@ pub(crate) struct Manifest {
     pub(crate) merged: u64,
     /// The result of [`super::sample_pseudonyms`]. It is empty if the console could not compute it.
     pub(crate) pseudonyms: Vec<String>,
+    /// By source, the absent sequence numbers whose records may have expired.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) expired_numbers: BTreeMap<String, i64>,
     /// The files of all tables, each named `TABLE-BLOCK-VERSION-RANDOM`, or `entries-day=DAY/BLOCK`
     /// if merged.
     pub(super) files: BTreeSet<String>,
@@ -74,6 +78,7 @@ impl Manifest {
             leaf: last_leaf(snapshot, entries)?.unwrap_or_default(),
             first_entry: self.first_entry,
             first_day: self.first_day.clone(),
+            expired_numbers: Numbering::expired_by_source(snapshot)?,
             ..Self::empty(&self.origin, &self.tenant)
         };
 

@@ -27,6 +27,7 @@ tenant, unless you pass `--all-tenants`.
 | `verdicts` | Only in a report: the number of `cases` for each `question` and `answer` of the [judgement](../guides/mandates.md#the-five-questions). An answer is `yes`, `as_stated`, `not_evidenced` or `no`. |
 | `interventions` | Only in a report: the `seq` of each review that [counts as a human intervention](../guides/reports.md#what-the-law-tables-count). |
 | `explained` | Only in a report: the `seq` of each record for which an explanation was found. |
+| `expired_numbers` | One per `source` of the console's tenant that lacks `numbers` where entries have [expired](../guides/expiry.md). The query `completeness` does not count them as missing. |
 | `copy` | One row that describes the replica. `first_entry` (`BIGINT`) is its first sequence number, which is 0 unless it was pruned. `sealed` (`TIMESTAMPTZ`) is the time of its checkpoint. |
 
 ## Columns

@@ -1,18 +1,21 @@
-//! The tables that have the stored results of the cases.
+//! The tables that are computed on demand: the stored results of the cases, and expired numbers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use candor_ledger::time::Micros;
 use datafusion::arrow::array::{
-    ArrayRef, AsArray as _, BooleanArray, RecordBatch, StringArray, UInt64Array,
+    ArrayRef, AsArray as _, BooleanArray, Int64Array, RecordBatch, StringArray, UInt64Array,
 };
 use datafusion::common::JoinType;
+use tokio::task::block_in_place;
 
 use super::{SCOPE_TABLE, Tables};
 use crate::governance::{RequiredReview, ResultChange, StoredReview, Summaries, UnapprovedUse};
+use crate::numbering::Numbering;
 use crate::replica::rows::times;
 
+const EXPIRED: &str = "expired_numbers";
 const REVIEWS: &str = "case_reviews";
 const REQUIRED: &str = "required_reviews";
 const UNAPPROVED: &str = "unapproved_uses";
@@ -37,6 +40,11 @@ impl Tables {
         if sql.contains(UNAPPROVED) {
             self.unapproved_loaded
                 .get_or_try_init(|| Box::pin(self.load_unapproved()))
+                .await?;
+        }
+        if sql.contains(EXPIRED) {
+            self.expired_loaded
+                .get_or_try_init(|| async { block_in_place(|| self.load_expired()) })
                 .await?;
         }
         Ok(())
@@ -72,6 +80,14 @@ impl Tables {
         self.replay_all_tenants(apply).await?;
         self.register_in_scope(UNAPPROVED, unapproved_table(&rows)?)
             .await
+    }
+
+    fn load_expired(&self) -> anyhow::Result<()> {
+        let expired = Numbering::expired_by_source(&self.snapshot)?;
+        let sources: ArrayRef = Arc::new(StringArray::from_iter_values(expired.keys()));
+        let numbers: ArrayRef = Arc::new(Int64Array::from_iter_values(expired.into_values()));
+        let rows = RecordBatch::try_from_iter([("source", sources), ("numbers", numbers)])?;
+        self.register(EXPIRED, rows)
     }
 
     async fn replay_all_tenants(

@@ -125,7 +125,13 @@ impl Published {
         let sealed = timestamp(&literal(&self.manifest.sealed));
         let first_entry = self.manifest.first_entry;
         let ledger = format!("SELECT BIGINT '{first_entry}' AS first_entry, {sealed} AS sealed");
-        let mut tables = vec![("ledgers".to_owned(), ledger)];
+        let numbers = literal(&serde_json::to_string(&self.manifest.expired_numbers)?);
+        let numbers = format!("CAST(json_parse({numbers}) AS map(varchar, bigint))");
+        let expired = format!("SELECT * FROM UNNEST({numbers}) AS x (source, numbers)");
+        let mut tables = vec![
+            ("ledgers".to_owned(), ledger),
+            ("expired_numbers".to_owned(), expired),
+        ];
         for table in Table::ALL {
             let name = table.name();
             let rows = format!(

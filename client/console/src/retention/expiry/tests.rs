@@ -19,6 +19,7 @@ use super::{pending, result, run};
 use crate::governance::{GOVERNED, Judge, Summaries};
 use crate::numbering::Numbering;
 use crate::replica::{CheckResult, Replica};
+use crate::sql::saved;
 use crate::testing::{Ledger, assert_contains, error_text, has_text, rows, tables, with_ledger};
 
 const DAY: Duration = Duration::from_hours(24);
@@ -357,5 +358,10 @@ fn the_numbers_of_expired_records_are_no_gap_and_hide_no_later_one() {
         ledger.expire(&replica).await;
         let sums = Numbering::from_snapshot(&replica.snapshot().unwrap()).unwrap();
         assert_eq!((sums.numbered, sums.recorded, sums.expired), (4, 3, 1));
+
+        let sql = saved::find("completeness").unwrap().sql;
+        let tables = tables(&replica).await;
+        let listed = tables.query(sql, Vec::new(), None).await.unwrap();
+        assert_eq!(rows(&listed, "numbered,missing,expired"), ["4,1,1"]);
     });
 }
