@@ -178,7 +178,7 @@ class Expiry(unittest.TestCase):
 
         policy = ("--auditor-policy", str(self.dev / "witnessed.policy"))
         replica = self.site / "console"
-        console, _, _ = serve(replica, *self.config("dpo"), entries=16, serve_options=policy)
+        console, _, _ = serve(replica, *self.config("dpo"), serve_options=policy)
         self.addCleanup(console.wait)
         self.addCleanup(console.send_signal, signal.SIGINT)
 
@@ -259,7 +259,7 @@ class Expiry(unittest.TestCase):
 
     def console(self, step: str, actor: str, *arguments: str) -> str:
         """Runs a command of the console, on a second replica."""
-        options = ["--folder", str(self.site / "commands"), "--entries", "16"]
+        options = ["--folder", str(self.site / "commands"), "--entries", "64"]
         return self.expect(step, CONSOLE, *options, *self.config(actor), *arguments)
 
     def until(self, step: str, condition: Callable[[], object], describe: Callable[[], object]):
@@ -368,7 +368,7 @@ class Expiry(unittest.TestCase):
 
     def expire(self):
         result = self.console("the cases expire", "dpo", "retention", "expire", "--approver=dpo")
-        totals = r"Expired so far: [1-9] cases and 1 cached result, with [1-9] violation"
+        totals = r"Expired so far: 2 cases and 1 cached result, with [1-9] violation"
         self.assertRegex(result, totals, "the result must count the cases and the loan's violation")
         for copy in ("backups", "dead letters", "erasure request"):
             self.assertIn(copy, result, "the result must name what it cannot reach")
