@@ -144,7 +144,17 @@ pub(crate) async fn replace(
     name: &str,
     bytes: Bytes,
 ) -> anyhow::Result<Option<String>> {
-    store.put(&name.into(), bytes.clone().into()).await?;
+    // In a bucket with a lock, each retry would add a version that outlasts the others.
+    let is_current = match store.get(&name.into()).await {
+        Ok(stored) if stored.meta.size == u64::try_from(bytes.len())? => {
+            stored.bytes().await? == bytes
+        }
+        _ => false,
+    };
+    if !is_current {
+        store.put(&name.into(), bytes.clone().into()).await?;
+    }
+
     let Some(versions) = versions else {
         return Ok(None);
     };
