@@ -421,9 +421,10 @@ class Expiry(unittest.TestCase):
             shown = self.candor(f"`{case}` is still there", "record", "show", case, "--contents")
             self.assertIn(BOB, shown, "the other person's contents must stay")
 
+        # The index follows within an hour, or at the next request for a proof.
         self.back_up()
-        self.assert_gone(self.site, needles)
         self.check_proofs()
+        self.assert_gone(self.site, needles)
 
         self.add_node()
         self.check_audits()
