@@ -370,7 +370,7 @@ class Expiry(unittest.TestCase):
         result = self.console("the cases expire", "dpo", "retention", "expire", "--approver=dpo")
         totals = r"Expired so far: 2 cases and 1 cached result, with [1-9] violation"
         self.assertRegex(result, totals, "the result must count the cases and the loan's violation")
-        for copy in ("backups", "dead letters", "erasure request"):
+        for copy in ("index", "watcher", "backups", "dead letters", "erasure request"):
             self.assertIn(copy, result, "the result must name what it cannot reach")
 
     def add_node(self):

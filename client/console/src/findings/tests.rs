@@ -837,6 +837,7 @@ fn the_findings_forget_expired_cases() {
     with_ledger(async |ledger| {
         ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
         approve(&ledger);
+        ledger.set("approvers", 1, &json!({"actors": ["risk"]}));
         let records = json!([
             {"id": "gone-1", "category": "trial", "prediction": "maybe"},
             {"id": "gone-2", "category": "trial", "model": "other"},

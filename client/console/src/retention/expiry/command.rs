@@ -163,7 +163,7 @@ impl Report {
             self.lines.push(result::FINISHED.to_owned());
         }
         self.lines.extend(unreached);
-        self.lines.push(result::UNSEEN.to_owned());
+        self.lines.extend(result::unseen_lines());
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::ensure;
 use candor_ledger::expiry::{Binding, Obstacle, RetentionPolicy, Revision, Totals};
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::RULES_V5;
-use candor_records::settings::Retention;
+use candor_records::settings::{Retention, Section};
 
 pub(crate) mod command;
 pub(crate) mod pending;
@@ -23,6 +23,7 @@ mod subjects;
 mod tests;
 
 use crate::counts::pluralize;
+use crate::governance::approvers_in_file;
 use crate::replica::Snapshot;
 
 /// Returns the history of the tenant's retention settings.
@@ -53,6 +54,14 @@ fn require_support(snapshot: &Snapshot) -> anyhow::Result<()> {
         snapshot.first == Seq(0),
         "expiry needs the whole ledger, and this replica is pruned: start a console with an empty \
          directory"
+    );
+
+    // The counts by verdict rest on the ledger alone, so they would miss the file's violations.
+    ensure!(
+        snapshot.settings.version(Section::Approvers).is_some()
+            || approvers_in_file(snapshot.directory())?.is_empty(),
+        "expiry needs the approvers in the ledger, and this console has them in its file \
+         `approvers`: ask an administrator to run `candor-console settings import`"
     );
     Ok(())
 }

@@ -14,12 +14,40 @@ use crate::uploads::{Destination, UploadStatus};
 pub(crate) const FINISHED: &str =
     "The nodes and this console have only the hashes of what expired.";
 
-/// The copies about which a console can know nothing.
-pub(crate) const UNSEEN: &str = "Not visible from here: backups until their next run, other \
-    consoles, gateways' dead letters, the feed's receiver, and exports and reports that were \
-    handed out. An erasure request's own record stays, with a hash of the person's pseudonym or \
-    of the case's ID. One from before expiry was on has the pseudonym itself, until any minimum \
-    period for all records has passed. A cached result stays as long as any case that stored it.";
+/// What a console cannot check, as lists under their headings.
+pub(crate) const UNSEEN: [(&str, &[&str]); 2] = [
+    (
+        "Copies that this console cannot check:",
+        &[
+            "the index: follows at the anchor's next run (hourly by default) or the next proof",
+            "the watcher: follows once it has read the removal",
+            "backups: follow at their next run",
+            "other consoles: follow once they run",
+            "gateways' dead letters: delete them yourself",
+            "the feed's receiver: delete its copy yourself",
+            "exports and reports that were handed out: delete them yourself",
+        ],
+    ),
+    (
+        "What stays in the ledger:",
+        &[
+            "an erasure request, with a hash of the person's pseudonym or of the case's ID",
+            "a request from before expiry was on, with the pseudonym itself, until any minimum \
+             period for all records has passed",
+            "a cached result, as long as any case that stored it",
+        ],
+    ),
+];
+
+/// Returns [`UNSEEN`] with one item on each line.
+pub(super) fn unseen_lines() -> Vec<String> {
+    let mut lines = Vec::new();
+    for (heading, items) in UNSEEN {
+        lines.push(heading.to_owned());
+        lines.extend(items.iter().map(|item| format!("  - {item}")));
+    }
+    lines
+}
 
 /// The copies that may still have expired entries.
 pub(crate) struct Unreached {

@@ -365,3 +365,29 @@ fn the_numbers_of_expired_records_are_no_gap_and_hide_no_later_one() {
         assert_eq!(rows(&listed, "numbered,missing,expired"), ["4,1,1"]);
     });
 }
+
+#[test]
+fn nothing_expires_while_the_approvers_are_only_in_a_file() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&trials(0, 0));
+        ledger.add(json!({"id": "a", "category": "trial"}));
+        ledger.write("approvers", "risk");
+
+        let replica = ledger.replica().await;
+        let refused = Box::pin(run::expire(&replica, &ledger)).await;
+        assert_contains(&error_text(refused), "settings import");
+        assert_eq!(cases(&replica).await, ["a"]);
+
+        ledger.set("approvers", 1, &json!({"actors": ["risk"]}));
+        assert_contains(&ledger.expire(&replica).await, "Removed 1 case");
+    });
+}
+
+#[test]
+fn the_result_names_each_unchecked_copy_on_a_line_of_its_own() {
+    let lines = result::unseen_lines();
+    for copy in ["the index", "the watcher", "backups", "the feed's receiver"] {
+        let start = format!("  - {copy}: ");
+        assert!(lines.iter().any(|line| line.starts_with(&start)), "{copy}");
+    }
+}
