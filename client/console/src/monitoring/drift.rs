@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 
 use super::names::Interner;
 use super::stored::{self, Observation, SeriesKey};
-use super::{PRUNED, RecordFilter, Selection, counts, numbers, texts};
+use super::{EXPIRED, PRUNED, RecordFilter, Selection, counts, numbers, texts};
 use crate::governance::Models;
 use crate::replica::Snapshot;
 
@@ -185,8 +185,8 @@ fn compare_months(
     let mut whole = Sample::default();
     for (month, sample) in months {
         let series = DriftSeries::new(key, month);
-        let is_pruned = filter.is_pruned(Some(month));
-        rows.push(DriftRow::compared(series, &sample, reference, is_pruned));
+        let row = DriftRow::compared(series, &sample, reference);
+        rows.push(row.qualified(filter, Some(month)));
         whole.merge(sample);
     }
 
@@ -195,7 +195,7 @@ fn compare_months(
     };
     let label = format!("{} to {}", first.series.month, last.series.month);
     let series = DriftSeries::new(key, &label);
-    let mut period = DriftRow::compared(series, &whole, reference, filter.is_pruned(None));
+    let mut period = DriftRow::compared(series, &whole, reference).qualified(filter, None);
     period.is_period = true;
 
     // A month that drifted says more than its period, and one with too few records says less.
@@ -241,23 +241,14 @@ fn find_reference(models: &Models, (approval, field): (u64, usize)) -> anyhow::R
 }
 
 impl DriftRow {
-    fn compared(
-        series: DriftSeries,
-        sample: &Sample,
-        reference: &Reference,
-        is_pruned: bool,
-    ) -> Self {
+    fn compared(series: DriftSeries, sample: &Sample, reference: &Reference) -> Self {
         let Reference {
             approval,
             category,
             histogram,
         } = reference;
         let records = sample.bins.values().sum();
-        let (drifted, reason) = if is_pruned {
-            (Rating::NotEvidenced, Some(PRUNED))
-        } else {
-            sample.drifted(histogram)
-        };
+        let (drifted, reason) = sample.drifted(histogram);
 
         Self {
             series: DriftSeries {
@@ -275,6 +266,20 @@ impl DriftRow {
             is_period: false,
             is_redundant: false,
         }
+    }
+
+    /// Withdraws an answer that absent records could change. Expiry never hides a drift.
+    fn qualified(mut self, filter: &RecordFilter, month: Option<&str>) -> Self {
+        if filter.is_pruned(month) {
+            self.reason = Some(PRUNED);
+        } else if self.drifted != Rating::Yes && filter.expired.has_uses(&self.series.model, month)
+        {
+            self.reason = Some(EXPIRED);
+        } else {
+            return self;
+        }
+        self.drifted = Rating::NotEvidenced;
+        self
     }
 
     fn without_reference(series: DriftSeries, sample: &Sample) -> Self {

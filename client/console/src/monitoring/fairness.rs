@@ -120,8 +120,12 @@ impl Analysis {
                 &results_by_group(groups),
                 &unplaced(slice, &sums, &unrecorded),
             );
-            if filter.is_pruned(slice.month.as_deref()) {
+            let month = slice.month.as_deref();
+            if filter.is_pruned(month) {
                 parity.is_met = Err(NoVerdict::Pruned);
+            } else if parity.is_met != Ok(false) && filter.expired.has_uses(&slice.model, month) {
+                // A failure stays. "Inconclusive" does not, because it would clear a finding.
+                parity.is_met = Err(NoVerdict::Expired);
             }
             rows.extend(slice_rows(slice, groups, parity));
         }

@@ -8,6 +8,7 @@ use datafusion::arrow::array::{ArrayRef, Float64Array, StringArray, UInt32Array}
 
 use crate::governance::Models;
 use crate::replica::Snapshot;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::replica::outline::Span;
 use crate::replica::segment::Segment;
 use crate::sql::saved::time_bound;
@@ -27,6 +28,7 @@ mod tests;
 pub(crate) use parity::{GROUP_MIN, Parity};
 
 const PRUNED: &str = "records of this period may have been pruned from the console's copy";
+const EXPIRED: &str = "cases of this model and period have expired, and could change the answer";
 
 /// The records to analyse.
 #[derive(Args, Clone, Default)]
@@ -59,6 +61,8 @@ struct RecordFilter {
     period: Span,
     /// The latest time at which a pruned record can have occurred.
     pruned_until: Option<Micros>,
+    /// The expired cases of the period's months.
+    expired: ExpiredCases,
 }
 
 /// Stores what analyses need from a segment, unless it is stored already.
@@ -108,13 +112,14 @@ impl Selection {
             .find_map(|part| part.outline.recorded)
             .map_or(Micros::MAX, |span| Micros(span.first));
 
+        let first = time("since", &self.since)?;
+        let last = time("until", &self.until)?;
+
         Ok(RecordFilter {
             models: self.model_spellings(),
-            period: Span {
-                first: time("since", &self.since)?,
-                last: time("until", &self.until)?,
-            },
+            period: Span { first, last },
             pruned_until: (snapshot.first.0 != 0).then_some(oldest),
+            expired: ExpiredCases::of(snapshot).within(Some(Micros(first)), Some(Micros(last))),
         })
     }
 }

@@ -55,6 +55,7 @@ pub(crate) enum NoVerdict {
     Unplaced,
     Pruned,
     Inconclusive,
+    Expired,
 }
 
 impl NoVerdict {
@@ -70,6 +71,7 @@ impl NoVerdict {
                 "decisions that name no version, or that only the file has, could change the answer"
             }
             Self::Pruned => super::PRUNED,
+            Self::Expired => super::EXPIRED,
             Self::Inconclusive => "the interval includes 0.8, so chance could change the answer",
         }
     }

@@ -7,6 +7,7 @@ use candor_ledger::ids::Seq;
 use serde_json::{Value, json};
 
 use super::fairness::{Analysis, to_table};
+use super::parity::NoVerdict;
 use super::{Selection, drift};
 use crate::governance::with_three_answers;
 use crate::testing::{assert_contains, error_text, rows, tables, with_ledger};
@@ -314,6 +315,61 @@ fn a_segment_outside_the_period_still_tells_that_a_field_is_one_of_decisions() {
             };
             let found = drift::compare(&snapshot, &selection).unwrap();
             assert_eq!(found.len(), expected, "{since}");
+        }
+    });
+}
+
+#[test]
+fn an_expired_case_withdraws_the_good_answers_of_its_month_and_model_only() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        let bins = json!([{"field": "prediction", "labels": ["yes", "no"], "counts": [70, 30]}]);
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "event": "deployment_approved",
+            "mandate": {"reference": {"data": "sha256:00", "bins": bins}},
+        }));
+        ledger.advance(Duration::from_hours(24 * 365));
+        for day in ["2025-06-15", "2025-07-15"] {
+            for number in 0..500 {
+                let prediction = if number % 10 < 7 { "yes" } else { "no" };
+                let band = if number < 250 { "a" } else { "b" };
+                ledger.add(json!({
+                    "id": format!("{day}-{number}"), "model": "m", "model_version": "1",
+                    "occurred": day, "prediction": prediction, "band": band,
+                }));
+            }
+        }
+
+        let trials = json!([
+            {"id": "same-model", "model": "m", "occurred": "2025-06-15"},
+            {"id": "other-model", "model": "other", "occurred": "2025-07-15"},
+        ]);
+        ledger.add_all(&json!({"category": "trial", "model_version": "1"}), &trials);
+        let replica = ledger.replica().await;
+        assert_contains(&ledger.expire(&replica).await, "Removed 2 cases");
+
+        let tables = tables(&replica).await;
+        let fairness = analysis("m", "yes", "band");
+        let found = fairness.run(&tables, &ledger.client).await.unwrap();
+        let verdicts: Vec<_> = found
+            .iter()
+            .filter_map(|row| Some((row.slice.month.as_deref(), row.parity?.is_met)))
+            .collect();
+        let expected = [
+            (None, Err(NoVerdict::Expired)),
+            (Some("2025-06"), Err(NoVerdict::Expired)),
+            (Some("2025-07"), Ok(true)),
+        ];
+        assert_eq!(verdicts, expected);
+
+        let found = drift::compare(&tables.snapshot, &Selection::default()).unwrap();
+        for (month, expected) in [
+            ("2025-06", "not_evidenced"),
+            ("2025-07", "no"),
+            ("2025-06 to 2025-07", "not_evidenced"),
+        ] {
+            let row = found.iter().find(|row| row.series.month == month).unwrap();
+            assert_eq!(row.drifted.name(), expected, "{month}");
         }
     });
 }

@@ -21,6 +21,7 @@ mod checks;
 mod columns;
 mod copies;
 pub(crate) mod derived;
+pub(crate) mod expired_cases;
 pub(crate) mod expiries;
 mod expiry_follower;
 mod files;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_ledger::ids::Seq;
 use candor_records::mandate::{Answer, Finding, Judgement, Question};
-use candor_report::{Bundle, Remark, Topic};
+use candor_report::{Bundle, Remark, Scope, Topic};
 use datafusion::arrow::array::{ArrayRef, RecordBatch, UInt64Array};
 use tokio::task::block_in_place;
 
@@ -15,6 +15,8 @@ use super::law::{self, Law};
 use super::table::{COUNTED_MAX, Table};
 use super::{CaseFilter, explanations};
 use crate::governance::{Judge, Summary, Tally, findings_table};
+use crate::replica::Snapshot;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::sql::{Tables, saved};
 
 /// The inputs of the annexes.
@@ -57,9 +59,10 @@ impl Annexes<'_> {
         let non_empty = tables.into_iter().filter(|table| !table.rows.is_empty());
         bundle.unverified.tables = non_empty.map(to_report_table).collect();
 
+        let has_expired = has_expired_cases(&self.tables.snapshot, &bundle.scope);
         let mut gaps = Vec::new();
         for law in &self.laws {
-            let mut result = law.evaluate(self.tables).await?;
+            let mut result = law.evaluate(self.tables, has_expired).await?;
             bundle.unverified.laws.push(result.table);
             bundle.unverified.remarks.push(result.summary);
             gaps.append(&mut result.gaps);
@@ -154,4 +157,26 @@ fn to_report_table(table: Table) -> candor_report::Table {
         .map(|row| row.into_iter().map(|cell| cell.text).collect())
         .collect();
     annex
+}
+
+/// Returns whether expired cases could change the evidence for a scope.
+pub(super) fn has_expired_cases(snapshot: &Snapshot, scope: &Scope) -> bool {
+    // A case expires whole, so one that is shown lacks nothing.
+    if scope.case.is_some() {
+        return false;
+    }
+
+    let model = scope.model.as_deref().unwrap_or_default();
+    let mut expired = ExpiredCases::of(snapshot).with_model(model);
+    if let Some(period) = scope.period() {
+        expired = expired.within(Some(*period.start()), Some(*period.end()));
+    }
+
+    // Nothing says whose the cases were. If all counted, any expiry would spoil every person's report.
+    let sums = expired.sums();
+    if scope.person.is_some() {
+        sums.ungoverned > 0
+    } else {
+        sums.cases > 0
+    }
 }

@@ -133,8 +133,12 @@ impl Law {
         self
     }
 
-    /// Runs the query of each duty.
-    pub(crate) async fn evaluate(&self, tables: &Tables) -> anyhow::Result<LawResult> {
+    /// Runs the query of each duty. `has_expired` says whether `tables` may lack expired cases.
+    pub(crate) async fn evaluate(
+        &self,
+        tables: &Tables,
+        has_expired: bool,
+    ) -> anyhow::Result<LawResult> {
         let mut table = Table::default();
         table.title.clone_from(&self.name);
         table.remark = format!(
@@ -144,6 +148,10 @@ impl Law {
         if tables.is_pruned() {
             table.remark += " The counts lack the entries that were pruned from the replica.";
         }
+        if has_expired {
+            table.remark += " The counts lack the cases that have expired.";
+        }
+        let is_partial = tables.is_pruned() || has_expired;
 
         table.columns = ["Section", "Requirement", "Evidence"]
             .map(str::to_owned)
@@ -152,7 +160,7 @@ impl Law {
         let mut answers = Vec::new();
         let mut gaps = Vec::new();
         for duty in &self.duty {
-            let result = duty.evaluate(tables).await;
+            let result = duty.evaluate(tables, is_partial).await;
             let (row, coverage) =
                 result.with_context(|| format!("{}, {}", self.name, duty.section))?;
             table.rows.push(row);
@@ -231,7 +239,11 @@ impl Duty {
     }
 
     /// Returns the duty's row in the report.
-    async fn evaluate(&self, tables: &Tables) -> anyhow::Result<(Vec<String>, Coverage)> {
+    async fn evaluate(
+        &self,
+        tables: &Tables,
+        is_partial: bool,
+    ) -> anyhow::Result<(Vec<String>, Coverage)> {
         let batches = tables.query(&self.sql, Vec::new(), None).await?;
         let count = |name| anyhow::Ok(number(&batches, name)?.unwrap_or(0));
         // A count that the duty has no text for need not be in the result.
@@ -243,7 +255,7 @@ impl Duty {
 
         let caveat = match (found > 0, stated > 0) {
             (false, false) => Some(self.none.as_deref().unwrap_or("Not evidenced.")),
-            _ if lacking > 0 || tables.is_pruned() => Some("Not evidenced for all."),
+            _ if lacking > 0 || is_partial => Some("Not evidenced for all."),
             (false, true) => Some("As stated afterwards."),
             (true, true) => Some("In part as stated afterwards."),
             (true, false) => None,

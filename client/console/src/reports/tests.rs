@@ -8,7 +8,7 @@ use candor_report::strays::Reason;
 use candor_test_support::mock::TENANT;
 use serde_json::{Value, json};
 
-use super::annex::Annexes;
+use super::annex::{Annexes, has_expired_cases};
 use super::events::PeriodEvents;
 use super::law::Law;
 use super::{CaseFilter, ReportArgs, Sources, backdated, select_cases};
@@ -41,7 +41,7 @@ async fn evidence(ledger: &Ledger, case: &str, laws: &[&str]) -> BTreeMap<String
     let mut evidence = BTreeMap::new();
     for law in laws {
         let law = Law::load(Path::new(law)).unwrap();
-        for row in law.evaluate(&tables).await.unwrap().table.rows {
+        for row in law.evaluate(&tables, false).await.unwrap().table.rows {
             let section = row.first().unwrap().split(", applicable").next().unwrap();
             evidence.insert(section.to_owned(), row.last().unwrap().clone());
         }
@@ -314,12 +314,45 @@ fn the_settings_choose_the_laws_and_an_exemption_is_quoted_as_a_statement() {
         annexes.judge_all().await.unwrap();
 
         let laws = args.laws(&tables.snapshot.settings).unwrap();
-        let result = laws.first().unwrap().evaluate(&tables).await.unwrap();
+        let result = laws
+            .first()
+            .unwrap()
+            .evaluate(&tables, false)
+            .await
+            .unwrap();
         let statement =
             "states that Article 73 does not apply to it: \"A deployer\" (stated by root";
         assert_contains(&result.summary.text, statement);
         let gaps = result.gaps.concat();
         assert_contains(&gaps, "Article 14(4)(e): that people can stop it.");
         assert!(!gaps.contains("Article 73") && !gaps.contains("12(3)"));
+    });
+}
+
+#[test]
+fn only_expired_cases_of_a_reports_months_and_model_limit_the_evidence_for_a_law() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        ledger.add(json!({"id": "a", "category": "trial", "model": "m", "occurred": "2024-03-15"}));
+        let replica = ledger.replica().await;
+        ledger.expire(&replica).await;
+
+        let snapshot = replica.snapshot().unwrap();
+        for (model, since, until, expected) in [
+            ("m", "2024-03-20", "2024-04-30", true),
+            ("m", "2024-04-01", "2024-04-30", false),
+            ("m", "2024-01-01", "2024-02-29", false),
+            ("other", "2024-01-01", "2024-12-31", false),
+        ] {
+            let mut scope = candor_report::Scope::default();
+            scope.model = Some(model.to_owned());
+            scope.since = Some(since.to_owned());
+            scope.until = Some(until.to_owned());
+            assert_eq!(
+                has_expired_cases(&snapshot, &scope),
+                expected,
+                "{model} {since}"
+            );
+        }
     });
 }

@@ -13,6 +13,7 @@ use super::filter::{Choices, PageFilter};
 use super::frame::Frame;
 use super::panels::Tile;
 use super::session::User;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::reports::table::Table;
 
 struct Dashboard {
@@ -62,6 +63,8 @@ static DASHBOARDS: [Dashboard; 2] = [
 struct DashboardsPage {
     title: &'static str,
     choices: Choices,
+    /// What the figures lack, if cases of the time range and the model have expired.
+    expired: Option<String>,
     tiles: Vec<Tile>,
     charts: Vec<Chart>,
     tables: Vec<Table>,
@@ -98,10 +101,14 @@ pub(super) async fn page(State(console): Shared, _: User, Path(name): Path<Strin
         view.filter.choices(&view.tables),
     )?;
 
+    let expired = ExpiredCases::of(&view.snapshot)
+        .within(frame.range.since, frame.range.until)
+        .with_model(frame.param("model").trim());
     let charts = dashboard.charts.iter().map(|chart| chart(&figures));
     render(&DashboardsPage {
         title: dashboard.title,
         choices,
+        expired: expired.sums().note(),
         tiles: dashboard.tiles.iter().map(|tile| tile(&figures)).collect(),
         charts: charts.collect(),
         tables,

@@ -3,7 +3,6 @@
 use askama::Template;
 use axum::extract::State;
 use candor_ledger::escape::escaped;
-use candor_ledger::expiry::{CACHED, REQUESTS, UNJUDGED};
 use candor_records::mandate::Rating;
 use tokio::task::block_in_place;
 
@@ -19,6 +18,7 @@ use super::unit::{format_thousands, format_time, pluralize, with_plain_times};
 use super::view::View;
 use super::{Console, Shared};
 use crate::numbering::Numbering;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::replica::{CheckResult, Snapshot};
 use crate::reports::verdict::{Verdict, governed};
 
@@ -103,28 +103,15 @@ pub(super) async fn overview(State(console): Shared, _: User) -> PageResult {
 
 /// Keeps expiry from improving the verdict "Governed?". Returns the number of expired cases in words.
 fn note_expired_cases(governed: &mut Verdict, snapshot: &Snapshot) -> Option<String> {
-    let tenant = snapshot.tenant();
-    let totals = snapshot.expiries.accounting.totals(tenant);
-    if totals.cases == 0 {
-        return None;
-    }
-
-    let removed = snapshot.expiries.removed.iter();
-    let own = removed.filter(|expiry| expiry.tenant == tenant);
-    let mut counts = own.flat_map(|expiry| &expiry.declaration.counts);
-    let in_order = [Rating::Yes.name(), CACHED, REQUESTS, UNJUDGED];
-    if governed.passed == Some(true)
-        && counts.any(|count| !in_order.contains(&count.verdict.as_str()))
-    {
+    let expired = ExpiredCases::of(snapshot).sums();
+    let text = expired.note()?;
+    if governed.passed == Some(true) && expired.ungoverned > 0 {
         governed.passed = None;
         "Only for the cases that remain.".clone_into(&mut governed.answer);
     }
 
-    let cases = pluralize(totals.cases, "case");
-    let violations = pluralize(totals.violations, "violation");
-    let text = format!("This leaves out {cases} that expired, with {violations}.");
     governed.add_reason(text, Some(EXPIRY_URL.to_owned()));
-    Some(cases)
+    Some(pluralize(expired.cases, "case"))
 }
 
 /// Answers "Unaltered?" from the last check, the last refresh and the nodes' responses.

@@ -11,6 +11,8 @@ use super::listing::{Listing, ROWS_FULL_PAGE};
 use super::unit::format_thousands;
 use super::view::View;
 use crate::governance::{GOVERNED, Judge, Tally, Verdicts};
+use crate::replica::Snapshot;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::replica::outline::Span;
 use crate::reports::table::Table;
 use crate::sql::window::Source;
@@ -35,6 +37,8 @@ pub(super) struct VerdictCounts {
     questions: Vec<QuestionCounts>,
     /// The number of violations that the time range leaves out, if any.
     hidden: Option<String>,
+    /// What the counts lack, if cases of the time range have expired.
+    expired: Option<String>,
     has_approvers: bool,
 }
 
@@ -81,14 +85,17 @@ impl QuestionCounts {
 
 impl VerdictCounts {
     pub(super) async fn load(console: &Console) -> anyhow::Result<Self> {
-        let (_, judge, (tally, hidden)) = console.query_verdicts(tally_in_range).await?;
-        Ok(Self::new(&tally, hidden, &judge))
+        let (view, judge, (tally, hidden)) = console.query_verdicts(tally_in_range).await?;
+        Ok(Self::new(&tally, hidden, &judge, &view.snapshot))
     }
 
-    fn new(tally: &Tally, hidden: u64, judge: &Judge) -> Self {
+    fn new(tally: &Tally, hidden: u64, judge: &Judge, snapshot: &Snapshot) -> Self {
+        let range = &Frame::current().range;
+        let expired = ExpiredCases::of(snapshot).within(range.since, range.until);
         Self {
             questions: QuestionCounts::from_tally(tally),
             hidden: (hidden > 0).then(|| format_thousands(&hidden.to_string())),
+            expired: expired.sums().note(),
             has_approvers: judge.has_approvers(),
         }
     }
@@ -165,7 +172,7 @@ pub(super) async fn page(console: &Console) -> PageResult {
         )
     });
     render(&VerdictsPage {
-        counts: VerdictCounts::new(&tally, hidden, &judge),
+        counts: VerdictCounts::new(&tally, hidden, &judge, &view.snapshot),
         findings,
         truncation,
         as_of: view.snapshot.as_of(),

@@ -15,6 +15,7 @@ use super::draft::{self, MandateDraft};
 use super::terms::Proposal;
 use super::{escape_text, lifecycles, model_subject, version_url};
 use crate::governance::Judge;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
@@ -59,6 +60,8 @@ struct VersionPage {
     /// The initial values of the form for a draft.
     terms: Fields,
     document_groups: Vec<DocumentGroup>,
+    /// What the tables lack, if cases of any version of the model have expired.
+    expired: Option<String>,
     tables: Vec<Table>,
     guard: HiddenFields,
     as_of: String,
@@ -104,6 +107,7 @@ pub(super) async fn page(
         Err(_) => None,
     };
 
+    let expired = ExpiredCases::of(&view.snapshot).with_model(&name);
     let latest = approvals.first().map(|approval| &approval.proposal);
     let initial = draft.as_ref().map(|draft| &draft.proposal).or(latest);
     let link = |version: String| (display_name(&version), version_url(&name, &version));
@@ -112,6 +116,7 @@ pub(super) async fn page(
         outcome: done.outcome(&console, &user),
         terms: initial.map(Proposal::to_form).unwrap_or_default(),
         document_groups: documents(&lifecycle, &approvals),
+        expired: expired.sums().note(),
         tables: tables(&view, &name, &version).await?,
         approvals,
         draft,

@@ -19,6 +19,7 @@ use tokio::task::block_in_place;
 use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::governance::Judge;
 use crate::replica::Snapshot;
+use crate::replica::expired_cases::ExpiredCases;
 use crate::sql::Tables;
 use crate::sql::persons::pseudonyms;
 use crate::web::Shared;
@@ -75,6 +76,8 @@ struct PersonData {
     has_data: bool,
     /// Whether the cases come from a pruned replica.
     is_partial: bool,
+    /// Whether any case of the tenant has expired.
+    has_expired: bool,
 }
 
 struct Case {
@@ -266,6 +269,7 @@ impl PersonData {
             .iter()
             .filter_map(|item| Record::of(&item.entry));
         held.is_partial = tables.is_pruned();
+        held.has_expired = ExpiredCases::of(&tables.snapshot).sums().cases > 0;
         held.has_data |= !answers.is_empty() || results.next.is_some() || !records.all(is_answer);
         held.cached_answers = format!("{}{more}", answers.len());
         Ok(held)

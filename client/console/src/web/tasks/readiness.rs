@@ -18,6 +18,7 @@ use super::{
     count, escape_text, format_thousands, pluralize, retention, time, with_age, witnesses,
 };
 use crate::governance::{GOVERNED, Judge, Tally};
+use crate::replica::expired_cases::{ExpiredCases, ExpiredSums};
 use crate::reports::verdict::Verdict;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
@@ -155,6 +156,8 @@ pub(in crate::web) async fn record_items(
 
     let tables = &view.tables;
     let rests_on_retraction = console.rests_on_retraction(&view.snapshot, &judge, &tally)?;
+    let expired = ExpiredCases::of(&view.snapshot).sums();
+    let qualify = |check: Check| note_expired_cases(check, expired);
     let complete = overview::completeness(&view);
     Ok(vec![
         ChecklistItem::from_result(
@@ -169,17 +172,20 @@ pub(in crate::web) async fn record_items(
             .next_step("An administrator runs `candor role grant approve ACTOR` for each."),
         ChecklistItem::from_result(
             "Deciding models have mandates",
-            check_mandates(tables, &judge).await,
+            check_mandates(tables, &judge).await.map(qualify),
         )
         .next_step("Draft and approve one on the model's page.")
         .link("/models", "Models"),
         ChecklistItem::new(
             "Cases are within what was approved",
-            check_verdicts(&tally, tables, rests_on_retraction),
+            qualify(check_verdicts(&tally, tables, rests_on_retraction)),
         )
         .link("/findings", "Findings"),
-        ChecklistItem::from_result("Timeliness of reviews", check_reviews(tables, &tally).await)
-            .link("/dashboards/reviews", "Reviews"),
+        ChecklistItem::from_result(
+            "Timeliness of reviews",
+            check_reviews(tables, &tally).await.map(qualify),
+        )
+        .link("/dashboards/reviews", "Reviews"),
         ChecklistItem::from_result(
             "An old case can be retrieved",
             check_retrieval(&console, tables).await,
@@ -207,6 +213,17 @@ fn verdict_check(verdict: &Verdict) -> Check {
     let mut parts = vec![verdict.answer.as_str()];
     parts.extend(verdict.reasons.iter().map(|reason| reason.text.as_str()));
     (status, parts.join(" "))
+}
+
+/// Keeps a check of the remaining cases from passing if an expired one might have failed it.
+fn note_expired_cases((status, text): Check, expired: ExpiredSums) -> Check {
+    let Some(note) = expired.note() else {
+        return (status, text);
+    };
+
+    let is_in_doubt = status == Status::Ok && expired.ungoverned > 0;
+    let status = if is_in_doubt { Status::Unknown } else { status };
+    (status, format!("{text} {note}"))
 }
 
 /// Fails on any violation, and passes only if every case is governed and none was pruned.

@@ -147,3 +147,44 @@ fn a_check_of_no_entries_is_not_a_yes() {
         assert_eq!(passed(), Some(true));
     });
 }
+
+#[test]
+fn readiness_does_not_pass_once_a_violation_has_expired_and_the_pages_say_what_they_lack() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&json!({"rule": [{"name": "r", "days": 0, "category": "trial"}]}));
+        ledger.set("approvers", 1, &json!({"actors": ["risk"]}));
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "mandate": {"bounds": [{"field": "prediction", "one_of": ["no"]}]},
+        }));
+        ledger.advance(Duration::from_mins(1));
+        let records = json!([
+            {"id": "kept", "model": "m"},
+            {"id": "gone", "model": "unapproved", "category": "trial"},
+        ]);
+        ledger.add_all(&json!({"model_version": "1", "prediction": "no"}), &records);
+        ledger.expire(&ledger.replica().await).await;
+
+        let note = "This leaves out 1 case that expired, with 1 violation.";
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let items = crate::web::tasks::readiness::record_items(Arc::clone(&user.console))
+            .await
+            .unwrap();
+        for title in [
+            "Deciding models have mandates",
+            "Cases are within what was approved",
+            "Timeliness of reviews",
+        ] {
+            let item = items.iter().find(|item| item.title == title).unwrap();
+            assert!(!item.status.is_ok(), "{title}");
+            assert_contains(&item.evidence, note);
+        }
+
+        for path in ["/findings", "/dashboards/reviews", "/model?name=unapproved"] {
+            user.get(path).await.expect(200, note);
+        }
+        for path in ["/model?name=m", "/dashboards/reviews?model=m"] {
+            assert!(!user.get(path).await.html.contains(note), "{path}");
+        }
+    });
+}
