@@ -16,8 +16,8 @@ import chdb
 import duckdb
 from pyspark.sql import SparkSession
 
-PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/console.md").read_text()
-SECTION = PAGE.partition("### Skip files by time")[2]
+PAGE = (Path(__file__).resolve().parents[3] / "docs/guides/spark.md").read_text()
+SECTION = PAGE.partition("## Skip files by time")[2]
 QUERY = re.search(r"(?s)```sql\n(.*?)```", SECTION)[1]
 CANDOR, CONSOLE = os.environ["CANDOR"], os.environ["CANDOR_CONSOLE"]
 

@@ -15,7 +15,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-PAGE = Path(__file__).resolve().parents[3] / "docs/guides/console.md"
+PAGE = Path(__file__).resolve().parents[3] / "docs/guides/spark.md"
 CANDOR, CONSOLE = os.environ["CANDOR"], os.environ["CANDOR_CONSOLE"]
 
 QUERIES = [
