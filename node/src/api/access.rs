@@ -1,5 +1,5 @@
-//! The rights that each call requires. The servers enforce this table, and `docs/operate/access.md`
-//! shows it.
+//! The rights that each call requires. The servers enforce this table, and
+//! `docs/reference/rights.md` shows it.
 
 use super::principal::Right::{
     self, Admin, Anchor, Append, Audit, AuditAll, Backup, Entries, Metrics, Operate, Read, SignIn,
@@ -200,10 +200,10 @@ mod tests {
 
     #[test]
     fn the_documentation_shows_the_enforced_table() {
-        let page = include_str!("../../../docs/operate/access.md");
+        let page = include_str!("../../../docs/reference/rights.md");
         assert!(
             page.contains(&table()),
-            "docs/operate/access.md needs:\n{}",
+            "docs/reference/rights.md needs:\n{}",
             table()
         );
     }
