@@ -1,6 +1,9 @@
 //! Tests of the command-line definition: the reference page, the examples and the old flag names.
 #![allow(clippy::unwrap_used, reason = "test")]
 
+use std::collections::BTreeMap;
+
+use candor_audit::EXIT_STATUS;
 use clap::{ArgMatches, Command, CommandFactory as _};
 use clap_markdown::MarkdownOptions;
 
@@ -17,6 +20,9 @@ Every command and flag of `candor`, as printed by `--help`. The options of a com
 
 ";
 
+/// An option is described only once if this many commands have it with the same description.
+const SHARED_BY_MIN: usize = 10;
+
 /// Wraps the preformatted text after each command's help in a Markdown code block.
 fn fence_after_help(mut command: Command) -> Command {
     if let Some(text) = command.get_after_long_help().or(command.get_after_help()) {
@@ -24,6 +30,48 @@ fn fence_after_help(mut command: Command) -> Command {
         command = command.after_long_help(fenced);
     }
     command.mut_subcommands(fence_after_help)
+}
+
+/// Moves the descriptions of the options that many commands repeat to a section of their own.
+fn list_shared_options_once(lines: &[&str]) -> String {
+    let mut shared: BTreeMap<&str, usize> = BTreeMap::new();
+    for &line in lines {
+        if line.starts_with("* `--") {
+            *shared.entry(line).or_default() += 1;
+        }
+    }
+    shared.retain(|_, count| *count >= SHARED_BY_MIN);
+    let is_shared = |line: &str| shared.contains_key(line);
+
+    let mut page = Vec::new();
+    for run in lines.chunk_by(|one, next| is_shared(one) == is_shared(next)) {
+        if run.iter().all(|line| is_shared(line)) {
+            let names: Vec<&str> = run
+                .iter()
+                .map(|line| line.split('`').nth(1).unwrap())
+                .collect();
+            let names = names.join("`, `");
+            page.push(format!("* [Shared options](#shared-options): `{names}`"));
+        } else {
+            page.push(run.join("\n"));
+        }
+    }
+
+    let page = page.join("\n");
+    let descriptions: Vec<&str> = shared.keys().copied().collect();
+    let descriptions = descriptions.join("\n");
+    format!("{page}\n\n## Shared options\n\n{descriptions}\n")
+}
+
+/// Moves the exit statuses that all verifying commands repeat to a section of their own.
+fn list_exit_statuses_once(page: &str) -> String {
+    let block = format!("```text\n{EXIT_STATUS}\n```");
+    let link = "See the [exit status of a verification](#exit-status-of-a-verification).";
+    let page = page.replace(&block, link).replace(
+        &format!("\n\n{EXIT_STATUS}\n```"),
+        &format!("\n```\n\n{link}"),
+    );
+    format!("{page}\n## Exit status of a verification\n\n{block}\n")
 }
 
 fn parse(line: &str) -> Result<ArgMatches, clap::Error> {
@@ -46,7 +94,8 @@ fn the_reference_page_is_up_to_date() {
             body.replace(&format!("\n       {name} <COMMAND>"), "")
         });
     let lines: Vec<&str> = body.trim_end().lines().map(str::trim_end).collect();
-    let page = format!("{HEADER}{}\n", lines.join("\n"));
+    let body = list_exit_statuses_once(&list_shared_options_once(&lines));
+    let page = format!("{HEADER}{body}");
     expect_test::expect_file!["../../../../docs/reference/cli.md"].assert_eq(&page);
 }
 
