@@ -26,8 +26,8 @@ const ONLY_WARNINGS: u8 = 4;
 ///
 /// It checks the nodes, certificates, clocks, disks, rules version, trust policy, key ring, tokens,
 /// quotas, backup, anchor and witnesses, and every service in the `services.toml` beside the client
-/// configuration. It changes nothing. The operator token needs the rights `operate` and `audit-all`.
-/// What cannot be checked is reported as `unknown`, never as `ok`.
+/// configuration. It changes nothing, apart from a probe that `--backup` writes and deletes. The operator
+/// token needs the rights `operate` and `audit-all`. What cannot be checked is reported as `unknown`, never as `ok`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:

@@ -155,7 +155,7 @@ Example:
     },
     /// Activate the latest version of the ledger rules.
     ///
-    /// Every node must run 0.2.0 or later. Older nodes cannot join afterward, and older auditors and watchers cannot check later entries.
+    /// Every node must run this version. Older nodes cannot join afterward, and older auditors and watchers cannot check later entries.
     Upgrade,
 }
 

@@ -16,8 +16,8 @@ use crate::common::session::{self, Connection, LostKeys};
 ///
 /// For a decision or a person, this also erases the cached outputs of their calls, and then lists
 /// what remains and why. Records that still wait in a gateway's journal or in a spool reach the
-/// ledger without their contents. Ledger entries and their proofs stay valid. Older backups still contain
-/// the erased bytes. The exit status is 0 only if the erasure is complete, also when it is repeated. If
+/// ledger without their contents. Ledger entries and their proofs stay valid. A backup loses the erased
+/// bytes in its next run. The exit status is 0 only if the erasure is complete, also when it is repeated. If
 /// a legal hold or a missing tenant key prevents a part, the rest is still erased. After a failure
 /// halfway, it lists what is erased for certain.
 #[derive(Args)]

@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     /// Decision ID, the ID of a call, or a subject: `decision:<id>` or `model:<name>/<version>`.
     #[arg(value_name = "ID")]
     subject: String,
-    /// Also write an evidence file, which anyone can verify offline with `candor audit verify`.
+    /// Also write an evidence file, which anyone can verify offline with `candor verify`.
     #[arg(long, value_name = "FILE")]
     evidence: Option<PathBuf>,
     /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
@@ -259,7 +259,7 @@ impl Arguments {
         if let Some(path) = &self.evidence {
             write_file(path, file.render().as_bytes())?;
             eprintln!(
-                "wrote {}; verify it with `candor audit verify`",
+                "wrote {}; verify it with `candor verify`",
                 path.display()
             );
         }
