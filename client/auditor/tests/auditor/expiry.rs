@@ -27,8 +27,8 @@ pub(crate) fn false_expiries() -> Vec<(Sample, &'static str)> {
     expired::declare(&mut early, &[3, 5], UNJUDGED);
 
     let mut held = expired::ledger("expiry", 0);
-    let hold = expired::hold(&mut held, "set");
-    expired::declare(&mut held, &[3, 5, hold.0], UNJUDGED);
+    let seq = expired::hold(&mut held, "set");
+    expired::declare(&mut held, &[3, 5, seq.0], UNJUDGED);
 
     let mut partial = expired::ledger("expiry", 0);
     expired::declare(&mut partial, &[3], UNJUDGED);

@@ -26,14 +26,14 @@ fn add(
 }
 
 fn add_note(node: &mut Node<RealDisk>, case: &str) -> (Entry, Vec<u8>) {
-    let note = AddRecord {
+    let record = AddRecord {
         subject: Subject::Decision(case.to_owned()),
         kind: "note".to_owned(),
         schema: "note/1".to_owned(),
         record: Object::new(),
         content: BTreeMap::new(),
     };
-    add(node, note, None)
+    add(node, record, None)
 }
 
 /// Stores three cases in one flush, and then lets one of them expire. The marker has the removal,
