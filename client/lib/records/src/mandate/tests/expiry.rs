@@ -79,7 +79,7 @@ fn the_ledger_applies_the_retention_settings_that_a_console_saves() {
     assert_eq!(binding.grace_days, 3);
 
     let rule_for = |model: &str| {
-        let fields = json!({"model": crate::names::name(model)});
+        let fields = json!({"model": names::name(model)});
         let entry = moved(like, 3, like.subject.clone(), "decision", &fields);
         binding.rule_for(&Facts::new(&entry).unwrap())
     };
