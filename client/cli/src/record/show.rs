@@ -258,10 +258,7 @@ impl Arguments {
 
         if let Some(path) = &self.evidence {
             write_file(path, file.render().as_bytes())?;
-            eprintln!(
-                "wrote {}; verify it with `candor verify`",
-                path.display()
-            );
+            eprintln!("wrote {}; verify it with `candor verify`", path.display());
         }
 
         if let Some(path) = &self.html {
