@@ -764,7 +764,8 @@ fn a_watcher_that_missed_the_lines_goes_on_but_does_not_vouch_for_their_expiry()
 fn a_late_checker_needs_consent_for_an_index_that_it_cannot_recompute() {
     let mut sample = expired::ledger("watch", 0);
     let fields = PlainRun::of(&sample, Seq(0)).run(&sample).to_record();
-    indexed::record_run(&mut sample, fields);
+    let kind = (reserved::INDEX, "candor.index/1");
+    indexed::add(&mut sample, reserved::TENANT, "index.v4", kind, fields);
     let declared = expired::declare(&mut sample, &[3, 5], UNJUDGED);
     expired::remove(&mut sample, &declared);
     expired::set_stubs(&mut sample, &[3, 5], declared.seq);
