@@ -279,6 +279,7 @@ fn wait_for_lock(disk: &RealDisk) {
     let sleds = dirs
         .into_iter()
         .flatten()
+        .filter(|entry| entry.is_dir)
         .map(|dir| format!("state/{}/db", dir.name));
     for path in sleds.filter(|path| disk.stat(path).unwrap().is_some()) {
         let started = tokio::time::Instant::now();
