@@ -67,9 +67,12 @@ impl Expiries {
             return Err(IndexError::Corrupt("`seals` is too short".to_owned()));
         }
 
-        self.is_whole |= size == 0;
+        if size == 0 {
+            self.is_whole = true;
+            self.unchecked = None;
+        }
+
         self.rules_5.take_if(|seq| seq.0 >= size);
-        self.unchecked = self.unchecked.filter(|_| size > 0);
         self.lists.retain(|seq, _| seq.0 < size);
         self.declarations.retain(|seq, _| seq.0 < size);
         self.removals.retain(|_, removal| removal.0 < size);

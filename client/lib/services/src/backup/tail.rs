@@ -201,7 +201,11 @@ pub(super) async fn superseded(location: &Location, size: u64) -> anyhow::Result
     }
 
     // A bucket without versioning need not permit the list.
-    let unknown = listed.err().filter(|_| location.storage.has_versions());
+    let unknown = if location.storage.has_versions() {
+        listed.err()
+    } else {
+        None
+    };
     Ok(Superseded { firsts, unknown })
 }
 
