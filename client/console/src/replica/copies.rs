@@ -10,8 +10,8 @@ use candor_records::schema::RecordKind;
 use candor_records::view::Record;
 use datafusion::arrow::array::Array as _;
 
-use super::marks::Marks;
 use super::segment::Segment;
+use super::seq_set::SeqSet;
 use super::snapshot::{Cases, Selection, Snapshot};
 use crate::long_cases::{LONG_CASE_ENTRIES, LongCases};
 
@@ -25,7 +25,7 @@ const KINDS: [&str; 3] = [
 /// The copies among the entries up to some point.
 #[derive(Default)]
 pub(super) struct Copies {
-    seqs: Arc<Marks>,
+    seqs: Arc<SeqSet>,
     /// The first entry that was not examined.
     next: u64,
     /// Whether anything but the proxy has observed a call. Until then, no case needs to be read.

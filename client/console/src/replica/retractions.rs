@@ -6,8 +6,8 @@ use std::sync::Arc;
 use candor_ledger::entry::Entry;
 use candor_records::retraction::{KIND, Retraction};
 
-use super::marks::Marks;
 use super::segment::Segment;
+use super::seq_set::SeqSet;
 use super::snapshot::Snapshot;
 
 /// The number of listed entries that are in memory at once.
@@ -16,7 +16,7 @@ const BATCH_ENTRIES: usize = 50_000;
 /// The retracted records that the entries up to some point name.
 #[derive(Default)]
 pub(super) struct Retractions {
-    seqs: Arc<Marks>,
+    seqs: Arc<SeqSet>,
     /// The first entry that was not examined.
     next: u64,
 }

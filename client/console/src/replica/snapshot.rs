@@ -16,8 +16,8 @@ use super::derived::Derived;
 use super::expiries::Expiries;
 use super::filter::{Filter, KeyColumn};
 use super::key_index;
-use super::marks::Marks;
 use super::segment::Segment;
+use super::seq_set::SeqSet;
 
 /// The number of entries that are in memory at once while cases are read.
 const BATCH_ENTRIES: usize = 100_000;
@@ -31,9 +31,9 @@ pub(crate) struct Snapshot {
     pub(crate) segments: Arc<[Arc<Segment>]>,
     pub(crate) tail: Arc<Segment>,
     /// The retracted records.
-    pub(crate) retracted: Arc<Marks>,
+    pub(crate) retracted: Arc<SeqSet>,
     /// The records that repeat another observer's call.
-    pub(crate) copies: Arc<Marks>,
+    pub(crate) copies: Arc<SeqSet>,
     pub(crate) settings: Arc<Settings>,
     /// The parts have only the leaf hashes of the expired entries.
     pub(crate) expiries: Arc<Expiries>,

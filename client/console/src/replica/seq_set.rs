@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 /// By the first entry of a part, its marked entries, in order. No list is empty.
 #[derive(Clone, Default)]
-pub(crate) struct Marks(BTreeMap<u64, Arc<Vec<u64>>>);
+pub(crate) struct SeqSet(BTreeMap<u64, Arc<Vec<u64>>>);
 
-impl Marks {
+impl SeqSet {
     pub(crate) fn contains(&self, seq: u64) -> bool {
         let list = self.0.range(..=seq).next_back();
         list.is_some_and(|(_, seqs)| seqs.binary_search(&seq).is_ok())
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_change_replaces_only_the_lists_that_differ() {
         let parts = || [0..10, 10..20, 20..30, 30..30].into_iter();
-        let mut marks = Marks::default();
+        let mut marks = SeqSet::default();
         let first = BTreeMap::from([(3, true), (10, true), (25, true)]);
         marks.change(parts(), &first);
 
@@ -84,7 +84,7 @@ mod tests {
         let found: Vec<_> = (0..40).filter(|seq| marks.contains(*seq)).collect();
         assert_eq!(found, [3, 21, 25]);
 
-        let address = |marks: &Marks| marks.of_part(0).map(Arc::as_ptr);
+        let address = |marks: &SeqSet| marks.of_part(0).map(Arc::as_ptr);
         assert_eq!(address(&marks), address(&earlier));
         assert!(marks.of_part(10).is_none());
     }
