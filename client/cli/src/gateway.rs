@@ -37,8 +37,8 @@ pub(crate) struct Arguments {
     #[arg(long, value_enum, default_value_t = Cache::Off, requires = "upstream", value_name = "MODE")]
     cache: Cache,
     /// Store requests and responses as encrypted, erasable contents, on every route.
-    #[arg(long, visible_alias = "store-content")]
-    keep_contents: bool,
+    #[arg(long, alias = "keep-contents")]
+    store_content: bool,
     /// Address and port to listen on. Any address but loopback needs `[tls]` and `[auth]` in --config.
     #[arg(long, value_name = "IP:PORT")]
     listen: Option<std::net::SocketAddr>,
@@ -130,7 +130,7 @@ fn read_settings(args: &Arguments) -> anyhow::Result<Settings> {
     config.listen = args.listen.unwrap_or(config.listen);
     config.folder = args.folder.clone().unwrap_or(config.folder);
     for route in &mut config.routes {
-        route.store_content |= args.keep_contents;
+        route.store_content |= args.store_content;
     }
     Ok(config)
 }

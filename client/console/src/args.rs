@@ -99,7 +99,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         trino: TrinoArgs,
     },
-    /// Write a report on a case, a person or a period: one HTML file that `candor-audit` verifies.
+    /// Write a report on a case, a person or a period: one HTML file that `candor verify` checks.
     Report {
         #[command(flatten)]
         args: ReportArgs,

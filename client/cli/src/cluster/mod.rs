@@ -112,7 +112,7 @@ Example:
         #[arg(long, value_name = "FILE")]
         trust: Option<PathBuf>,
         /// Omit the `former` lines, which let the policy verify evidence from before the membership
-        /// changes. Versions up to 0.1.0 (rules 2) cannot parse these lines.
+        /// changes. Use it for a verifier that cannot read these lines.
         #[arg(long, alias = "present-only", requires = "trust")]
         current_only: bool,
         /// Follow the recovery with this ID, although the members in the trusted policy did not sign

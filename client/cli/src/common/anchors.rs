@@ -35,7 +35,7 @@ pub(crate) struct AnchorArgs {
     /// Prove consistency with this checkpoint, which the recipient saved earlier (repeatable).
     #[arg(long = "since", id = "since_checkpoint", value_name = "CHECKPOINT")]
     since: Vec<PathBuf>,
-    /// Attach no heads or time stamps, so that versions up to 0.1.0 (rules 2) can verify the file.
+    /// Attach no heads or time stamps, for a verifier that cannot read them.
     #[arg(long, conflicts_with_all = ["wait_for_witness", "since_checkpoint"])]
     pub(crate) no_anchors: bool,
 }

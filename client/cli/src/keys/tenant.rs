@@ -57,7 +57,7 @@ pub(crate) enum Command {
     #[command(group(ArgGroup::new("settings").required(true).multiple(true)))]
     Set {
         /// Whether the nodes refuse a person who is not under a registered key that the entry names.
-        /// Clients of release 0.1.0 name no key in their records.
+        /// Upgrade all clients first.
         #[arg(long, group = "settings", value_name = "BOOL")]
         strict: Option<bool>,
         /// Whether identifiers that differ only in letter case are one person.
@@ -68,7 +68,7 @@ pub(crate) enum Command {
     },
     /// Write an auditor's key ring, which computes pseudonyms and cannot decrypt contents.
     ///
-    /// Use it as `tenant_key_file` to search, or with `candor-audit verify --tenant-key`. Write a
+    /// Use it as `tenant_key_file` to search, or with `candor verify --tenant-key`. Write a
     /// new one after each rotation.
     Auditor {
         /// File to create. It must not exist.

@@ -121,7 +121,7 @@ pub(crate) struct ReportArgs {
     /// `iso-42001`, `pci-dss`, `soc-2`, or a TOML file like those in `client/console/laws`.
     #[arg(long, value_name = "NAME|FILE")]
     pub(crate) law: Vec<PathBuf>,
-    /// Also write each case's evidence to this directory, for `candor-audit verify`.
+    /// Also write each case's evidence to this directory, for `candor verify`.
     #[arg(long, value_name = "DIR")]
     evidence: Option<PathBuf>,
     /// Leave out the proof of completeness.

@@ -626,7 +626,7 @@ fn permanent_fields(records: &[Record<'_>]) -> String {
 
     let list = |names: BTreeSet<String>| Vec::from_iter(names).join(", ");
     let description = format!(
-        "ledger entries are permanent; their fields: {}",
+        "ledger entries stay unless they expire; their fields: {}",
         list(names)
     );
     if sensitive.is_empty() {

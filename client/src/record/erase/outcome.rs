@@ -86,7 +86,7 @@ pub enum RemainingReason {
     LegalHold,
     /// The record is about another person on the same decision, or on one inside it.
     OtherPerson,
-    /// Ledger entries are permanent.
+    /// No erasure removes ledger entries. They stay unless they expire.
     Permanent,
     /// The erasure was limited to other roles.
     OtherRole,

@@ -155,7 +155,7 @@ async fn a_person_is_erased_across_a_new_tenant_key_except_under_a_hold() {
     );
     assert_contains(
         &run(root, erase),
-        &["erased     texts", "ledger entries are permanent"],
+        &["erased     texts", "ledger entries stay unless they expire"],
     );
     assert_eq!(contents("loans/2"), "[]");
     assert_contains(&contents("loans/3"), &["Talbotashby"]);

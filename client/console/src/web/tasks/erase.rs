@@ -168,15 +168,15 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
 /// Lists what no erasure removes.
 fn describe_permanent_data(client: &Client) -> Vec<String> {
     let pseudonym = if client.key_ring().is_some() {
-        "The person's pseudonym is permanent. Only holders of the tenant key can link it to the \
+        "They keep the person's pseudonym. Only holders of the tenant key can link it to the \
          person, unless it was recorded before the tenant had a key."
     } else {
-        "The person's pseudonym is permanent. This tenant has no key, so anyone who can read the \
+        "They keep the person's pseudonym. This tenant has no key, so anyone who can read the \
          ledger can test likely names against it."
     };
 
     [
-        "Ledger entries and their proofs are permanent, with fields such as the case ID, the \
+        "Ledger entries stay unless their case expires, with fields such as the case ID, the \
          model and the result.",
         pseudonym,
         "The erasure itself is permanent, with its reason, its approver and your name.",

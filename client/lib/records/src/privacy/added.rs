@@ -17,9 +17,9 @@ const SHIPPED_SCORE_WARNING: &str = "a `score` from 0 to 1 is permanent, and is 
     `confidence` unless the line has its own: list `score` in `permanent_fields` of the client \
     configuration to accept that";
 
-const AGENT_WARNING: &str = "`agent` is stored permanently, and no erasure removes it; in 0.2.0 a \
-    name with spaces was erasable. To choose, list it in `permanent_fields` or `erasable_fields` of \
-    the client configuration";
+const AGENT_WARNING: &str = "`agent` is stored permanently, and no erasure removes it, even if it \
+    names a person. To choose, list it in `permanent_fields` or `erasable_fields` of the client \
+    configuration";
 
 impl PrivacyPolicy {
     /// Keeps fields erasable that became part of a schema in 0.2.0, such as `score`, and `agent`.
@@ -76,9 +76,8 @@ impl PrivacyPolicy {
                 }
             } else if self.was_erasable(kind, name, value, is_mapped) {
                 warnings.push(format!(
-                    "`{name}` is stored permanently, and no erasure removes it; before 0.2.0 it was \
-                     erasable. To choose, list it in `permanent_fields` or `erasable_fields` of the \
-                     client configuration"
+                    "`{name}` is stored permanently, and no erasure removes it. To choose, list it in \
+                     `permanent_fields` or `erasable_fields` of the client configuration"
                 ));
             }
         }
