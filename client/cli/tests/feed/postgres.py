@@ -7,6 +7,7 @@ the path, or from Debian's directory. It listens only on a socket in a temporary
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import json
 import os
 import pwd
@@ -137,6 +138,21 @@ def rows_are_stored_once_whatever_is_killed(recipe: Recipe, server: Postgres) ->
     recipe.assert_complete()
 
 
+def an_expired_entry_is_compared_by_its_hash(recipe: Recipe, _: Postgres) -> None:
+    query = "SELECT line FROM candor.entries WHERE line LIKE '%Zoë%'"
+    line = recipe.sql(query)
+    seq = json.loads(line)["seq"]
+    leaf = "sha-256:" + hashlib.sha256(b"\0" + line.encode()).hexdigest()
+    for item, failure in [
+        ({"leaf": leaf, "seq": seq}, None),
+        ({"leaf": leaf, "seq": seq, "stub": '{"v":2}'}, None),
+        ({"leaf": leaf, "seq": seq - 1}, "differs"),
+    ]:
+        sent = json.dumps(item, separators=(",", ":"))
+        recipe.sql(f"INSERT INTO candor.feed VALUES ('{sent}')", "candor_feed", failure)
+    assert recipe.sql(query) == line
+
+
 def nothing_changes_a_row_unnoticed(recipe: Recipe, _: Postgres) -> None:
     for table in ["candor.entries", "candor.checkpoints"]:
         for statement in [
@@ -182,6 +198,7 @@ def main() -> int:
         version = recipe.sql("SHOW server_version")
         checks = [
             text_stays_text,
+            an_expired_entry_is_compared_by_its_hash,
             rows_are_stored_once_whatever_is_killed,
             nothing_changes_a_row_unnoticed,
         ]
