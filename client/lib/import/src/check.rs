@@ -17,13 +17,15 @@ use crate::batch::{Batch, RowSource};
 use crate::input::Input;
 use crate::summary::Position;
 
-/// What the user wants for rows whose ids are in use.
+/// What the user wants for rows whose ids are in use, or may have been.
 #[derive(Clone, Copy)]
 pub struct Choices {
     /// What to do with a row that differs from the record of the same decision.
     pub on_change: OnChange,
     /// Add rows to the decisions that have their IDs, even if those name another model or person.
     pub merge: bool,
+    /// Add rows even if they may bring back cases that have expired.
+    pub allow_expired: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +71,7 @@ pub(crate) struct Checker {
     client: Client,
     pub(crate) ledger: ImportCheck,
     inputs: Arc<[Input]>,
-    choices: Choices,
+    pub(crate) choices: Choices,
     /// The last row that is not imported. Its further records may be in the next batch.
     withheld: Option<Position>,
     /// Whether this checker has made the preflight, so that no other import has run since.
@@ -150,7 +152,9 @@ impl Checker {
         }
 
         let form = &source.form;
-        let Choices { on_change, merge } = self.choices;
+        let Choices {
+            on_change, merge, ..
+        } = self.choices;
         if !merge && let Some(conflict) = self.ledger.conflict_in_form(record, form, file) {
             self.withheld = Some(source.position);
             return Disposition::Conflict(Conflict {

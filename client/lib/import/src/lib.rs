@@ -10,6 +10,7 @@
 
 mod batch;
 mod check;
+mod expired;
 mod input;
 mod lock;
 mod preflight;

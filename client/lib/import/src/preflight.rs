@@ -12,6 +12,7 @@ use candor_services::human::Count;
 use crate::Reporter;
 use crate::batch;
 use crate::check::{Checker, Conflict, Disposition, Pass};
+use crate::expired::ExpiredMonths;
 use crate::input::Input;
 use crate::retry::Retries;
 use crate::spool::SpoolWriter;
@@ -24,6 +25,8 @@ struct FileStatus {
     has_known: bool,
     conflicts: u64,
     first_conflict: Option<(Position, Conflict)>,
+    /// The first new row that may have expired, with the newest expired month of its model.
+    first_expired: Option<(Position, String)>,
 }
 
 /// Adds to the summary what the user must settle, and returns what the upload needs to know.
@@ -36,6 +39,17 @@ pub(crate) async fn run(
     summary: &mut Summary,
     reporter: &dyn Reporter,
 ) -> anyhow::Result<ExportSurvey> {
+    let expired = if checker.choices.allow_expired {
+        ExpiredMonths::default()
+    } else {
+        loop {
+            match Box::pin(ExpiredMonths::fetch(client)).await {
+                Ok(expired) => break expired,
+                Err(error) => retries.pause_or_give_up(error).await?,
+            }
+        }
+    };
+
     let (mut batches, reader) = batch::start_reading(client, inputs);
     let progress = reporter.start_progress("rows checked", summary.rows);
     let mut files = BTreeMap::<usize, FileStatus>::new();
@@ -55,8 +69,15 @@ pub(crate) async fn run(
         };
         retries.record_progress();
 
-        for (disposition, source) in dispositions.into_iter().zip(&batch.sources) {
+        let rows = batch.records.iter().zip(&batch.sources);
+        for (disposition, (record, source)) in dispositions.into_iter().zip(rows) {
             let status = files.entry(source.position.file).or_default();
+            if status.first_expired.is_none()
+                && matches!(disposition, Disposition::Add)
+                && let Some(month) = expired.covering(record)
+            {
+                status.first_expired = Some((source.position, month.to_owned()));
+            }
             status.add(disposition, source.position);
         }
         progress.advance(batch.stats.rows);
@@ -73,6 +94,9 @@ pub(crate) async fn run(
             summary.add_questions(file, input.mapper.ambiguities());
         }
         if let Some(question) = status.conflict_question(summary, inputs.len()) {
+            summary.add_questions(file, vec![question]);
+        }
+        if let Some(question) = status.expiry_question(summary) {
             summary.add_questions(file, vec![question]);
         }
     }
@@ -94,6 +118,18 @@ impl FileStatus {
             }
             Disposition::Withheld => {}
         }
+    }
+
+    /// Returns the choice that the user must make if any of the file's cases may have expired.
+    fn expiry_question(&self, summary: &Summary) -> Option<Ambiguity> {
+        let (position, month) = self.first_expired.as_ref()?;
+        let problem = format!(
+            "{} may bring back an expired case: cases of its model have expired up to {}, and the \
+             row has no later date",
+            summary.describe_line(*position),
+            escaped(month)
+        );
+        Some(Ambiguity::new(problem, vec!["--allow-expired".to_owned()]))
     }
 
     /// Returns the choice that the user must make if any of the file's ids are in use.

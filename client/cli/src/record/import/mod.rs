@@ -48,6 +48,9 @@ pub(crate) struct Arguments {
     /// Add rows to the decisions that have their IDs, even if those name another model or person.
     #[arg(long)]
     merge: bool,
+    /// Add rows even if they may bring back cases that have expired under a retention rule.
+    #[arg(long)]
+    allow_expired: bool,
     #[command(flatten)]
     flags: flags::MappingFlags,
     #[command(flatten)]
@@ -74,6 +77,7 @@ impl Arguments {
         Choices {
             on_change,
             merge: self.merge,
+            allow_expired: self.allow_expired,
         }
     }
 }

@@ -207,3 +207,34 @@ async fn an_expiry_reaches_running_and_stopped_backups_and_no_copy_brings_it_bac
     let warned = run(root, &format!("{restore} {arguments}"));
     assert!(warned.contains("an expiry is among"), "{warned}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_brings_back_an_expired_case_only_if_asked_to() {
+    let cluster = Box::pin(start()).await;
+    let root = cluster.root();
+    let client = cluster.client("service-a").unwrap();
+    let import = |name: &str, rows: &str| {
+        let text = format!("id,model,prediction,occurred\n{rows}");
+        fs::write(root.join(name), text).unwrap();
+        format!("record import {name} --config client.toml")
+    };
+
+    let row = format!("{CASE},my model,approved,2020-03-15T10:00:00Z\n");
+    let old = import("old.csv", &row);
+    run(root, &old);
+    let subjects = [Subject::Decision(CASE.to_owned())];
+    erase_contents(&client, &subjects).await;
+    expire(&client, &subjects).await;
+
+    let refusal = refused(root, &old);
+    assert!(refusal.contains("expired up to 2020-03"), "{refusal}");
+    assert!(refusal.contains("nothing was imported"), "{refusal}");
+
+    let rows = "later,my model,approved,2020-04-01T10:00:00Z\n\
+                other,another,approved,2020-03-15T10:00:00Z\n";
+    run(root, &import("new.csv", rows));
+
+    run(root, &format!("{old} --allow-expired"));
+    let (entries, _) = read(&client, &subjects).await;
+    assert_eq!(entries.len(), 1);
+}
