@@ -9,6 +9,7 @@ import asyncio
 import dataclasses
 import hashlib
 import inspect
+import json
 import multiprocessing
 import os
 import pickle
@@ -129,6 +130,9 @@ class Records(unittest.TestCase):
         trail = self.client.auditlog(f"decision:{self.decision}")
         self.assertIn("declined", str(trail))
         self.assertIn("candor.evidence.v1", trail.evidence())
+        evidence = self.client.evidence(f"decision:{self.decision}", wait_for_witness=TIMEOUT_S)
+        heads = json.loads(evidence)["outside"]["heads"]
+        self.assertGreater(max(int(head["note"].split("\n")[1]) for head in heads), match.seq)
         digest = match.entry["body"]["content"]["prompt"]["digest"]
         self.client.erase(self.decision, digest, reason="gdpr-17", approver="dpo")
         with self.assertRaises(candor.CandorError):
