@@ -14,7 +14,7 @@ use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
 
 impl Client {
-    /// Adds a list, a declaration, a removal or a confirmation. Needs the right `write`.
+    /// Adds a list, a declaration, a removal or a confirmation. Needs the right `write`, and a role.
     #[doc(hidden)]
     pub async fn record_expiry(
         &self,

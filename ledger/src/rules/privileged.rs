@@ -26,11 +26,11 @@ pub fn action<'r>(
             Some("confirming the retention settings")
         }
         Some(Role::Administer) => Some("changing a role"),
+        Some(Role::Expire) => Some("letting entries expire"),
         Some(Role::LiftHold) => Some("lifting a legal hold"),
         Some(Role::Resolve) => Some("closing a finding"),
         Some(Role::Retract) => Some("retracting an import"),
         _ if erasure_request::is_request(subject, kind) => Some("requesting an erasure"),
-        _ if expiry::is_kind(kind) => Some("letting entries expire"),
         _ => None,
     }
 }
@@ -44,6 +44,7 @@ pub fn role<'r>(kind: &str, text: impl Fn(&str) -> Option<&'r str>) -> Option<Ro
             Some(Role::Resolve)
         }
         expiry::CONFIRMATION_KIND | roles::KIND | settings::KIND => Some(Role::Administer),
+        _ if expiry::is_kind(kind) => Some(Role::Expire),
         _ => None,
     }
 }

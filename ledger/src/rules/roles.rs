@@ -1,4 +1,4 @@
-//! A tenant's roles: which actors may approve, evaluate, review, resolve, retract and lift holds.
+//! A tenant's roles: which actors have which duty, such as approving models or lifting holds.
 //!
 //! Each grant and revocation is a record under one subject, and applies to the entries after it.
 //! It states no time, so nothing can be backdated. Nodes check on admission who may write one. No
@@ -56,6 +56,8 @@ pub enum Role {
     Retract,
     /// Lifts legal holds.
     LiftHold,
+    /// Declares expiries, and removes them.
+    Expire,
 }
 
 impl Role {
@@ -68,6 +70,7 @@ impl Role {
         Self::Resolve,
         Self::Retract,
         Self::LiftHold,
+        Self::Expire,
     ];
 
     /// Returns the name in records and commands.
@@ -80,6 +83,7 @@ impl Role {
             Self::Resolve => "resolve",
             Self::Retract => "retract",
             Self::LiftHold => "lift-hold",
+            Self::Expire => "expire",
         }
     }
 
@@ -244,6 +248,12 @@ impl Roles {
     /// Returns whether the actor held the role, or it was not reserved.
     pub fn permits(&self, actor: &str, role: Role, at: Seq) -> bool {
         !self.is_reserved(role, at) || self.holds(actor, role, at)
+    }
+
+    /// Returns whether an actor's roles allow expiries now. [`Role::Expire`] is never open to all,
+    /// because nodes can check neither a declaration's counts nor whether a checker has seen it.
+    pub fn may_expire(&self, actor: &str) -> bool {
+        self.holds(actor, Role::Expire, NOW) || self.holds(actor, Role::Administer, NOW)
     }
 
     /// Returns the actors who hold the role now.

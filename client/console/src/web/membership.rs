@@ -24,11 +24,12 @@ const TOKEN_LIFETIME_MS: u64 = 13 * 3_600_000;
 const ACTOR_LEN_MAX: usize = 128;
 
 /// The roles whose acts need the right `write`.
-const WRITING_ROLES: [Role; 4] = [
+const WRITING_ROLES: [Role; 5] = [
     Role::Administer,
     Role::Resolve,
     Role::Retract,
     Role::LiftHold,
+    Role::Expire,
 ];
 
 /// A user's groups, and what they gave at sign-in.

@@ -1,7 +1,7 @@
 //! Refuses the records that need one of the tenant's roles, if the caller lacks it.
 //!
-//! Those are changes of roles and settings, and acts that release something. An approval, an
-//! evaluation or a review is always admitted, because refusing it would hide the event.
+//! Those are changes of roles and settings, and acts that release or destroy something. An
+//! approval, an evaluation or a review is always admitted, because refusing it would hide the event.
 
 use candor_ledger::canonical::{self, Value};
 use candor_ledger::rules::roles::{self, NOW, Role, Roles};
@@ -77,6 +77,14 @@ impl<E: Env> Api<E> {
                 }
                 format!(
                     "changing roles or settings requires the role `{role}` or the right `admin`"
+                )
+            }
+            Some(role @ Role::Expire) => {
+                if principal.may(Right::Admin) || roles.may_expire(actor) {
+                    return Ok(());
+                }
+                format!(
+                    "expiry requires the role `{role}`: ask an administrator to grant it to `{actor}`"
                 )
             }
             Some(role) if !roles.permits(actor, role, NOW) => {

@@ -43,7 +43,7 @@ impl Follower {
 
         let context = expiries::context(&self.store, &declared.tenant).map_err(WatchError::from)?;
         if let Some(finding) = check_counts(&declared, counted, &context) {
-            // Any writer can declare false counts, and nodes cannot tell. So it is not the log's fault.
+            // Nodes cannot tell whether a tenant's counts are false. So it is not the log's fault.
             eprintln!("candor-audit: {finding}");
             self.expiries.tally.miscounted.insert(seq.0);
         }

@@ -1,6 +1,8 @@
 //! `candor role`, and the acts that nodes refuse without a role.
 
-use candor_client::Client;
+use candor_client::{ChangeOptions, Client};
+use candor_ledger::expiry::{ExpiryRecord, Positions, Removal, Totals};
+use candor_ledger::ids::Seq;
 use candor_records::json::to_canonical;
 use candor_records::settings::{Organisation, Section, SignIn};
 use serde_json::{Value, json};
@@ -69,6 +71,32 @@ async fn only_an_administrator_grants_roles_and_a_reserved_act_needs_its_role() 
     let all = shell.json(&by("lead", "role list --all"));
     assert_eq!(all["roles"][0]["granted"]["by"], "operator");
     assert_eq!(all["roles"][2]["revoked"]["by"], "lead");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expiry_needs_its_role_even_before_anybody_holds_it() {
+    let (_cluster, shell) = start(setup(1)).await;
+    shell.token("operator", "--rights read,write,admin");
+    shell.token("app", "--rights read,write,audit");
+    let app = client(&shell, "app/client.toml");
+
+    let mut positions = Positions::default();
+    positions.push(Seq(1));
+    let list = ExpiryRecord::List(positions);
+    let removal = ExpiryRecord::Removal(Removal {
+        declaration: Seq(1),
+        floor_ms: 0,
+        totals: Totals::default(),
+    });
+    for record in [&list, &removal] {
+        let refused = Box::pin(app.record_expiry(record, ChangeOptions::default())).await;
+        let refusal = refused.unwrap_err().to_string();
+        assert!(refusal.contains("the role `expire`"), "{refusal}");
+    }
+
+    shell.run("role grant expire app --config operator/client.toml");
+    let recorded = Box::pin(app.record_expiry(&list, ChangeOptions::default())).await;
+    recorded.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

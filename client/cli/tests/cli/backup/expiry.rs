@@ -8,6 +8,7 @@ use candor_client::{ChangeOptions, Client};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::expiry::{Expiring, ExpiryRecord, Positions, Removal};
 use candor_ledger::ids::Seq;
+use candor_ledger::rules::roles::{Role, RoleChange};
 use candor_local::{Cluster, Setup};
 use candor_node::principal::Right;
 use candor_records::json::to_canonical;
@@ -47,6 +48,8 @@ async fn start() -> Cluster {
     saved.unwrap();
     let second = cluster.client("second").unwrap();
     record(&second, ExpiryRecord::Confirmation(1)).await;
+    let grant = RoleChange::grant(Role::Expire, "service-a");
+    Box::pin(lead.change_role(&grant)).await.unwrap();
     cluster
 }
 

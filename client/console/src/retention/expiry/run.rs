@@ -201,8 +201,8 @@ impl Run<'_> {
         }
     }
 
-    /// Leaves out the expiries with false counts, so that their subjects are declared again. Any writer
-    /// can make one, and its removal would be tampering.
+    /// Leaves out the expiries with false counts, so that their subjects are declared again. Nodes
+    /// admit one, and its removal would be tampering.
     fn retain_well_counted(
         &mut self,
         due: &mut Vec<Declared>,

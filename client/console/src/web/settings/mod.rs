@@ -245,6 +245,7 @@ fn describe_role(role: Role) -> &'static str {
         Role::Resolve => "Resolve findings",
         Role::Retract => "Retract imports",
         Role::LiftHold => "Lift legal holds",
+        Role::Expire => "Let cases expire",
         _ => role.name(),
     }
 }

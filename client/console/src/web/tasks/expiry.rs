@@ -12,6 +12,7 @@ use candor_records::mandate::Rating;
 use candor_records::names;
 use tokio::task::block_in_place;
 
+use super::runs::let_schedule_expire;
 use super::{escape_text, format_thousands};
 use crate::replica::Snapshot;
 use crate::retention::expiry::pending::{self, Pending};
@@ -78,10 +79,12 @@ pub(super) async fn confirm(
     let revision = revision.context("The form names no revision.")?;
 
     let client = submission.user.client.clone();
+    let shared = Arc::clone(&console);
     let change = async move {
         let (_, seq) = confirm_retention(&client, Some(revision)).await?;
         let text = format!("Revision {revision} is confirmed. Recorded in entry {seq}.");
-        Ok(Outcome::new(Status::Ok, text))
+        let outcome = Outcome::new(Status::Ok, text);
+        Ok(Box::pin(let_schedule_expire(&shared, &client, outcome)).await)
     };
     submission.once(&console, "/retention", change).await
 }

@@ -9,7 +9,8 @@ use axum::extract::State;
 use axum::response::Redirect;
 use candor_client::Client;
 use candor_ledger::expiry::Obstacle;
-use candor_records::settings::{self, Section};
+use candor_ledger::rules::roles::{Role, RoleChange};
+use candor_records::settings::{self, Retention, Section};
 use candor_runtime::now;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -179,7 +180,8 @@ async fn switch_on(
             hour,
             approver: Some(approver),
         };
-        return record_schedule(console, client, form, &schedule).await;
+        let outcome = record_schedule(console, client, form, &schedule).await?;
+        return Ok(Box::pin(let_schedule_expire(console, client, outcome)).await);
     }
 
     let fields = json!({ "approver": approver, "every_days": every_days, "hour_utc": hour });
@@ -225,6 +227,49 @@ async fn record_schedule(
     };
     drop(tokio::time::timeout(RESULT_WAIT, mirror).await);
     Ok(outcome)
+}
+
+/// Follows an administrator's change that may have made expiry part of the schedule. Gives the
+/// console the role for that, and says so in the change's outcome.
+pub(super) async fn let_schedule_expire(
+    console: &Console,
+    administrator: &Client,
+    mut outcome: Outcome,
+) -> Outcome {
+    let sentence = match grant_expiry_if_needed(console, administrator).await {
+        Ok(None) => return outcome,
+        Ok(Some(actor)) => format!("The schedule acts as {actor}, who now has the role `expire`."),
+        Err(error) => format!(
+            "The schedule needs the role `expire`, which could not be granted: {}",
+            describe_error(&error)
+        ),
+    };
+    outcome.text = format!("{} {sentence}", outcome.text);
+    outcome
+}
+
+/// Returns the console's actor if it got the role.
+async fn grant_expiry_if_needed(
+    console: &Console,
+    administrator: &Client,
+) -> anyhow::Result<Option<String>> {
+    let retention: Option<Retention> = console.replica.settings()?.confirmed().ok().flatten();
+    let expires = retention.is_some_and(|retention| retention.expire);
+    let state = schedule::ScheduleState::read(&console.folder)?;
+    if !expires || state.schedule.is_none() {
+        return Ok(None);
+    }
+
+    let own = &console.replica.client;
+    let caller = own.caller().await?.context("the nodes are too old")?;
+    let roles = Box::pin(own.roles()).await?;
+    if caller.may("admin") || roles.may_expire(&caller.actor) {
+        return Ok(None);
+    }
+
+    let grant = RoleChange::grant(Role::Expire, caller.actor.as_str());
+    Box::pin(administrator.change_role(&grant)).await?;
+    Ok(Some(caller.actor))
 }
 
 /// Makes this console's schedule that of the settings, once they have one.
