@@ -260,6 +260,20 @@ tests:
               summary: The witness w2 responds, but does not catch up
               description: "Ask its operator to read its log. A watcher's token may have been revoked, or the nodes may have moved."
 
+  - name: a checker key that stays paused is reported
+    interval: 1m
+    input_series:
+      - {series: 'candor_watch_checker_paused{job="candor-watch", instance="a"}', values: "1x20"}
+      - {series: 'candor_watch_checker_paused{job="candor-watch", instance="b"}', values: "1 1 0x18"}
+    alert_rule_test:
+      - alertname: CandorCheckerPaused
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: candor-watch, instance: a}
+            exp_annotations:
+              summary: The watcher a does not cosign as a checker, for any tenant
+              description: "Its log names the expiry, and what to do: docs/reference/anchor-and-watcher.md, The watcher and expiry."
+
   - name: a quota is a warning near its end and critical at it, and a tenant without one is neither
     interval: 1m
     input_series:

@@ -305,6 +305,15 @@ groups:
           summary: "The witness {{ $labels.witness }} responds, but does not catch up"
           description: "Ask its operator to read its log. A watcher's token may have been revoked, or the nodes may have moved."
 
+      - alert: CandorCheckerPaused
+        # For whoever runs a watcher, and scrapes it.
+        expr: candor_watch_checker_paused == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The watcher {{ $labels.instance }} does not cosign as a checker, for any tenant"
+          description: "Its log names the expiry, and what to do: docs/reference/anchor-and-watcher.md, The watcher and expiry."
+
       - alert: CandorAnchorFailing
         expr: increase(candor_anchor_failures_total[30m]) > 10
         labels: {severity: warning}

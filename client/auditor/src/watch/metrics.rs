@@ -19,6 +19,7 @@ pub(super) struct Metrics {
     pub(super) index_size: Gauge,
     pub(super) clock_contradicted: Gauge,
     pub(super) policy_not_met: Gauge,
+    pub(super) checker_paused: Gauge,
     pub(super) errors: Counter,
     pub(super) misbehaviour: Family<Label, Gauge>,
     pub(super) cosigned_size: Family<Label, Gauge>,
@@ -47,6 +48,8 @@ impl Metrics {
         registry.register("clock_contradicted", help, self.clock_contradicted.clone());
         let help = "1 while the trust policy does not accept the ledger, as after a recovery";
         registry.register("policy_not_met", help, self.policy_not_met.clone());
+        let help = "1 while an expiry keeps the checker key from cosigning";
+        registry.register("checker_paused", help, self.checker_paused.clone());
         let help = "Failed attempts to follow the ledger";
         registry.register("errors", help, self.errors.clone());
         let help = "1 if the log `origin` misbehaved and is no longer cosigned";

@@ -634,6 +634,8 @@ impl Follower {
             changes: self.policy.receipts(),
             checked_from: self.checked_from(),
         };
+        let is_paused = position.checked_from.is_none();
+        self.metrics.checker_paused.set(is_paused.into());
         self.ledger.position.send_replace(Some(Arc::new(position)));
         Ok(())
     }

@@ -736,6 +736,23 @@ fn false_counts_raise_no_alarm_and_no_head_vouches_for_them() {
 }
 
 #[test]
+fn a_metric_shows_whether_the_checker_key_is_paused() {
+    for (verdict, value) in [(UNJUDGED, 0), (VIOLATION, 1)] {
+        let mut sample = expired::ledger("watch", 0);
+        expired::declare(&mut sample, &[3, 5], verdict);
+        let outsider = Outsider::from_sample(&sample);
+        let url = serve(NodeState::from_sample(&sample)).0;
+        let watcher = outsider.start(&[&FOLLOW[..], &[url.as_str()]].concat());
+
+        let (status, _) = watcher.post_until_replayed(&request(&sample, 0, sample.sealed().0));
+        assert_eq!(status, 200);
+        let metrics = watcher.get("metrics");
+        let expected = format!("\ncandor_watch_checker_paused {value}\n");
+        assert!(metrics.contains(&expected), "{metrics}");
+    }
+}
+
+#[test]
 fn a_watcher_that_missed_the_lines_goes_on_but_does_not_vouch_for_their_expiry() {
     let mut sample = expired::ledger("watch", 0);
     let returning = Outsider::from_sample(&sample);
