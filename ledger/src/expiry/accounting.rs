@@ -244,21 +244,22 @@ impl Accounting {
     }
 
     fn push_record(&mut self, entry: &Entry, step: &mut Step) -> Result<(), Obstacle> {
+        // The rules report a malformed record.
+        let record = ExpiryRecord::of(entry);
+
+        // Before those rules, anybody could write these. A list states nothing by itself.
+        if self.rules < RULES_V5 && !matches!(record, None | Some(ExpiryRecord::List(_))) {
+            return Ok(());
+        }
+
         let tenant = self.tenants.entry(entry.tenant.clone()).or_default();
         tenant.policy.push(entry);
-
-        // The rules report a malformed record.
-        match ExpiryRecord::of(entry) {
-            // It removes nothing. But the next removal's writer finds it as the previous one.
-            Some(ExpiryRecord::Removal(removal)) if self.rules < RULES_V5 => {
-                tenant.totals = removal.totals;
-                Ok(())
-            }
+        match record {
             Some(ExpiryRecord::List(list)) => {
                 tenant.lists.insert(entry.seq, list);
                 Ok(())
             }
-            Some(ExpiryRecord::Declaration(declaration)) if self.rules >= RULES_V5 => {
+            Some(ExpiryRecord::Declaration(declaration)) => {
                 let mut declared = Declared::new(entry.seq, entry.time, &entry.tenant, declaration);
                 let lists = std::mem::take(&mut tenant.lists);
                 while let Some(seq) = declared.next_list() {

@@ -66,7 +66,8 @@ impl RetentionPolicy {
         policy
     }
 
-    /// Takes the tenant's next entry. Any other than a revision or a confirmation is ignored.
+    /// Takes the tenant's next entry. Any other than a revision or a confirmation is ignored. The
+    /// caller must leave out the confirmations from before rules 5.
     pub fn push(&mut self, entry: &Entry) {
         if let Some(revision) = Revision::of(entry) {
             if revision.number > self.revisions.last().map_or(0, |last| last.number) {

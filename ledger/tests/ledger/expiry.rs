@@ -4,7 +4,8 @@ use candor_ledger::canonical::Object;
 use candor_ledger::digest::ChainHash;
 use candor_ledger::entry::{Body, Entry, EntryError, RecordAdd, RulesChange, Subject};
 use candor_ledger::expiry::{
-    Declared, ExpiredSet, Expiring, ExpiryRecord, Positions, Stub, Totals, hashes_of, to_request,
+    Accounting, Declared, ExpiredSet, Expiring, ExpiryRecord, Obstacle, Positions, Removal, Stub,
+    Totals, hashes_of, to_request,
 };
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::replay::{LedgerReport, Replay};
@@ -205,6 +206,41 @@ fn an_audit_that_is_saved_in_the_grace_period_resumes_and_names_no_case() {
     feed(&mut resumed, &sample, &sample.lines);
     assert_eq!(resumed.expiries().len(), 1);
     assert_eq!(resumed.finish().outcome, Outcome::Proved);
+}
+
+#[test]
+fn a_confirmation_or_a_removal_from_before_rules_5_does_not_count() {
+    let mut sample = Sample::new("planted");
+    let confirmation = to_request(&ExpiryRecord::Confirmation(1));
+    let removal = ExpiryRecord::Removal(Removal {
+        declaration: Seq(1),
+        floor_ms: 0,
+        totals: Totals {
+            cases: 7,
+            violations: 0,
+            results: 0,
+            entries: 7,
+        },
+    });
+    append(&mut sample, "first", retention(1, AT_ONCE));
+    append(&mut sample, "app", confirmation.clone());
+    append(&mut sample, "app", to_request(&removal));
+    let rules = Body::Rules(RulesChange { rules: RULES_V5 });
+    sample.push_by("operator", Subject::Ledger, rules);
+
+    let mut accounting = Accounting::default();
+    for entry in &sample.entries {
+        accounting.push(entry).unwrap();
+    }
+    assert_eq!(accounting.totals(TENANT), Totals::default());
+
+    let confirmed = append(&mut sample, "second", confirmation);
+    let binding = accounting.policy(TENANT).unwrap().binding(confirmed.time);
+    assert_eq!(binding.unwrap_err(), Obstacle::Unconfirmed);
+
+    accounting.push(&confirmed).unwrap();
+    let binding = accounting.policy(TENANT).unwrap().binding(confirmed.time);
+    assert_eq!(binding.unwrap().revision, 1);
 }
 
 fn vectors() -> Value {

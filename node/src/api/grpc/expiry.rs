@@ -254,19 +254,29 @@ impl<E: Env> Check<'_, E> {
 
     async fn read_policy(&self) -> Result<RetentionPolicy, ApiError> {
         let mut entries = Vec::new();
-        for mut next in [self.newest.setting, self.newest.confirmation] {
-            while let Some(seq) = next {
-                let entry = self.entry(seq).await?;
-                next = entry.subject_prev;
-                entries.push(entry);
-            }
+        let mut next = self.newest.setting;
+        while let Some(seq) = next {
+            let entry = self.entry(seq).await?;
+            next = entry.subject_prev;
+            entries.push(entry);
+        }
+
+        let mut next = self.newest.confirmation;
+        while let Some(seq) = next
+            && self.is_under_rules_with_expiry(seq)?
+        {
+            let entry = self.entry(seq).await?;
+            next = entry.subject_prev;
+            entries.push(entry);
         }
         Ok(RetentionPolicy::of(&entries))
     }
 
     async fn previous_totals(&self) -> Result<Totals, ApiError> {
         let mut next = self.newest.expiry;
-        while let Some(seq) = next {
+        while let Some(seq) = next
+            && self.is_under_rules_with_expiry(seq)?
+        {
             let entry = self.entry(seq).await?;
             if let Some(ExpiryRecord::Removal(removal)) = ExpiryRecord::of(&entry) {
                 return Ok(removal.totals);
@@ -311,7 +321,7 @@ impl<E: Env> Check<'_, E> {
         Ok(entries)
     }
 
-    /// Before those rules, anybody could write a declaration, and nobody checked it.
+    /// Before those rules, anybody could write a record of expiry, and nobody checked it.
     fn is_under_rules_with_expiry(&self, seq: Seq) -> Result<bool, ApiError> {
         if self.api.cluster.genesis_rules() >= RULES_V5 {
             return Ok(true);

@@ -140,7 +140,7 @@ pub fn is_subject(subject: &Subject) -> bool {
 }
 
 impl ExpiryRecord {
-    /// Returns the record of an entry, if it is a well-formed one. Only a confirmation has a meaning
+    /// Returns the record of an entry, if it is a well-formed one. Only a list has a meaning
     /// before rules 5.
     pub fn of(entry: &Entry) -> Option<Self> {
         match &entry.body {
