@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
 use candor_client::{Client, RangeItem, RangeReader, VerifiedCheckpoint};
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::{Seq, TreeSize};
 use tokio::time::Instant;
 
@@ -15,7 +14,7 @@ use super::line::FeedLine;
 use super::retry::{Backoff, Shutdown};
 use super::rewind::rewind;
 use super::sink::Sink;
-use super::stubs::require_declared;
+use super::stubs::StubCheck;
 use super::{Event, Options, Report, position};
 
 const REMEDY: &str = "It was rewritten, or restored from a backup and the trust policy has not \
@@ -168,12 +167,11 @@ impl<'a> FeedRunner<'a> {
         let mut pages = self
             .ledger
             .pages(delivery.cursor().next(), u64::MAX, checkpoint);
-        let mut declared = ExpiredSet::default();
+        let mut stubs = StubCheck::default();
         while let Some(page) = self.retrying(async || Ok(pages.page().await?)).await? {
             for seq in (delivery.cursor().next().0..).take(page.len()).map(Seq) {
                 if let Some(stub) = pages.stub(seq) {
-                    let check =
-                        async || require_declared(self.client, &mut declared, seq, stub).await;
+                    let check = async || stubs.require_expired(self.client, seq, stub).await;
                     Box::pin(self.retrying(check)).await?;
                 }
             }
