@@ -95,6 +95,15 @@ fn a_policy_cannot_count_the_operator_as_an_outside_party() {
 }
 
 #[test]
+fn the_position_of_a_late_checker_has_one_spelling() {
+    let policy = with_witnesses(&Sample::empty("policy").policy());
+    for (position, is_valid) in [("5", true), ("+5", false), ("05", false)] {
+        let parsed = policy.with_lines(&format!("checked-after c {position}"));
+        assert_eq!(parsed.is_ok(), is_valid, "{position}");
+    }
+}
+
+#[test]
 fn under_a_pinned_genesis_every_entry_must_be_tied_to_it() {
     let mut sample = Sample::new("pin");
     let write = sample.write("loan-17", b"declined");

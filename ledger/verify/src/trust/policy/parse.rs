@@ -305,7 +305,7 @@ impl PolicyParser {
             return Err(form());
         }
 
-        let position = Seq(position.parse().map_err(|_| form())?);
+        let position = parse_decimal(position).map(Seq).ok_or_else(form)?;
         let known = self.v2.checked_after.entry(name.to_owned()).or_default();
         *known = position.max(*known);
         Ok(())
