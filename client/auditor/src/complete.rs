@@ -6,6 +6,7 @@ use std::path::Path;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
+use candor_ledger::ids::TreeSize;
 use candor_ledger::index::{ExpectedIndex, IndexEvidence, IndexReport, verify_index_evidence};
 use candor_ledger::note::Note;
 use candor_ledger::policy::Policy;
@@ -138,6 +139,9 @@ pub(crate) fn replay_if_requested(
     let (report, index) = loop {
         let mut replay = Replay::new(&policy);
         replay.ignore_clock();
+        if let Some(size) = args.index.accept_expiries_before {
+            replay.accept_expiries_before(TreeSize(size));
+        }
         // Nothing is skipped: recomputing the index is the purpose of this replay.
         let index = Recomputation::attach(&mut replay, false);
 

@@ -67,6 +67,11 @@ pub(crate) struct IndexArgs {
     #[arg(long, value_name = "DIR|URL")]
     pub(crate) replay: Option<PathBuf>,
 
+    /// For --replay, with a `checker` in your policy: take the operator's word for expiries that no
+    /// checker saw, if they took effect before this entry.
+    #[arg(long, value_name = "SEQ", requires = "replay")]
+    pub(crate) accept_expiries_before: Option<u64>,
+
     /// For a URL in --replay: a file containing a token with the `audit-all` right.
     #[cfg(feature = "online")]
     #[arg(long, value_name = "FILE", requires = "replay")]

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use crate::common::Fixture;
 use crate::{grpc, online};
 use candor_test_support::expired::{self, CASE};
+use candor_test_support::indexed::{Indexed, person};
 use candor_test_support::pack::pack;
 use candor_test_support::sample::Sample;
 use candor_test_support::witnessed::with_witnesses;
@@ -217,6 +218,29 @@ fn a_policy_with_a_checker_needs_its_head_between_declaration_and_removal() {
     assert_eq!(audit(sample.sealed(), &[]), json!([4, "operator"]));
     let accept = ["--accept-expiries-before", "100"];
     assert_eq!(audit(sample.sealed(), &accept), json!([0, "operator"]));
+}
+
+#[test]
+fn the_replay_for_a_complete_answer_can_accept_an_expiry_that_no_checker_saw() {
+    let (mut sample, declared) = expired::after_removal("expiry");
+    expired::set_stubs(&mut sample, &[3, 5], declared.seq);
+    let fixture = Fixture::from_sample(&sample);
+    let policy = with_witnesses(&sample.policy());
+    fs::write(fixture.path("policy"), policy.to_text()).unwrap();
+
+    // Any file will do that has this ledger's checkpoint: only the replay's findings matter.
+    let mut file = Indexed::honest().file(&[person("ann")]);
+    file.note.clone_from(&sample.notes[&sample.sealed().0]);
+    fs::write(fixture.path("answer.json"), file.render()).unwrap();
+
+    for (seq, is_refused) in [("1", true), ("100", false)] {
+        let accept = "--accept-expiries-before";
+        let words = ["answer.json", "--replay", "node", accept, seq].map(str::to_owned);
+        let (_, report) = run(AUDITOR, &fixture, "verify", &words);
+        assert!(report.is_object(), "{seq}");
+        let has_finding = report.to_string().contains("expiry-not-vouched");
+        assert_eq!(has_finding, is_refused, "{report:#}");
+    }
 }
 
 #[test]
