@@ -16,6 +16,7 @@ use candor_ledger::index::{
     By, ExpectedIndex, IndexEntry, IndexEvidence, Leaf, Name, ProvedRegister, verify_index_evidence,
 };
 use candor_ledger::receipt::Receipt;
+use candor_ledger::time::Micros;
 use candor_ledger::tree::leaf_hash;
 use candor_ledger::verify::Fault;
 use candor_proto::audit_v1::{GetEntryRequest, GetEntryResponse};
@@ -93,7 +94,7 @@ impl Client {
         }
 
         let mut seqs = referenced_entries(&file);
-        seqs.extend(self.expiry_entries(&file.expiries).await?);
+        seqs.extend(self.expiry_entries(&file.expiries, Micros::MAX).await?);
         let mut entries = self.receipts(seqs, &checkpoint).await?;
         if file.names.iter().any(Name::is_person) {
             let erasures = self.erasures(&entries, checkpoint.size()).await?;

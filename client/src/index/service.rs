@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name, ProvedExpiries, RunProof, shows_rules_4};
+use candor_ledger::time::Micros;
 use candor_proto::ErrorCode;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Status};
@@ -99,12 +100,16 @@ impl Client {
     }
 
     /// Returns the entries that a proof of the tenant's expiries must show: the records of its runs,
-    /// and what they list from the newest removal on.
+    /// and what they list, back to the newest removal and to the last record before `since`.
     ///
     /// # Errors
     /// See [`Error`].
     #[doc(hidden)]
-    pub async fn expiry_entries(&self, proofs: &[RunProof]) -> Result<Vec<Seq>, Error> {
+    pub async fn expiry_entries(
+        &self,
+        proofs: &[RunProof],
+        since: Micros,
+    ) -> Result<Vec<Seq>, Error> {
         let bounds = ProvedExpiries::bounds(self.tenant());
         let mut listed = Vec::new();
         for slice in proofs.iter().flat_map(|run| &run.slices) {
@@ -113,10 +118,12 @@ impl Client {
         }
 
         let mut seqs: Vec<_> = proofs.iter().map(|run| run.record).collect();
+        let mut has_removal = false;
         while let Some(seq) = listed.pop() {
             seqs.push(seq);
-            let record = ExpiryRecord::of(&self.entry(seq).await?.entry);
-            if matches!(record, Some(ExpiryRecord::Removal(_))) {
+            let entry = self.entry(seq).await?.entry;
+            has_removal |= matches!(ExpiryRecord::of(&entry), Some(ExpiryRecord::Removal(_)));
+            if has_removal && entry.time < since {
                 break;
             }
         }

@@ -16,7 +16,7 @@ use candor_ledger::index::Name;
 use candor_ledger::rules::roles;
 use candor_ledger::tree::leaf_hash;
 use candor_records::findings::UNVERSIONED;
-use candor_report::{Bundle, Completeness, ENTRIES_MAX, ModelName, Outline, Scope, Span};
+use candor_report::{Bundle, Completeness, ENTRIES_MAX, Expired, ModelName, Outline, Scope, Span};
 
 use super::proof::ProofBasis;
 use super::{Disclosure, ReportArgs, concurrently, heads, person};
@@ -330,8 +330,8 @@ async fn read_trail(client: &Client, subject: &Subject) -> anyhow::Result<Option
     trail.with_context(|| format!("cannot read `{subject}`"))
 }
 
-/// Returns the records up to `last` that say what has expired of a scope: for a period all removals
-/// with their declarations, else the newest removal.
+/// Returns the records up to `last` that say what has expired of a scope: the newest removal, and
+/// for a period those since its first month, with their declarations.
 pub(super) async fn expiry_records(
     client: &Client,
     scope: &Scope,
@@ -342,17 +342,20 @@ pub(super) async fn expiry_records(
         return Ok(Vec::new());
     };
 
+    let since = Expired::declared_since(scope);
     let mut needed = BTreeSet::new();
+    let mut newest = None;
     let entries = trail.entries.iter().map(|event| &event.entry);
     for entry in entries.clone().filter(|entry| entry.seq <= last) {
-        match ExpiryRecord::of(entry) {
-            Some(ExpiryRecord::Removal(removal)) if scope.is_period() => {
-                needed.extend([removal.declaration, entry.seq]);
-            }
-            Some(ExpiryRecord::Removal(_)) => needed = BTreeSet::from([entry.seq]),
-            _ => {}
+        let Some(ExpiryRecord::Removal(removal)) = ExpiryRecord::of(entry) else {
+            continue;
+        };
+        newest = Some(entry.seq);
+        if entry.time >= since {
+            needed.extend([removal.declaration, entry.seq]);
         }
     }
+    needed.extend(newest);
 
     let records = entries.filter(|entry| needed.contains(&entry.seq));
     Ok(records.cloned().collect())

@@ -12,7 +12,7 @@ use candor_ledger::ids::Seq;
 use candor_ledger::index::{
     By, Excerpt, Group, Leaf, Name, ProvedRegister, RunProof, starts_rules_4,
 };
-use candor_report::{Completeness, Gap, Scope};
+use candor_report::{Completeness, Expired, Gap, Scope};
 
 use super::period::{PeriodCases, PeriodProof, wire_events};
 use super::{Disclosure, ReportArgs, Sources};
@@ -83,7 +83,9 @@ impl ProofBasis {
                     runs,
                     fetched,
                     expiries,
-                } => return Self::from_excerpts(client, last, &runs, expiries, fetched).await,
+                } => {
+                    return Self::from_excerpts(client, scope, last, &runs, expiries, fetched).await;
+                }
                 PeriodProof::Missing(gap) => return without_proof(gap),
                 PeriodProof::Unsupported => {}
             }
@@ -110,7 +112,8 @@ impl ProofBasis {
         }
 
         let register_entries = ProvedRegister::entries(client.tenant(), &register);
-        let mut entries = client.expiry_entries(&expiries).await?;
+        let since = Expired::declared_since(scope);
+        let mut entries = client.expiry_entries(&expiries, since).await?;
         entries.extend(runs.iter().map(|run| run.record).chain(register_entries));
         let checkpoint = checkpoint_over(client, entries.iter().max().copied()).await?;
 
@@ -129,6 +132,7 @@ impl ProofBasis {
 
     async fn from_excerpts(
         client: &Client,
+        scope: &Scope,
         last: Seq,
         runs: &[(Seq, Excerpt)],
         expiries: Vec<RunProof>,
@@ -137,7 +141,8 @@ impl ProofBasis {
         let records: Vec<_> = runs.iter().map(|(record, _)| *record).collect();
         let checkpoint = checkpoint_over(client, records.iter().max().copied()).await?;
         entries.extend(records.into_iter().chain([Seq(0), last]));
-        entries.extend(client.expiry_entries(&expiries).await?);
+        let since = Expired::declared_since(scope);
+        entries.extend(client.expiry_entries(&expiries, since).await?);
         Ok(Self {
             checkpoint,
             last,

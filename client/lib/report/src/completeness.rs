@@ -21,6 +21,7 @@ use candor_records::view::Revision;
 
 use crate::bundle::{Completeness, RunSlices};
 use crate::cases::Selection;
+use crate::expired::Expired;
 use crate::listing::{Listing, covering_runs, refutation};
 use crate::strays::{Count, EventTotals};
 use crate::{Failure, unreadable};
@@ -32,7 +33,8 @@ pub(crate) fn required(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failu
     Ok(required)
 }
 
-/// Checks the proof of the tenant's expiries. A period needs every one of them, for their counts.
+/// Checks the proof of the tenant's expiries. A period needs the counts of those since its first
+/// month, and the record before them, whose time rules out the rest.
 fn required_by_expiries(selection: &Selection<'_>) -> Result<Vec<Seq>, Failure> {
     let bundle = selection.bundle;
     let entries = &selection.entries.by_seq;
@@ -43,10 +45,15 @@ fn required_by_expiries(selection: &Selection<'_>) -> Result<Vec<Seq>, Failure> 
     let proofs = bundle.expiries.iter().map(RunSlices::unpack);
     let proofs = proofs.collect::<Result<Vec<_>, _>>()?;
     let used = bundle.index_records();
-    match ProvedExpiries::check(&bundle.tenant, &proofs, entries, &used)? {
-        Some(proved) if bundle.scope.is_period() => Ok(proved.listed),
-        _ => Ok(Vec::new()),
-    }
+    let mut listed = match ProvedExpiries::check(&bundle.tenant, &proofs, entries, &used)? {
+        Some(proved) if bundle.scope.is_period() => proved.listed,
+        _ => return Ok(Vec::new()),
+    };
+
+    let since = Expired::declared_since(&bundle.scope);
+    let is_earlier = |seq: &Seq| entries.get(seq).is_some_and(|entry| entry.time < since);
+    let first = listed.iter().rposition(is_earlier).unwrap_or(0);
+    Ok(listed.split_off(first))
 }
 
 fn required_by_scope(selection: &Selection<'_>) -> Result<BTreeSet<Seq>, Failure> {

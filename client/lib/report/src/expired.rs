@@ -40,8 +40,19 @@ pub(crate) fn is_about_expiry(entry: &Entry) -> bool {
 }
 
 impl Expired {
-    /// Sums up a tenant's declarations and removals, which ascend. A period needs all of them, and
-    /// any other scope only the newest removal. Returns `None` if nothing has expired.
+    /// Returns the time from which declarations can bear on a scope: the start of a period's first
+    /// month. No event is later than its record, so an earlier one counts only earlier months.
+    pub fn declared_since(scope: &Scope) -> Micros {
+        if !scope.is_period() {
+            return Micros::MAX;
+        }
+        let start = scope.period().map(|period| *period.start());
+        let first_month = month(start.unwrap_or_default());
+        Micros::parse(&format!("{first_month}-01T00:00:00.000000Z")).unwrap_or_default()
+    }
+
+    /// Sums up a tenant's declarations and removals, which ascend. It needs the newest removal, and
+    /// all from [`Expired::declared_since`] on. Returns `None` if nothing has expired.
     pub fn of<'e>(scope: &Scope, entries: impl IntoIterator<Item = &'e Entry>) -> Option<Self> {
         let period = scope.period()?;
         let mut expired = Self {

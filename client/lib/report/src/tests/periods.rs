@@ -201,6 +201,22 @@ impl Ledger {
         bundle
     }
 
+    /// Adds the proof of the expiries to a report, and those of their records that are `shown`.
+    fn report_after_expiry(&self, scope: &Scope, expired: Seq, shown: &[Seq]) -> Bundle {
+        let mut bundle = self.report(scope, &[expired]);
+        for seq in shown {
+            let at = usize::try_from(seq.0).unwrap();
+            let line = self.indexed.sample.lines[at].clone();
+            bundle.spans[0].lines[at] = String::from_utf8(line).unwrap();
+        }
+
+        let bounds = [ProvedExpiries::bounds(TENANT)];
+        let all = Seq(0)..=Seq(u64::MAX);
+        let runs = self.builder.cover().prove_between(&bounds, &all, 9);
+        bundle.set_expiries(&runs.unwrap());
+        bundle
+    }
+
     fn verify(&self, bundle: &Bundle) -> Verification {
         let mut bundle = bundle.clone();
         let mut outside = OutsideProofs::default();
@@ -650,21 +666,7 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     sample.entries[usize::try_from(bad.0).unwrap()].tenant = String::new();
     ledger.finish();
 
-    let report = |scope: &Scope, shown: &[Seq]| {
-        let mut bundle = ledger.report(scope, &[bad]);
-        for seq in shown {
-            let at = usize::try_from(seq.0).unwrap();
-            let line = ledger.indexed.sample.lines[at].clone();
-            bundle.spans[0].lines[at] = String::from_utf8(line).unwrap();
-        }
-
-        let bounds = [ProvedExpiries::bounds(TENANT)];
-        let all = Seq(0)..=Seq(u64::MAX);
-        let runs = ledger.builder.cover().prove_between(&bounds, &all, 9);
-        bundle.set_expiries(&runs.unwrap());
-        bundle
-    };
-
+    let report = |scope: &Scope, shown: &[Seq]| ledger.report_after_expiry(scope, bad, shown);
     for (scope, rating, violations) in [
         (may.clone(), Rating::No, 1),
         (scope("2025-05-14", "scorer"), Rating::NotEvidenced, 1),
@@ -685,6 +687,30 @@ fn a_violation_that_expires_is_counted_and_never_becomes_a_yes() {
     assert_eq!(ledger.codes(&report(&may, &[removal])), ["entry-hidden"]);
     let silent = ledger.report(&may, &[bad]);
     assert_eq!(ledger.codes(&silent), ["expiries-hidden"]);
+}
+
+#[test]
+fn a_period_needs_no_declaration_from_before_its_first_month() {
+    let mut ledger = Ledger::new();
+    let old = ledger.decide("old", &json!({}));
+    ledger.finish();
+
+    let sample = &mut ledger.indexed.sample;
+    let removal = indexed::expire(sample, &[old], "scorer", "no");
+    sample.entries[usize::try_from(old.0).unwrap()].tenant = String::new();
+    sample.move_clock(30 * 86_400);
+    ledger.decide("in-june", &json!({}));
+    ledger.finish();
+
+    let codes = |since: &str| {
+        let scope = Scope {
+            since: Some(since.to_owned()),
+            ..loans()
+        };
+        ledger.codes(&ledger.report_after_expiry(&scope, old, &[removal]))
+    };
+    assert_eq!(codes("2025-06-01"), [""; 0]);
+    assert_eq!(codes("2025-05-31"), ["entry-hidden"]);
 }
 
 #[test]
