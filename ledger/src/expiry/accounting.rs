@@ -312,10 +312,8 @@ impl Accounting {
 
         // A declaration that shares an entry is void now, and its entries name expired subjects.
         let positions = declared.positions().clone();
-        self.open.retain(|_, other| {
-            let mut runs = other.declared.positions().runs().iter();
-            !runs.any(|run| positions.has_any_of(run))
-        });
+        self.open
+            .retain(|_, other| !overlap(other.declared.positions(), &positions));
 
         let first_stub = self.stubs.remove(&declared.seq).map(|stubs| stubs.first);
         step.context.forgotten = match first_stub {
@@ -438,7 +436,45 @@ impl Tenant {
     }
 }
 
+/// Returns whether two sets share a position. It skips the runs of one that lie between two of the
+/// other's, so the cost depends on how often they alternate.
+fn overlap(left: &Positions, right: &Positions) -> bool {
+    let mut runs = left.runs();
+    let mut others = right.runs();
+    while let Some(run) = runs.first() {
+        let passed = others.partition_point(|other| other.end <= run.start);
+        others = others.split_at(passed).1;
+        if others.first().is_some_and(|other| other.start < run.end) {
+            return true;
+        }
+        std::mem::swap(&mut runs, &mut others);
+    }
+    false
+}
+
 /// A running hash of positions, by which stubs are compared with lists that come after them.
 fn extend_positions(hash: [u8; 32], seq: Seq) -> [u8; 32] {
     sha256_parts(&[&hash, &seq.0.to_be_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_overlap_exactly_if_they_share_one() {
+        let positions = |bits: u64| {
+            let mut positions = Positions::default();
+            for bit in (0..7_u64).filter(|bit| (bits >> *bit) & 1 == 1) {
+                positions.push(Seq(bit));
+            }
+            positions
+        };
+        for left in 0..128 {
+            for right in 0..128 {
+                let found = overlap(&positions(left), &positions(right));
+                assert_eq!(found, left & right != 0, "{left:b} {right:b}");
+            }
+        }
+    }
 }

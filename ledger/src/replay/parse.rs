@@ -106,8 +106,20 @@ impl ReadEntry {
 
         let lines = lines.iter().copied();
         lines
-            .map(|line| Self(read(line), Stub::parse(line).map(Box::new)))
+            .map(|line| match Stub::parse(line) {
+                Some(stub) => Self::from_stub(stub),
+                None => Self(read(line), None),
+            })
             .collect()
+    }
+
+    fn from_stub(stub: Stub) -> Self {
+        // What `Entry::parse` says of every stub.
+        let error = EntryError::NotUnderstood {
+            key: "v".to_owned(),
+            found: "2".to_owned(),
+        };
+        Self(Err(error), Some(Box::new(stub)))
     }
 
     /// Returns the stub, if the line is one.
