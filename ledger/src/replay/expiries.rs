@@ -1,5 +1,6 @@
 //! Expiries in a full audit: stubs, the entries of a declaration, and the checkers that saw them.
 
+use candor_verify::entry::Entry;
 use candor_verify::ids::{Seq, TreeSize};
 use candor_verify::policy::WitnessCosignature;
 use candor_verify::tree::NodeHash;
@@ -59,6 +60,20 @@ impl Replay<'_> {
         let open = self.expiries.accounting.open();
         open.map(|(declared, _)| declared)
             .find(|declared| declared.seq == seq)
+    }
+
+    /// Returns the accounting of the entries so far.
+    #[doc(hidden)]
+    pub fn accounting(&self) -> &Accounting {
+        &self.expiries.accounting
+    }
+
+    /// Counts an entry from before a [resumed](Replay::resume) audit as a stub, so that the other
+    /// entries of its expiry may come as stubs. Pass them in order, and before any new line.
+    #[doc(hidden)]
+    pub fn push_earlier_stub(&mut self, entry: &Entry, stub: &Stub) -> Result<(), EvolveError> {
+        let accounting = &mut self.expiries.accounting;
+        accounting.push_stub(entry.seq, entry.prev, stub)
     }
 
     /// Returns whether any tenant has turned expiry on.

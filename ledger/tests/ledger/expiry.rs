@@ -243,6 +243,34 @@ fn a_confirmation_or_a_removal_from_before_rules_5_does_not_count() {
     assert_eq!(binding.unwrap().revision, 1);
 }
 
+#[test]
+fn a_resumed_audit_checks_earlier_entries_as_stubs_against_their_declaration() {
+    let (mut sample, declared) = declared_sample();
+    let size = declared.declaration.lists.first().unwrap().0;
+    let policy = sample.policy();
+    let mut replay = Replay::new(&policy);
+    feed(
+        &mut replay,
+        &sample,
+        &sample.lines[..usize::try_from(size).unwrap()],
+    );
+    let saved = replay.save().unwrap();
+    remove(&mut sample, &declared);
+    sample.seal();
+
+    for (count, outcome) in [(1, Outcome::Tampered), (2, Outcome::Proved)] {
+        let mut resumed = Replay::resume(&policy, &saved, sample.notes[&size].as_bytes()).unwrap();
+        for seq in declared.positions().iter().take(count) {
+            let at = usize::try_from(seq.0).unwrap();
+            let entry = &sample.entries[at];
+            let stub = Stub::of(entry, &sample.lines[at], declared.seq);
+            resumed.push_earlier_stub(entry, &stub).unwrap();
+        }
+        feed(&mut resumed, &sample, &sample.lines);
+        assert_eq!(resumed.finish().outcome, outcome);
+    }
+}
+
 fn vectors() -> Value {
     serde_json::from_str(include_str!("../vectors/expiry.json")).unwrap()
 }

@@ -19,6 +19,7 @@ use super::Progress;
 use super::checkpoints::{CheckpointReader, ParsedCheckpoint};
 use super::damage::Contradiction;
 use super::encoding::{Reference, ValueName};
+use super::expiry::Removals;
 use super::location::Location;
 use super::manifest::Manifest;
 use super::state::AuditState;
@@ -229,6 +230,20 @@ impl<'a> Audit<'a> {
     /// Returns the number of entries audited so far.
     pub(super) fn size(&self) -> u64 {
         self.replay.size().0
+    }
+
+    /// Starts a search for the removals that the audit has not reached.
+    pub(super) fn later_removals(&self) -> Removals {
+        Removals::after(self.size(), self.replay.accounting().clone())
+    }
+
+    /// See [`Replay::push_earlier_stub`]. The audit fails unless it reaches the removal of `expiry`.
+    pub(super) fn push_earlier_stub(&mut self, line: &[u8], expiry: Seq) -> anyhow::Result<()> {
+        self.has_met_expiry = true;
+        let entry = Entry::parse(line)?;
+        let stub = Stub::of(&entry, line, expiry);
+        let pushed = self.replay.push_earlier_stub(&entry, &stub);
+        Ok(pushed.map_err(|error| self.rule_error(entry.seq, &error))?)
     }
 
     /// Audits the next entry and any checkpoint that ends with it. Returns the values that the entry

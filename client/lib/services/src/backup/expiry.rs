@@ -13,16 +13,28 @@ use candor_ledger::rules::EvolveError;
 
 use super::encoding::{lines, push_line};
 
-/// Collects the removals of a ledger that is read from its start. Only an audit proves them.
+/// Collects the removals of a ledger, by default from its start. Only an audit proves them.
 #[derive(Default)]
 pub(super) struct Removals {
     accounting: Accounting,
-    /// The number of lines so far.
+    /// The position of the first line.
+    pub(super) first: u64,
+    /// The position of the next line.
     pub(super) size: u64,
     pub(super) expired: ExpiredSet,
 }
 
 impl Removals {
+    /// Starts after `size` entries, which have this accounting.
+    pub(super) fn after(size: u64, accounting: Accounting) -> Self {
+        Self {
+            accounting,
+            first: size,
+            size,
+            expired: ExpiredSet::default(),
+        }
+    }
+
     /// Takes the next line. After an error, it is of no further use.
     pub(super) fn push(&mut self, line: &[u8]) -> Result<(), EvolveError> {
         self.size += 1;

@@ -85,6 +85,7 @@ impl Run<'_> {
         let mut stored = EntryReader::new(location, &self.manifest.entries, unseen);
         while let Some(lines) = stored.next().await? {
             for line in lines {
+                let line = stored_line(expired, audit.size(), line);
                 audit.push_entry(&line).await?;
             }
         }

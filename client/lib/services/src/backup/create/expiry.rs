@@ -7,7 +7,7 @@ use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::Seq;
 
 use super::Run;
-use crate::backup::audit::references;
+use crate::backup::audit::{Audit, references};
 use crate::backup::encoding::{ValueName, decode_references, decode_values, lines};
 use crate::backup::expiry::{is_stub, parse_entry, stored_file};
 use crate::backup::location::EntryReader;
@@ -15,6 +15,33 @@ use crate::backup::manifest::EntryFile;
 use crate::backup::published::{ENTRIES, run_number};
 
 impl Run<'_> {
+    /// Gives a resumed audit the expired entries that precede it. It reads only their files.
+    pub(super) async fn push_earlier_stubs(
+        &self,
+        audit: &mut Audit<'_>,
+        expired: &ExpiredSet,
+    ) -> anyhow::Result<()> {
+        let location = self.context.location;
+        let end = audit.size();
+        let first_from = |seq| expired.runs_in(seq..end).next().map(|(run, _)| run.start);
+
+        let mut seq = 0;
+        while let Some(first) = first_from(seq) {
+            seq = first;
+            let mut reader = EntryReader::new(location, &self.manifest.entries, first..end);
+            let Some(lines) = reader.next().await? else {
+                break;
+            };
+            for line in lines {
+                if let Some(expiry) = expired.expiry_of(Seq(seq)) {
+                    audit.push_earlier_stub(&line, expiry)?;
+                }
+                seq += 1;
+            }
+        }
+        Ok(())
+    }
+
     /// Rewrites the files that hold expired entries. An archived one becomes a copy.
     pub(super) async fn remove_expired_entries(
         &mut self,

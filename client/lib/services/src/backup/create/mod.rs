@@ -6,8 +6,8 @@
 //! arrive, and the values that they refer to. Nothing is removed before the manifest is published.
 //!
 //! The audit shows which entries have expired, and their files are then rewritten. If it got some
-//! of them as stubs already, it fails. The run then looks for the cluster's removals, rewrites the
-//! files first, and audits everything.
+//! of them as stubs already, it fails. The run then looks for the cluster's removals from where
+//! that audit began, and repeats it with stubs for all of their entries.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use candor_client::{Config, TlsFiles};
-use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::policy::Policy;
 use candor_ledger::time::Micros;
 
@@ -130,7 +129,7 @@ pub async fn create(
     let mut removals = Removals::default();
     loop {
         let mut run = Run::start(context).await?;
-        let error = match Box::pin(run.copy_and_audit(&suspects, &removals.expired)).await {
+        let error = match Box::pin(run.copy_and_audit(&suspects, &removals)).await {
             Ok(audited) => return run.complete(&audited).await,
             Err(error) => error,
         };
@@ -140,6 +139,9 @@ pub async fn create(
             bail!(OVERTAKEN);
         }
         if let Some(not_proved) = error.downcast_ref::<NotProved>() {
+            if removals.first != run.later_removals.first {
+                removals = std::mem::take(&mut run.later_removals);
+            }
             if not_proved.involves_expiry && cluster.find_removals(&mut removals).await? {
                 continue;
             }
@@ -181,6 +183,8 @@ struct Run<'a> {
     replaced: Vec<String>,
     /// Whether any earlier file of entries may have some that have expired.
     has_expired: bool,
+    /// The search for removals, at the position where this run's audit began.
+    later_removals: Removals,
     new_values: u64,
     bytes_verified: u64,
     warnings: Vec<String>,
@@ -216,6 +220,7 @@ impl<'a> Run<'a> {
             put_back: Vec::new(),
             replaced: Vec::new(),
             has_expired: false,
+            later_removals: Removals::default(),
             new_values: 0,
             bytes_verified: 0,
             warnings: Vec::new(),
@@ -230,11 +235,11 @@ impl<'a> Run<'a> {
     }
 
     /// Repairs the backup, and copies and audits what is new. The published backup stays as it is.
-    /// `expired` is what the cluster has said after an earlier attempt.
+    /// `removals` are what the cluster has said after an earlier attempt.
     async fn copy_and_audit(
         &mut self,
         suspects: &BTreeSet<String>,
-        expired: &ExpiredSet,
+        removals: &Removals,
     ) -> anyhow::Result<AuditSummary> {
         let Context {
             location,
@@ -257,7 +262,9 @@ impl<'a> Run<'a> {
             erased_from = 0;
         }
 
-        if !expired.declarations().is_empty() {
+        // Only a full audit can verify the files that are rewritten before it.
+        let expired = &removals.expired;
+        if removals.first == 0 && !expired.declarations().is_empty() {
             self.manifest.audit = None;
             self.remove_expired_entries(expired).await?;
         }
@@ -266,7 +273,9 @@ impl<'a> Run<'a> {
             Some(resumed) => resumed,
             None => Audit::new(policy, location, &self.manifest, progress)?,
         };
+        self.later_removals = audit.later_removals();
         audit.list_erasures(erased_from);
+        self.push_earlier_stubs(&mut audit, expired).await?;
         self.copy_entries(&mut audit, expired).await?;
         audit.require_fresh_checkpoint(started);
         let audited = audit.finish().await?;
