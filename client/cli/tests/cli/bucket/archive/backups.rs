@@ -1,5 +1,8 @@
 //! Backups in buckets that keep versions, and backups that refer to the archive.
 
+use candor_ledger::entry::Entry;
+use candor_ledger::expiry::Stub;
+use candor_ledger::ids::Seq;
 use candor_node::principal::Right;
 use candor_records::json::to_canonical;
 use candor_records::settings::Section;
@@ -16,6 +19,28 @@ async fn cluster_with(s3: &WithBucket, sections: &str) -> Cluster {
     let cluster = setup.sections(sections).bootstrap().await.unwrap();
     write_backup_config(cluster.root());
     cluster
+}
+
+/// Copies an archive's only object, with a stub for its first entry and without the others.
+fn copy_as_rewritten_and_cut(archive: &Path, copy: &Path) {
+    let mut files = fs::read_dir(archive)
+        .unwrap()
+        .map(|file| file.unwrap().path());
+    let object = files
+        .find(|path| path.extension() == Some("gz".as_ref()))
+        .unwrap();
+    let unpacked = Command::new("gzip")
+        .arg("-dc")
+        .arg(&object)
+        .output()
+        .unwrap();
+    let first = unpacked.stdout.split(|byte| *byte == b'\n').next().unwrap();
+    let stub = Stub::of(&Entry::parse(first).unwrap(), first, Seq(1));
+
+    fs::create_dir(copy).unwrap();
+    let file = copy.join(object.file_stem().unwrap());
+    fs::write(&file, stub.encode()).unwrap();
+    assert!(Command::new("gzip").arg(file).status().unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -117,6 +142,10 @@ async fn a_backup_refers_to_archived_entries_and_copies_them_again_without_the_a
 
     assert!(create("late", "") >= whole);
     s3.expect(root, 0, "backup verify late");
+
+    assert!(create("late", &with_archive) < whole / 10);
+    copy_as_rewritten_and_cut(folder.path(), &root.join("cut"));
+    assert!(create("late", " --archive cut") >= whole);
 
     // An expiry would change the archive, so a backup no longer depends on it.
     let value = to_canonical(serde_json::json!({"expire": true}).as_object().unwrap());

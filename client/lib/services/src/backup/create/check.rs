@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::expiry::ExpiredSet;
-
 use super::{DueCheck, Run};
 use crate::backup::damage::{DamagedFile, catch_damage};
-use crate::backup::expiry::stored_file;
 use crate::backup::location::Location;
 use crate::backup::manifest::File;
-use crate::backup::published::{ENTRIES, FOLDERS};
+use crate::backup::published::FOLDERS;
 
 /// Each run reads this much, however large the backup is.
 const SHARE_BYTES: u64 = 64 << 20;
@@ -36,7 +33,6 @@ impl Run<'_> {
             DueCheck::Verification | DueCheck::Rehearsal => u64::MAX,
         };
 
-        let mut needs_full_audit = false;
         for file in files {
             let storage = location.storage_for(file)?;
             let damage = match listing.len(location, file).await? {
@@ -57,13 +53,6 @@ impl Run<'_> {
                 }
             };
 
-            if let Some(contents) = location.load_rewritten(file).await? {
-                let copy = stored_file(&ExpiredSet::default(), 0, &contents);
-                *file = location.store(ENTRIES, run, copy).await?;
-                needs_full_audit = true;
-                continue;
-            }
-
             // An old version has everything, also the values that the nodes have dropped since.
             let folder = file
                 .name
@@ -76,10 +65,6 @@ impl Run<'_> {
                 }
                 _ => self.damaged.push(damage),
             }
-        }
-
-        if needs_full_audit {
-            self.manifest.audit = None;
         }
         Ok(())
     }

@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use anyhow::{Context as _, ensure};
-use candor_ledger::expiry::ExpiredSet;
+use bytes::Bytes;
+use candor_ledger::expiry::{ExpiredSet, hashes_of};
 
 use super::archive::ArchivedObjects;
 use super::{FILE_BYTES, NEVER_CHECKED, Run, SAVE_INTERVAL};
 use crate::backup::audit::Audit;
-use crate::backup::encoding::{Reference, push_line};
+use crate::backup::encoding::{Reference, lines, push_line};
 use crate::backup::expiry::{is_stub, stored_line};
 use crate::backup::location::{EntryReader, digest};
 use crate::backup::manifest::EntryFile;
@@ -24,7 +25,8 @@ struct Batch {
 }
 
 impl Run<'_> {
-    /// Fetches again the entries of damaged files, and of archived ones if no archive is given.
+    /// Fetches again the entries of damaged files, and of archived ones that the nodes have rewritten
+    /// or if no archive is given.
     pub(super) async fn repair_entries(&mut self) -> anyhow::Result<()> {
         let location = self.context.location;
         let mut files = self.manifest.entries.clone();
@@ -34,11 +36,20 @@ impl Run<'_> {
                 continue;
             }
 
+            let rewritten = if storage.is_ok() {
+                location.load_rewritten(file).await?
+            } else {
+                None
+            };
+
             let path = storage.map_or(format!("`{}`", file.name), |storage| {
                 storage.describe(&file.name)
             });
             let fetched = self.fetch_entries(entries.clone(), &file.sha3_256).await;
             let lines = fetched.with_context(|| format!("cannot replace {path}"))?;
+            if rewritten.is_some_and(|object| differs_only_by_stubs(&object, &lines)) {
+                self.damaged.retain(|damaged| damaged.name != file.name);
+            }
             *file = self.store(ENTRIES, lines).await?;
         }
         self.manifest.entries = files;
@@ -136,4 +147,10 @@ impl Run<'_> {
         }
         Ok(())
     }
+}
+
+fn differs_only_by_stubs(object: &Bytes, fetched: &[u8]) -> bool {
+    let fetched = Bytes::copy_from_slice(fetched);
+    let hashes = |line: Bytes| hashes_of(&line);
+    lines(object).map(hashes).eq(lines(&fetched).map(hashes))
 }
