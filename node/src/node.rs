@@ -600,6 +600,7 @@ impl<E: Env> RunningNode<E> {
             cluster: cluster(),
             repairer: self.repairer.clone(),
             storage: self.readiness.storage.clone(),
+            reserve_bytes: config.limits.disk_reserve_bytes,
         };
         let forgetting = run_until_stopped(stopping(), forgetting.run());
         let disk = watch_storage(cluster(), config.limits, storage, stopping());

@@ -9,15 +9,15 @@ use std::time::Duration;
 use candor_ledger::expiry::ExpiredSet;
 use candor_ledger::ids::TreeSize;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::orphans;
 use crate::cluster::bookmark::Bookmark;
 use crate::cluster::members::Cluster;
-use crate::data::state::StateStoreError;
+use crate::data::state::{StateStoreError, stored_bytes};
 use crate::data::storage::StorageHealth;
 use crate::data::store::Repairer;
-use crate::env::Env;
+use crate::env::{Disk, Env};
 use crate::error::ApiError;
 
 /// The file with the position of the last declaration whose entries are forgotten.
@@ -27,9 +27,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A round begins once no removal has come for this long, or after so many of these periods.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
 const QUIET_PERIODS_MAX: u32 = 30;
-/// The pause after a round, as a multiple of its duration, and its limit.
-const PAUSE_FACTOR: u32 = 4;
-const PAUSE_MAX: Duration = Duration::from_hours(1);
+/// Rounds take at most one part in so many of the time, however large the state is.
+const TIME_SHARE: u32 = 20;
+/// They may take the share of this much time in advance, so that a few short ones need no pause.
+const ADVANCE: Duration = Duration::from_mins(20);
 /// The least pause after a round that failed.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -38,6 +39,23 @@ pub(crate) struct Forgetting<E: Env> {
     pub(crate) cluster: Arc<Cluster<E>>,
     pub(crate) repairer: Repairer<E::Disk>,
     pub(crate) storage: watch::Receiver<StorageHealth>,
+    /// The free space below which the node accepts no writes.
+    pub(crate) reserve_bytes: u64,
+}
+
+/// Keeps rounds to their share of the time.
+struct TimeBudget {
+    /// The end of the time whose share they have taken.
+    spent_until: Instant,
+}
+
+impl TimeBudget {
+    /// Counts a round, and returns the pause after it.
+    fn spend(&mut self, started: Instant, ended: Instant) -> Duration {
+        let elapsed = ended.saturating_duration_since(started);
+        self.spent_until = self.spent_until.max(started) + elapsed * TIME_SHARE;
+        self.spent_until.saturating_duration_since(ended + ADVANCE)
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -48,6 +66,12 @@ enum RoundError {
     State(#[from] StateStoreError),
     #[error("the disk has no room for a copy of the state, or has stalled")]
     Storage,
+    #[error(
+        "a copy of the state needs {needed} free bytes with the reserve, but the disk has {free}"
+    )]
+    NoRoom { needed: u64, free: u64 },
+    #[error("cannot measure the state or the free space: {0}")]
+    Measure(std::io::Error),
     #[error("cannot write `{BOOKMARK}`: {0}")]
     Bookmark(#[from] std::io::Error),
 }
@@ -60,16 +84,19 @@ impl<E: Env> Forgetting<E> {
         let mut forgotten = self.load(&bookmark);
         self.release(forgotten);
 
+        let mut budget = TimeBudget {
+            spent_until: env.monotonic(),
+        };
         loop {
             while self.removals() <= forgotten {
                 sleep(POLL_INTERVAL).await;
             }
             self.wait_for_quiet().await;
+            let expired = self.wait_for_flush().await;
 
             let started = env.monotonic();
-            let round = self.round(&bookmark, forgotten).await;
-            let elapsed = env.monotonic().saturating_duration_since(started);
-            let pause = elapsed.saturating_mul(PAUSE_FACTOR).min(PAUSE_MAX);
+            let round = self.round(&bookmark, expired, forgotten).await;
+            let pause = budget.spend(started, env.monotonic());
             match round {
                 Ok(count) => {
                     forgotten = count;
@@ -108,8 +135,8 @@ impl<E: Env> Forgetting<E> {
         }
     }
 
-    /// Forgets the expiries after the first `forgotten`, and returns the number of all.
-    async fn round(&self, bookmark: &Bookmark, forgotten: usize) -> Result<usize, RoundError> {
+    /// Returns what has expired so far, once the store has the removals.
+    async fn wait_for_flush(&self) -> Arc<ExpiredSet> {
         let ledger = &self.cluster.ledger;
         let expired = ledger.reader.expired();
         if let Some(&(_, removal)) = ledger.reader.unreleased_expiries().last() {
@@ -117,7 +144,16 @@ impl<E: Env> Forgetting<E> {
                 sleep(POLL_INTERVAL).await;
             }
         }
+        expired
+    }
 
+    /// Forgets the expiries after the first `forgotten`, and returns the number of all.
+    async fn round(
+        &self,
+        bookmark: &Bookmark,
+        expired: Arc<ExpiredSet>,
+        forgotten: usize,
+    ) -> Result<usize, RoundError> {
         let declarations = expired.declarations();
         let new = declarations.get(forgotten..).unwrap_or_default();
         let outputs = orphans::delete(&self.cluster, &self.repairer, &expired, new).await?;
@@ -135,6 +171,7 @@ impl<E: Env> Forgetting<E> {
     }
 
     async fn rewrite_state(&self, expired: Arc<ExpiredSet>) -> Result<(), RoundError> {
+        require_room(self.cluster.env.disk(), self.reserve_bytes)?;
         let mut rewrite = self.cluster.ledger.state.rewrite_store(expired)?;
         loop {
             // The copy must not take the space that the ledger needs.
@@ -160,5 +197,54 @@ impl<E: Env> Forgetting<E> {
         if let Some((_, removal)) = releasable.last() {
             ledger.reader.release_expiries(TreeSize(removal.0 + 1));
         }
+    }
+}
+
+/// A copy that reached the reserve would stop the node's writes, at each attempt.
+fn require_room<D: Disk>(disk: &D, reserve_bytes: u64) -> Result<(), RoundError> {
+    let stored = stored_bytes(disk).map_err(RoundError::Measure)?;
+    let needed = stored.saturating_add(reserve_bytes);
+    let free = disk.free_bytes().map_err(RoundError::Measure)?;
+    if free < needed {
+        return Err(RoundError::NoRoom { needed, free });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "test")]
+    use super::*;
+    use crate::env::MODE_PUBLIC;
+    use crate::env::sim::SimDisk;
+
+    #[test]
+    fn a_copy_begins_only_if_it_leaves_the_reserve_free() {
+        let disk = SimDisk::new();
+        disk.limit_space(Some(100));
+        require_room(&disk, 100).unwrap();
+
+        disk.limit_space(None);
+        disk.create_dir_all("state/fjall.1/tables").unwrap();
+        disk.write_durable("state/fjall.1/tables/1", &[1; 50], MODE_PUBLIC)
+            .unwrap();
+        for (free, has_room) in [(149, false), (150, true)] {
+            disk.limit_space(Some(free));
+            assert_eq!(require_room(&disk, 100).is_ok(), has_room, "{free}");
+        }
+    }
+
+    #[test]
+    fn rounds_take_a_twentieth_of_the_time_after_their_first_minute() {
+        let mut now = Instant::now();
+        let mut budget = TimeBudget { spent_until: now };
+        let mut pauses = Vec::new();
+        for minutes in [1, 30, 30] {
+            let ended = now + Duration::from_mins(minutes);
+            let pause = budget.spend(now, ended);
+            pauses.push(pause.as_secs() / 60);
+            now = ended + pause;
+        }
+        assert_eq!(pauses, [0, 569, 570]);
     }
 }

@@ -135,6 +135,26 @@ impl<D: Disk> StoreDir<D> {
     }
 }
 
+/// Returns the length of all files in `state/`.
+pub(crate) fn stored_bytes<D: Disk>(disk: &D) -> io::Result<u64> {
+    let mut bytes = 0;
+    let mut dirs = vec![STATE_DIR.to_owned()];
+    while let Some(dir) = dirs.pop() {
+        let entries = match disk.list(&dir) {
+            // The engine removes files meanwhile, and one in memory has none.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            bytes += entry.len;
+            if entry.is_dir {
+                dirs.push(format!("{dir}/{}", entry.name));
+            }
+        }
+    }
+    Ok(bytes)
+}
+
 fn engine_and_number(entry: &DirEntry) -> Option<(&str, u64)> {
     let (engine, number) = entry.name.rsplit_once('.')?;
     Some((engine, number.parse().ok()?))

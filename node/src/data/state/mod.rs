@@ -59,6 +59,7 @@ use crate::env::Disk;
 
 pub use self::batch::FlushBatch;
 pub use self::claim::Claim;
+pub(crate) use self::directory::stored_bytes;
 pub use self::fjall::FjallEngine;
 pub(crate) use self::index_buffer::{UnindexedEntries, upgrades_with_expiry};
 pub use self::limits::MemoryLimits;
