@@ -65,10 +65,13 @@ class Conversations(unittest.TestCase):
         messages += [answer, reply]
         return decision
 
-    def cases(self) -> list[str]:
-        """Returns the sorted labels and tools of each case."""
+    def wait_until_recorded(self) -> None:
         for gateway in self.gateways:
             gateway.wait_until_recorded()
+
+    def cases(self) -> list[str]:
+        """Returns the sorted labels and tools of each case."""
+        self.wait_until_recorded()
         records("--decision", self.name)
 
         cases: dict[str, list[str]] = {}
@@ -104,6 +107,8 @@ class Conversations(unittest.TestCase):
         self.chat("caller", [user("Hi")], x_session_id="shared", authorization="Bearer other")
         session = f"{new_id()}@example.com"
         self.chat("c1", [user("Hi")], baggage=f"a=b, session.id={session}")
+        # No history ties the next call to this one, so it joins only what the ledger already has.
+        self.wait_until_recorded()
         self.chat("c2", [user("Hi")], x_litellm_session_id=session, x_candor_person="carl")
 
         others = ["ann ann", "b1 b2 b3 pay result", "bob bob", "c1 c2", "caller"]
