@@ -180,7 +180,7 @@ async fn warn_of_missing_right(gateway: Arc<Gateway>) {
     {
         tracing::warn!(
             "a route caches, but the gateway's token lacks the right `write`: a response stays \
-             cached if its person or decision is erased during the call"
+             cached if its person or decision is erased in the second in which the call ends"
         );
     }
 }

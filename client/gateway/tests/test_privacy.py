@@ -1,17 +1,23 @@
-"""Tests that no way into the ledger leaves a name in two spellings, or a digest to guess at."""
+"""Tests that no way into the ledger leaves a name in two spellings, or a digest to guess at,
+and that an erasure reaches a call in flight.
+"""
 
 from __future__ import annotations
 
 import hashlib
 import json
+import os
+import re
 import subprocess
+import time
 import unittest
 import uuid
+from pathlib import Path
 from typing import Any
 
 import httpx
-from gateway import PROGRAM, TIMEOUT_S, Gateway, records, route, run
-from scripted import Scripted, completion
+from gateway import PROGRAM, TIMEOUT_S, Gateway, new_token, records, route, run, wait_for
+from scripted import Exchange, Scripted, completion
 
 ALGORITHMS = ("md5", "sha256", "sha3_256")
 
@@ -110,6 +116,57 @@ class Privacy(unittest.TestCase):
         needles += [digest(guess, name) for guess in self.guesses for name in ALGORITHMS]
         self.assertEqual([needle for needle in needles if needle in ledger], [])
         self.assertEqual([len(each) for each in found], [8, 8])
+
+
+class Erasure(unittest.TestCase):
+    """The gateway has the rights that `candor init` gives it, so it cannot erase."""
+
+    def setUp(self) -> None:
+        self.name = uuid.uuid4().hex
+        config = Path(os.environ["CANDOR_CONFIG"])
+        token, client = config.with_name(f"{self.name}.token"), config.with_stem(self.name)
+        token.touch(mode=0o600)
+        token.write_text(new_token("appending-gateway", rights="read,append"))
+        client.write_text(re.sub("token_file.*", f'token_file = "{token}"', config.read_text()))
+
+        self.upstream = Scripted()
+        settings = route("main", self.upstream.url + "/v1", cache="all")
+        self.gateway = Gateway(f'client = "{client}"\n{settings}')
+        self.addCleanup(self.gateway.stop)
+
+    def is_hit(self, prompt: str) -> bool:
+        body = {"model": self.name, "messages": [{"role": "user", "content": prompt}]}
+        url, headers = f"{self.gateway.url}/chat/completions", {"x-candor-person": self.name}
+        response = httpx.post(url, json=body, headers=headers, timeout=TIMEOUT_S)
+        self.assertEqual(response.status_code, 200, response.text)
+        return response.headers["x-candor-cache"] == "hit"
+
+    def erase_and_respond(self, exchange: Exchange) -> None:
+        run("erase", "--person", self.name, "--reason", "gdpr-17", "--approver", "dpo")
+        # A gateway takes up to a second to learn of an erasure.
+        time.sleep(1)
+        exchange.send_json(completion(f"erased {self.name}"))
+
+    def respond(self, exchange: Exchange) -> None:
+        exchange.send_json(completion(uuid.uuid4().hex))
+
+    def wait_until_cached(self, prompt: str) -> None:
+        def is_cached() -> bool:
+            self.upstream.scripts.put(self.respond)
+            return self.is_hit(prompt)
+
+        wait_for(is_cached, lambda: f"`{prompt}` is not cached")
+        # The hit has left its script unused.
+        self.upstream.scripts.get_nowait()
+
+    def test_a_response_is_not_cached_if_its_person_is_erased_during_the_call(self) -> None:
+        # This also waits for the nodes to load the token.
+        self.wait_until_cached("before")
+        self.gateway.wait_until_recorded()
+
+        self.upstream.scripts.put(self.erase_and_respond)
+        self.assertEqual([self.is_hit("during"), self.is_hit("during")], [False, False])
+        self.wait_until_cached("after")
 
 
 if __name__ == "__main__":

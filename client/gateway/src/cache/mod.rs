@@ -1,5 +1,6 @@
 //! The response cache, backed by the cluster's verified result cache.
 
+mod erasures;
 mod scope;
 mod single_flight;
 mod versions;
@@ -10,14 +11,16 @@ use axum::http::HeaderValue;
 use bytes::Bytes;
 use candor_client::{
     Attested, ChangeOptions, Client, Error, Fields, FieldsWithParameters, FingerprintFields,
-    GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor,
+    GetOptions, Lookup, Provenance, SemanticFields, SetOptions, WaitFor, WaitingRecord,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Metadata, Model, SemanticMatch};
 use candor_ledger::fingerprint::{self, FieldError, Fingerprint};
+use candor_ledger::time::Micros;
 use candor_records::privacy::encode_name;
 use tokio::sync::Semaphore;
 
+use erasures::Erasures;
 pub(crate) use scope::scope;
 use single_flight::{Leader, SingleFlight};
 use versions::Versions;
@@ -105,11 +108,16 @@ pub(crate) struct NewResponse {
     /// The model name that the provider reported.
     pub(crate) observed: Option<String>,
     pub(crate) metadata: Metadata,
+    /// The decision and the persons whose erasure covers the response.
+    pub(crate) owner: WaitingRecord,
+    /// The time at which the call began.
+    pub(crate) occurred: Micros,
 }
 
 /// The cache client, with request coalescing and model version tracking.
 pub(crate) struct Cache {
     client: Client,
+    erasures: Erasures,
     in_flight: SingleFlight,
     versions: Versions,
     store_budget: Semaphore,
@@ -118,6 +126,7 @@ pub(crate) struct Cache {
 impl Cache {
     pub(crate) fn new(client: Client) -> Self {
         Self {
+            erasures: Erasures::new(client.clone()),
             client,
             in_flight: SingleFlight::default(),
             versions: Versions::default(),
@@ -223,6 +232,14 @@ impl Cache {
         // A refresh leaves the key empty for a moment, in which an identical call must not fill it.
         if slot.is_refresh && slot.leader.is_none() {
             slot.leader = self.in_flight.lead(slot.flight);
+        }
+
+        if self
+            .erasures
+            .cover(&response.owner, response.occurred)
+            .await?
+        {
+            return Ok(None);
         }
 
         let observed = if route.model_version.is_none() {

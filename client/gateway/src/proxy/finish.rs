@@ -143,7 +143,7 @@ impl Call {
         let write = self
             .cache_slot
             .take()
-            .and_then(|slot| Some((slot, self.cacheable_response(outcome)?)));
+            .and_then(|slot| Some((slot, self.cacheable_response(&gateway, outcome)?)));
         let mut follow_up = text.and_then(|text| {
             self.prepare_follow_up(
                 &gateway,
@@ -219,24 +219,27 @@ impl Call {
         let attempt = self.attempt.take()?;
         gateway.metrics.semantic_pending.inc();
 
-        let origin = CallOrigin {
+        Some(FollowUp {
+            route: Arc::clone(&self.route),
+            actor: self.actor.clone(),
+            origin: self.origin(gateway),
+            attempt,
+            response,
+        })
+    }
+
+    fn origin(&self, gateway: &Gateway) -> CallOrigin {
+        CallOrigin {
             decision: self.trace.decision.clone(),
             persons: self.persons.clone(),
             trace_id: self.trace.trace_id.clone(),
             span_id: self.trace.span_id.clone(),
             occurred: self.occurred,
             source: gateway.journal.name().to_owned(),
-        };
-        Some(FollowUp {
-            route: Arc::clone(&self.route),
-            actor: self.actor.clone(),
-            origin,
-            attempt,
-            response,
-        })
+        }
     }
 
-    fn cacheable_response(&self, outcome: Outcome) -> Option<NewResponse> {
+    fn cacheable_response(&self, gateway: &Gateway, outcome: Outcome) -> Option<NewResponse> {
         if outcome.http_status != Some(StatusCode::OK) || outcome.parsed.check_cacheable().is_err()
         {
             return None;
@@ -244,6 +247,8 @@ impl Call {
 
         Some(NewResponse {
             metadata: self.cache_metadata(&outcome),
+            owner: self.origin(gateway).owner(),
+            occurred: self.occurred,
             media_type: outcome.media_type.split(';').next()?.to_owned(),
             observed: outcome.parsed.model,
             value: outcome.body.into_complete()?.into(),

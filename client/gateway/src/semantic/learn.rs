@@ -132,7 +132,7 @@ impl<C: Chat> Learner<'_, C> {
             answer,
             occurred: self.origin.occurred,
             expires: written.expires,
-            owner: self.origin.owner()?,
+            owner: self.origin.owner(),
         })
     }
 

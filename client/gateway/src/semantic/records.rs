@@ -74,10 +74,11 @@ impl CallOrigin {
         }
     }
 
-    /// Returns the decision and the persons whose erasure covers this call's row.
-    pub(super) fn owner(&self) -> Option<WaitingRecord> {
-        let subject = candor_records::parse_subject(&self.decision).ok()?;
-        Some(owner(subject, self.persons.clone(), self.occurred))
+    /// Returns the decision and the persons whose erasure covers this call's row and response.
+    pub(crate) fn owner(&self) -> WaitingRecord {
+        let subject = candor_records::parse_subject(&self.decision)
+            .unwrap_or_else(|_| Subject::Decision(self.decision.clone()));
+        owner(subject, self.persons.clone(), self.occurred)
     }
 }
 
