@@ -36,6 +36,8 @@ pub(super) struct NotProved {
     findings: String,
     /// Whether the audit had met a stub or a removal, so that it may have got a mixture of both.
     pub(super) involves_expiry: bool,
+    /// Whether nothing is wrong but the age of the newest checkpoint.
+    pub(super) is_only_too_old: bool,
 }
 
 /// An audit in progress.
@@ -197,13 +199,13 @@ impl<'a> Audit<'a> {
     }
 
     /// Requires a checkpoint as recent as a live log would have at `time`. Otherwise a stalled node
-    /// could serve an old checkpoint indefinitely.
-    pub(super) fn require_fresh_checkpoint(&mut self, time: Micros) {
-        if let Some(log) = self.replay.log() {
-            let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
-            let since = time.0.saturating_sub(silence_ms.saturating_mul(1_000));
-            self.replay.require_sealed_since(Micros(since));
-        }
+    /// could serve an old checkpoint indefinitely. Returns the earliest time that passes.
+    pub(super) fn require_fresh_checkpoint(&mut self, time: Micros) -> Option<Micros> {
+        let log = self.replay.log()?;
+        let silence_ms = log.params.max_silence_ms.saturating_add(GRACE_MS);
+        let since = Micros(time.0.saturating_sub(silence_ms.saturating_mul(1_000)));
+        self.replay.require_sealed_since(since);
+        Some(since)
     }
 
     /// Returns the time by which a live log has gone on from the last entry.
@@ -335,6 +337,7 @@ impl<'a> Audit<'a> {
             outcome,
             findings: format!("entry {seq}: {}", escaped(&error.to_string())),
             involves_expiry: self.has_met_expiry,
+            is_only_too_old: false,
         }
     }
 
@@ -426,6 +429,7 @@ fn require_proved(report: LedgerReport, involves_expiry: bool) -> anyhow::Result
         outcome: report.outcome,
         findings: findings.join("; "),
         involves_expiry,
+        is_only_too_old: matches!(report.findings.as_slice(), [only] if only.code == "too-old"),
     };
     Err(error.into())
 }

@@ -131,3 +131,28 @@ async fn no_task_reports_success_or_publishes_a_date_while_ledger_time_is_ahead(
     run(root, "-30d", "backup create backup", 0, AHEAD);
     run(root, "-30d", "backup create backup", 1, "may have stalled");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_waits_for_the_next_checkpoint_if_the_newest_is_too_old() {
+    if is_waived("fault-tools") {
+        return eprintln!("WAIVED: fault-tools");
+    }
+
+    let setup = Setup::new(env!("CARGO_BIN_EXE_candor"))
+        .nodes(1)
+        .principal("acme", "reader", &[Right::Backup])
+        .sections("[sealing]\nmax_silence_ms = 1000\n");
+    let cluster = setup.bootstrap().await.unwrap();
+    let root = cluster.root();
+    super::write_clients(&cluster);
+
+    // A checkpoint may be two minutes old, so the first that passes is sealed in five seconds.
+    run(root, "+125s", "backup create backup", 0, "generation: 1");
+    run(
+        root,
+        "+0d",
+        "backup verify backup --trust policy",
+        0,
+        "proved",
+    );
+}

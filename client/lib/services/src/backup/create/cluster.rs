@@ -1,13 +1,14 @@
 //! What a backup reads from the cluster. Nothing here is trusted until it is audited.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
 use candor_client::{Config, Environment, Source, TlsFiles};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::ids::{Seq, TreeSize};
+use candor_ledger::time::Micros;
 
 use crate::backup::Status;
 use crate::backup::checkpoints::ParsedCheckpoint;
@@ -19,6 +20,9 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Attempts to fetch entries from a node that may lag behind the checkpoint.
 const FETCH_ATTEMPTS: u32 = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Enough for an election, and for the default `max_silence` that an idle leader then lets pass.
+const SEAL_TIMEOUT: Duration = Duration::from_secs(90);
+const SEAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Cluster(pub(super) Source);
 
@@ -48,6 +52,20 @@ impl Cluster {
     pub(super) async fn checkpoint(&self, size: u64) -> anyhow::Result<Option<ParsedCheckpoint>> {
         let page = self.checkpoints(size.saturating_sub(1)).await?;
         Ok(page.into_iter().find(|checkpoint| checkpoint.size == size))
+    }
+
+    /// Waits for a node with a checkpoint from `since` or later. Returns `false` if none gets one.
+    pub(super) async fn wait_for_seal(&self, since: Micros) -> anyhow::Result<bool> {
+        let started = Instant::now();
+        while started.elapsed() < SEAL_TIMEOUT {
+            let newest = ParsedCheckpoint::parse(self.0.newest_note().await?)?;
+            if newest.sealed >= since {
+                return Ok(true);
+            }
+            self.0.switch_node();
+            tokio::time::sleep(SEAL_POLL_INTERVAL).await;
+        }
+        Ok(false)
     }
 
     /// Fetches a non-empty page from the start of a range of entries.

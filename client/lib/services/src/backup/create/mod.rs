@@ -127,6 +127,7 @@ pub async fn create(
 
     let mut suspects = BTreeSet::new();
     let mut removals = Removals::default();
+    let mut has_waited = false;
     loop {
         let mut run = Run::start(context).await?;
         let error = match Box::pin(run.copy_and_audit(&suspects, &removals)).await {
@@ -139,6 +140,16 @@ pub async fn create(
             bail!(OVERTAKEN);
         }
         if let Some(not_proved) = error.downcast_ref::<NotProved>() {
+            // After a long stop, an idle cluster looks stalled until it has sealed again.
+            if not_proved.is_only_too_old
+                && !has_waited
+                && let Some(since) = run.fresh_since
+                && cluster.wait_for_seal(since).await?
+            {
+                has_waited = true;
+                continue;
+            }
+
             if removals.first != run.later_removals.first {
                 removals = std::mem::take(&mut run.later_removals);
             }
@@ -185,6 +196,8 @@ struct Run<'a> {
     has_expired: bool,
     /// The search for removals, at the position where this run's audit began.
     later_removals: Removals,
+    /// The time from which the audit accepts a checkpoint as the newest.
+    fresh_since: Option<Micros>,
     new_values: u64,
     bytes_verified: u64,
     warnings: Vec<String>,
@@ -221,6 +234,7 @@ impl<'a> Run<'a> {
             replaced: Vec::new(),
             has_expired: false,
             later_removals: Removals::default(),
+            fresh_since: None,
             new_values: 0,
             bytes_verified: 0,
             warnings: Vec::new(),
@@ -277,7 +291,7 @@ impl<'a> Run<'a> {
         audit.list_erasures(erased_from);
         self.push_earlier_stubs(&mut audit, expired).await?;
         self.copy_entries(&mut audit, expired).await?;
-        audit.require_fresh_checkpoint(started);
+        self.fresh_since = audit.require_fresh_checkpoint(started);
         let audited = audit.finish().await?;
 
         self.keep_changes(&audited.changes).await?;
