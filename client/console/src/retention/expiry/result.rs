@@ -14,6 +14,10 @@ use crate::uploads::{Destination, UploadStatus};
 pub(crate) const FINISHED: &str =
     "The nodes and this console have only the hashes of what expired.";
 
+/// A backup that still refers to the archive would get stubs without the removal that proves them.
+pub(super) const RUN_BACKUPS: &str = "Before a removal, have each backup that uses --archive run once with expiry on. Otherwise it \
+     cannot be restored by itself.";
+
 /// What a console cannot check, as lists under their headings.
 pub(crate) const UNSEEN: [(&str, &[&str]); 2] = [
     (
@@ -70,7 +74,8 @@ pub(crate) fn switch(snapshot: &Snapshot) -> Vec<String> {
         Err(obstacle) => lines.push(format!("Expiry is blocked: {obstacle}.")),
     }
 
-    if let Some(revision) = super::unconfirmed(snapshot) {
+    let unconfirmed = super::unconfirmed(snapshot);
+    if let Some(revision) = unconfirmed {
         lines.push(format!(
             "Revision {} of the retention settings, by {}, awaits a second administrator's \
              confirmation.",
@@ -82,6 +87,9 @@ pub(crate) fn switch(snapshot: &Snapshot) -> Vec<String> {
         lines.push(format!(
             "Longer periods of earlier revisions apply until {DELAY_DAYS} days after the confirmation."
         ));
+    }
+    if unconfirmed.is_some() || snapshot.expiries.last_removal() == 0 {
+        lines.push(RUN_BACKUPS.to_owned());
     }
     lines
 }

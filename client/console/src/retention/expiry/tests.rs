@@ -391,3 +391,20 @@ fn the_result_names_each_unchecked_copy_on_a_line_of_its_own() {
         assert!(lines.iter().any(|line| line.starts_with(&start)), "{copy}");
     }
 }
+
+#[test]
+fn the_preview_asks_for_a_run_of_the_backups_until_the_first_removal() {
+    with_ledger(async |ledger| {
+        ledger.allow_expiry(&trials(0, 0));
+        ledger.add(json!({"id": "a", "category": "trial"}));
+
+        let replica = ledger.replica().await;
+        let switch = || result::switch(&replica.snapshot().unwrap()).join(" ");
+        assert_contains(&switch(), result::RUN_BACKUPS);
+
+        assert_contains(&ledger.expire(&replica).await, "Removed 1 case");
+        ledger.seal();
+        replica.refresh().await.unwrap();
+        assert!(!switch().contains(result::RUN_BACKUPS));
+    });
+}
