@@ -37,15 +37,15 @@ use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
 
-/// Counts the uses of each version in the time range. It lists the versions of any time.
+/// Counts the uses of each version in the time range. It lists the versions of any time. A union of
+/// `decisions` and `calls` would read each segment twice.
 const USES_SQL: &str = "
     SELECT model, model_version, COUNT(CASE WHEN is_within AND kind = 'decision' THEN 1 END),
       COUNT(CASE WHEN is_within AND kind = 'inference' THEN 1 END)
     FROM (
       SELECT model, model_version, kind,
         LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ) AS is_within
-      FROM (SELECT model, model_version, kind, occurred, time FROM decisions
-        UNION ALL SELECT model, model_version, kind, occurred, time FROM calls) AS records
+      FROM entries WHERE kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq)
     ) AS uses WHERE model IS NOT NULL GROUP BY model, model_version";
 
 #[derive(Template)]

@@ -89,13 +89,7 @@ impl Savings {
         let range = Frame::current().range.clone();
         let mut rows = usage_by_model(view, &range, &prices).await?;
         let mut total = SavingsTotal::from_rows(&rows);
-
-        let set_reads = |[reads, calls]: [Option<&str>; 2]| {
-            total.unrecorded = count(reads)?.saturating_sub(count(calls)?);
-            Ok(())
-        };
-        let period = range.bounds()?;
-        view.tables.each_row(READS_SQL, period, set_reads).await?;
+        total.unrecorded = unrecorded_hits(view, &range).await?;
 
         let mut previous = None;
         if let Some(range) = range.previous() {
@@ -161,6 +155,26 @@ impl Savings {
     fn money(&self, amount: f64) -> String {
         money(amount, &self.currency)
     }
+}
+
+/// Counts the cache's hits in excess of the recorded calls that it served.
+async fn unrecorded_hits(view: &View, range: &Range) -> anyhow::Result<u64> {
+    let may_have_hits = view
+        .snapshot
+        .parts()
+        .any(|part| part.outline.may_have("op", |op| op == "cache.read_hit"));
+    if !may_have_hits {
+        return Ok(0);
+    }
+
+    let mut unrecorded = 0;
+    let set = |[reads, calls]: [Option<&str>; 2]| {
+        unrecorded = count(reads)?.saturating_sub(count(calls)?);
+        Ok(())
+    };
+    let period = range.bounds()?;
+    view.tables.each_row(READS_SQL, period, set).await?;
+    Ok(unrecorded)
 }
 
 async fn usage_by_model(
