@@ -21,6 +21,13 @@ const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The rows of a table.
 pub(crate) enum Source<'s> {
     Sql(&'s str, Vec<(String, String)>),
+    /// A query, and a cheaper one for the number of its rows. That has the column `total`, and needs
+    /// no other tables or parameters. It is of no use for a filtered window.
+    Counted {
+        sql: &'s str,
+        params: Vec<(String, String)>,
+        count_sql: &'s str,
+    },
     Rows(RecordBatch),
     /// A query for some rows of a result that is neither sorted nor filtered. They must cover the
     /// window. `skipped` rows precede them.
@@ -49,7 +56,7 @@ impl Tables {
         source: Source<'_>,
         window: &Window<'_>,
     ) -> anyhow::Result<(Vec<RecordBatch>, Option<usize>)> {
-        if let Source::Sql(sql, _) = &source {
+        if let Source::Sql(sql, _) | Source::Counted { sql, .. } = &source {
             guard::check_complexity(sql)?;
             self.load_results_for(sql).await?;
         }
@@ -84,17 +91,12 @@ impl Tables {
             return Ok((batches, Some(offset + fetched)));
         }
 
-        let plan = self.plan(&source);
-        let filter = window.filter.to_owned();
-        let total = self.collect(async move {
-            apply_filter(plan.await?, &filter)?
-                .aggregate(Vec::new(), vec![count(lit(1)).alias("rows")])
-        });
+        let total = self.collect(self.count_plan(&source, window.filter));
         let total = timeout(COUNT_TIMEOUT, total)
             .await
             .ok()
             .and_then(Result::ok)
-            .and_then(|total| number(&total, "rows").ok()?);
+            .and_then(|total| number(&total, "total").ok()?);
         Ok((batches, total.and_then(|total| total.try_into().ok())))
     }
 
@@ -104,7 +106,7 @@ impl Tables {
         source: Source<'_>,
         window: &Window<'_>,
     ) -> anyhow::Result<Vec<RecordBatch>> {
-        if let Source::Sql(sql, _) = &source {
+        if let Source::Sql(sql, _) | Source::Counted { sql, .. } = &source {
             self.load_results_for(sql).await?;
         }
 
@@ -117,11 +119,35 @@ impl Tables {
 
     fn plan(&self, source: &Source<'_>) -> BoxFuture<'static, Result<DataFrame>> {
         match source {
-            Source::Sql(sql, params) | Source::Excerpt { sql, params, .. } => {
+            Source::Sql(sql, params)
+            | Source::Counted { sql, params, .. }
+            | Source::Excerpt { sql, params, .. } => {
                 self.statement(sql, params.clone(), None).boxed()
             }
             Source::Rows(rows) => ready(self.context.read_batch(rows.clone())).boxed(),
         }
+    }
+
+    /// Returns a plan whose column `total` is the number of rows that match a filter.
+    fn count_plan(
+        &self,
+        source: &Source<'_>,
+        filter: &str,
+    ) -> BoxFuture<'static, Result<DataFrame>> {
+        if let Source::Counted {
+            count_sql, params, ..
+        } = source
+            && filter.is_empty()
+        {
+            return self.statement(count_sql, params.clone(), None).boxed();
+        }
+
+        let plan = self.plan(source);
+        let filter = filter.to_owned();
+        Box::pin(async move {
+            apply_filter(plan.await?, &filter)?
+                .aggregate(Vec::new(), vec![count(lit(1)).alias("total")])
+        })
     }
 }
 

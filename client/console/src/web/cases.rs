@@ -334,12 +334,22 @@ impl CaseSelection {
         let is_sorted = !frame.param(&format!("{TABLE}-sort")).is_empty();
         let is_filtered = !frame.param(&format!("{TABLE}-filter")).is_empty();
         let sql;
+        let count_sql;
         let source = if !is_sorted && !is_filtered && self.truncation_notice.is_none() {
             Source::Rows(self.newest(frame).await?)
         } else {
             self.skip_segments(frame, false)?;
             sql = self.sql(false);
-            Source::Sql(&sql, self.params.clone())
+            // Counting the cases need not rank the records of each.
+            count_sql = format!(
+                "SELECT COUNT(DISTINCT decision) AS total FROM entries WHERE {}",
+                self.condition
+            );
+            Source::Counted {
+                sql: &sql,
+                params: self.params.clone(),
+                count_sql: &count_sql,
+            }
         };
         let listing = Listing {
             id: TABLE,

@@ -160,7 +160,7 @@ pub(super) async fn run_saved(
         let listing = Listing {
             id: RESULT,
             title: "Result",
-            source: Source::Sql(&sql, params),
+            source: saved_source(&name, &sql, params),
             rows: ROWS_FULL_PAGE,
             empty: empty_text(&name),
         };
@@ -274,6 +274,23 @@ fn joined_entries(name: &str) -> Option<&'static str> {
         "without-approval" => "SELECT seq FROM unapproved_uses",
         _ => return None,
     })
+}
+
+/// Returns the rows of a saved query. If each is a stored result, counting them reads no segment.
+fn saved_source<'s>(name: &str, sql: &'s str, params: Vec<(String, String)>) -> Source<'s> {
+    let count_sql = match name {
+        "overrides" => {
+            "SELECT COUNT(*) AS total FROM case_reviews WHERE is_override
+               AND occurred BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ)"
+        }
+        "waiting-for-review" => "SELECT COUNT(*) AS total FROM required_reviews WHERE is_waiting",
+        _ => return Source::Sql(sql, params),
+    };
+    Source::Counted {
+        sql,
+        params,
+        count_sql,
+    }
 }
 
 /// Explains why a saved query may have no rows.
@@ -399,7 +416,7 @@ impl View {
         let table = self.list(Listing {
             id: name,
             title: query.title(),
-            source: Source::Sql(&sql, params),
+            source: saved_source(name, &sql, params),
             rows: ROWS_COMPACT,
             empty: empty_text(name),
         });

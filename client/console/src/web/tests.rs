@@ -246,6 +246,51 @@ fn a_list_reads_only_the_segments_of_its_page() {
 }
 
 #[test]
+fn the_total_of_a_table_is_that_of_its_filtered_rows() {
+    with_ledger(async |ledger| {
+        for number in 0..60 {
+            let id = format!("case-{number}");
+            let environment = if number % 20 == 0 { "test" } else { "live" };
+            let common =
+                json!({"id": id, "model": "m", "model_version": "1", "environment": environment});
+            let is_waiting = (20..35).contains(&number);
+            let records = json!([{"kind": "inference"}, {"review_required": is_waiting}]);
+            ledger.add_all(&common, &records);
+            if number < 20 {
+                ledger.add(json!({"id": id, "kind": "review", "by": "anna", "action": "stop"}));
+            }
+            if number == 2 {
+                ledger.advance(Duration::from_hours(24));
+            }
+        }
+        let wrong = json!([
+            {"model": "m", "model_version": "1", "source_id": "row"},
+            {"kind": "import_retraction", "retracted_entries": [ledger.end().0], "reason_code": "mistake"},
+        ]);
+        ledger.add_all(&json!({"id": "wrong"}), &wrong);
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        for (path, total) in [
+            ("/cases?rows-sort=1", 60),
+            ("/cases?rows-sort=1&environment=live", 57),
+            ("/dashboards/reviews", 20),
+            ("/dashboards/reviews", 15),
+            ("/dashboards/reviews?environment=live", 19),
+            ("/dashboards/reviews?environment=live", 14),
+            ("/dashboards/reviews?range=2025-05-15..", 17),
+            ("/dashboards/reviews?overrides-filter=case-1", 11),
+        ] {
+            user.get(path)
+                .await
+                .expect(200, &format!("0 of {total}</span>"));
+        }
+
+        let uses = r#"<bdi>60</bdi></td><td class="number"><bdi>60</bdi>"#;
+        user.get("/models").await.expect(200, uses);
+    });
+}
+
+#[test]
 fn a_dashboard_reads_only_the_segments_of_its_rows() {
     with_ledger(async |ledger| {
         let add_segment = |records| {
