@@ -231,7 +231,7 @@ impl Client {
             };
 
             // A record that waited in a journal existed before its entry.
-            let since = occurred(entry).min(entry.time);
+            let since = occurred(entry);
             for person in tenant::persons_of(&add.record) {
                 for name in person_targets(self.pseudonyms_under(&state.register, person)) {
                     let target = targets.entry(name).or_insert_with(|| RequestTarget {

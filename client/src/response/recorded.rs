@@ -79,7 +79,8 @@ impl Recorded {
         self.entry.seq
     }
 
-    /// Returns the time in a record's field `occurred`, or else the time of the entry.
+    /// Returns the time in a record's field `occurred`, or the time of the entry if that is earlier
+    /// or there is no such field.
     pub fn occurred(&self) -> Micros {
         occurred(&self.entry)
     }
@@ -105,5 +106,5 @@ pub(crate) fn occurred(entry: &Entry) -> Micros {
         _ => None,
     };
     let stated = stated.and_then(|time| candor_records::parse_timestamp(time).ok());
-    stated.unwrap_or(entry.time)
+    stated.map_or(entry.time, |time| time.min(entry.time))
 }
