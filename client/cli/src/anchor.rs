@@ -55,7 +55,7 @@ enum Command {
     /// Create the key that signs heads, and print its verifier key for the witnesses.
     ///
     /// Witnesses register this key once, so back it up. A thief could make them refuse your ledger,
-    /// but could not forge evidence.
+    /// and could deceive a verifier of tlog-proofs that requires no checker.
     Keygen {
         /// The ledger's origin. Default: the one in the client configuration.
         #[arg(long)]

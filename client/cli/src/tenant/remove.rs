@@ -38,7 +38,7 @@ const POLLS_MAX: usize = 150;
 
 /// Remove a tenant: revoke its tokens, erase its contents and outputs, and export its entries.
 ///
-/// This cannot be undone, and the name cannot be used again. The tenant's entries are permanent. The
+/// This cannot be undone, and the name cannot be used again. The tenant's entries remain. The
 /// export has them, with the proof of each erasure, and no contents. If a legal hold keeps anything,
 /// the rest is erased and the exit status is 1. Run the command again to finish a removal.
 #[derive(Args)]

@@ -285,8 +285,8 @@ fn the_total_of_a_table_is_that_of_its_filtered_rows() {
                 .expect(200, &format!("0 of {total}</span>"));
         }
 
-        let uses = r#"<bdi>60</bdi></td><td class="number"><bdi>60</bdi>"#;
-        user.get("/models").await.expect(200, uses);
+        let counts = r#"<bdi>60</bdi></td><td class="number"><bdi>60</bdi>"#;
+        user.get("/models").await.expect(200, counts);
     });
 }
 
