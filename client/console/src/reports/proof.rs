@@ -84,7 +84,8 @@ impl ProofBasis {
                     fetched,
                     expiries,
                 } => {
-                    return Self::from_excerpts(client, scope, last, &runs, expiries, fetched).await;
+                    return Self::from_excerpts(client, scope, last, &runs, expiries, fetched)
+                        .await;
                 }
                 PeriodProof::Missing(gap) => return without_proof(gap),
                 PeriodProof::Unsupported => {}
