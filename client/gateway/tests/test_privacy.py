@@ -134,10 +134,13 @@ class Erasure(unittest.TestCase):
         self.gateway = Gateway(f'client = "{client}"\n{settings}')
         self.addCleanup(self.gateway.stop)
 
-    def is_hit(self, prompt: str) -> bool:
+    def call(self, prompt: str) -> httpx.Response:
         body = {"model": self.name, "messages": [{"role": "user", "content": prompt}]}
         url, headers = f"{self.gateway.url}/chat/completions", {"x-candor-person": self.name}
-        response = httpx.post(url, json=body, headers=headers, timeout=TIMEOUT_S)
+        return httpx.post(url, json=body, headers=headers, timeout=TIMEOUT_S)
+
+    def is_hit(self, prompt: str) -> bool:
+        response = self.call(prompt)
         self.assertEqual(response.status_code, 200, response.text)
         return response.headers["x-candor-cache"] == "hit"
 
@@ -152,15 +155,16 @@ class Erasure(unittest.TestCase):
 
     def wait_until_cached(self, prompt: str) -> None:
         def is_cached() -> bool:
-            self.upstream.scripts.put(self.respond)
-            return self.is_hit(prompt)
+            # The gateway refuses calls until the nodes have loaded its token.
+            if self.upstream.scripts.empty():
+                self.upstream.scripts.put(self.respond)
+            return self.call(prompt).headers.get("x-candor-cache") == "hit"
 
         wait_for(is_cached, lambda: f"`{prompt}` is not cached")
         # The hit has left its script unused.
         self.upstream.scripts.get_nowait()
 
     def test_a_response_is_not_cached_if_its_person_is_erased_during_the_call(self) -> None:
-        # This also waits for the nodes to load the token.
         self.wait_until_cached("before")
         self.gateway.wait_until_recorded()
 
