@@ -1,6 +1,6 @@
 //! The fields that the schemas name, their types, and their aliases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 
 use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
@@ -112,6 +112,19 @@ static KINDS: LazyLock<BTreeMap<&str, Types>> = LazyLock::new(|| {
         .collect()
 });
 
+/// The kinds that have each field, in the order of [`KINDS`]. Every field of every record is looked
+/// up several times, and most names are in few kinds or none.
+static FIELDS: LazyLock<HashMap<&str, Vec<(&str, &FieldType)>>> = LazyLock::new(|| {
+    let mut fields: HashMap<_, Vec<_>> = HashMap::new();
+    for (kind, types) in KINDS.iter() {
+        for (field, field_type) in types {
+            let kinds = fields.entry(field.as_str()).or_default();
+            kinds.push((*kind, field_type));
+        }
+    }
+    fields
+});
+
 /// Every field name and alias, in the form that [`fold_name`] gives.
 pub(crate) static NAMES: LazyLock<BTreeMap<String, Match>> = LazyLock::new(|| {
     // No column or alias may stand for a field that only the SDK sets.
@@ -194,10 +207,16 @@ pub fn field_of(name: &str) -> &str {
 
 /// Returns the type of a field of this kind. A kind without a schema has the fields of a decision.
 pub(crate) fn type_of(kind: &str, field: &str) -> Option<&'static FieldType> {
-    let decision = KINDS.get("decision")?;
-    match KINDS.get(kind).unwrap_or(decision).get(field) {
-        // Searches index these two in records of every kind.
-        None if matches!(field, "model" | "model_version") => decision.get(field),
+    let kinds = FIELDS.get(field)?;
+    let type_in = |kind: &str| {
+        let found = kinds.iter().find(|(other, _)| *other == kind);
+        found.map(|(_, field_type)| *field_type)
+    };
+
+    // Searches index these two in records of every kind.
+    let is_indexed = matches!(field, "model" | "model_version");
+    match type_in(kind) {
+        None if is_indexed || !is_known_kind(kind) => type_in("decision"),
         field_type => field_type,
     }
 }
@@ -220,12 +239,13 @@ pub(crate) fn is_added(kind: &str, field: &str) -> bool {
 
 /// Returns a field's type in whichever schema has it.
 pub(crate) fn type_in_any_kind(field: &str) -> Option<&'static FieldType> {
-    type_of("decision", field).or_else(|| KINDS.values().find_map(|types| types.get(field)))
+    let (_, first) = FIELDS.get(field)?.first()?;
+    type_of("decision", field).or(Some(first))
 }
 
 /// Whether Candor has a schema for this kind of record.
 pub fn is_known_kind(kind: &str) -> bool {
-    KINDS.contains_key(kind)
+    SCHEMAS.iter().any(|(known, _)| *known == kind)
 }
 
 /// Returns the warning for a kind without a schema, which may be a typing error.
@@ -328,6 +348,13 @@ pub(crate) fn snake_case(name: &str) -> String {
 
 /// Removes case and punctuation.
 pub(crate) fn fold_name(name: &str) -> String {
+    // Nearly all names are ASCII, which needs none of Unicode's tables.
+    if name.is_ascii() {
+        let mut folded = name.to_ascii_lowercase();
+        folded.retain(|char| char.is_ascii_alphanumeric());
+        return folded;
+    }
+
     let letters = name.chars().filter(|char| char.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }
