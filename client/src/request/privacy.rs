@@ -8,7 +8,7 @@
 //! comparisons work as they do without a key, both for key holders and for those who see only the
 //! ledger.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use aes_siv::KeyInit as _;
 use aes_siv::siv::Aes256Siv;
@@ -53,6 +53,8 @@ pub struct TenantKey {
     tenant: String,
     digest: Zeroizing<[u8; 32]>,
     id: [u8; 4],
+    /// The result of [`Self::check`], which every record needs.
+    check: OnceLock<TaggedDigest>,
     /// `None` in an auditor's key.
     secrets: Option<Secrets>,
     /// The other keys of this key's ring, oldest first.
@@ -130,6 +132,7 @@ impl TenantKey {
                 tenant: tenant.to_owned(),
                 digest: Zeroizing::new(digest.try_into().ok()?),
                 id: *id,
+                check: OnceLock::new(),
                 secrets: None,
                 earlier: Vec::new(),
             })
@@ -286,8 +289,10 @@ impl TenantKey {
 
     /// Computes the value by which the tenant's register recognises this key.
     pub(crate) fn check(&self) -> TaggedDigest {
-        let id = TaggedDigest::sha3(sha3_256(self.id().as_bytes()));
-        self.pseudonym("key-check", id)
+        *self.check.get_or_init(|| {
+            let id = TaggedDigest::sha3(sha3_256(self.id().as_bytes()));
+            self.pseudonym("key-check", id)
+        })
     }
 
     pub(super) fn earlier(&self) -> &[Arc<Self>] {
@@ -309,6 +314,7 @@ impl TenantKey {
             tenant: self.tenant.clone(),
             digest: self.digest.clone(),
             id: self.id,
+            check: self.check.clone(),
             secrets: None,
             earlier: Vec::new(),
         }
@@ -348,6 +354,7 @@ impl TenantKey {
             tenant: tenant.to_owned(),
             digest,
             id,
+            check: OnceLock::new(),
             secrets: Some(Secrets { root, value }),
             earlier: Vec::new(),
         })
