@@ -12,13 +12,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 
 use super::erased::{erase, is_on_disk};
-use super::fatal_bucket::{kill_at, refused_with_versions};
+use super::fatal_bucket::{kill_at, run_with_versions};
 use super::{fields, files, output, refused, run, start, write};
 use crate::common::candor;
 
 const CREATE: &str = "backup create copy --config backup.toml";
 const VERIFY: &str = "backup verify copy --trust policy";
 const ENTRIES: &str = "ledger/entries/000000000000.jsonl";
+const DENIED: &str = "<Error><Code>AccessDenied</Code></Error>";
 
 /// Replaces the backup `copy` with the directory `from`.
 fn reset(root: &Path, from: &str) {
@@ -126,22 +127,36 @@ async fn a_run_that_is_killed_at_any_write_leaves_a_backup_that_the_next_complet
 async fn an_erasure_is_not_called_done_in_a_bucket_that_does_not_show_its_versions() {
     let cluster = cluster_after_two_runs().await;
     let root = cluster.root();
-    let denied = "<Error><Code>AccessDenied</Code></Error>";
     let empty = "<ListVersionsResult><IsTruncated>false</IsTruncated></ListVersionsResult>";
     for (listing, expected) in [
-        ((403, denied), "old versions in `s3://bucket/copy/tail`"),
+        ((403, DENIED), "old versions in `s3://bucket/copy/tail`"),
         ((200, empty), "lists none of this file"),
     ] {
         reset(root, "before");
         let mut command = candor(root);
         command.args("backup create s3://bucket/copy --config backup.toml".split(' '));
-        let errors = refused_with_versions(listing, command, root);
+        let (has_succeeded, errors) = run_with_versions(listing, command, root);
+        assert!(!has_succeeded, "{errors}");
         assert!(errors.contains("is published, but"), "{errors}");
         assert!(errors.contains(expected), "{errors}");
 
         // Once deleted, the file would have a version that no later run finds.
         assert!(is_on_disk(&root.join("copy"), &output(0)), "{errors}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_warns_if_it_cannot_look_for_deleted_entries() {
+    let cluster = cluster_after_two_runs().await;
+    let root = cluster.root();
+    let mut command = candor(root);
+    let restore = "backup restore --from s3://bucket/before --folder restored --trust policy";
+    command.args(restore.split(' '));
+
+    let (has_succeeded, errors) = run_with_versions((403, DENIED), command, root);
+    assert!(has_succeeded, "{errors}");
+    let expected = "cannot list the old versions in `s3://bucket/before/tail`";
+    assert!(errors.contains(expected), "{errors}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

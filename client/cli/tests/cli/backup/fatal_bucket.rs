@@ -32,13 +32,13 @@ pub(super) fn kill_at(step: usize, mut command: Command, root: &Path) -> bool {
     false
 }
 
-/// Runs a command that must fail, with `root` as a bucket that gives every upload a version, and
-/// has one answer to every request for the list of them. Returns the command's errors.
-pub(super) fn refused_with_versions(
+/// Runs a command with `root` as a bucket that gives every upload a version, and has one answer to
+/// every request for the list of them. Returns whether the command succeeded, and its errors.
+pub(super) fn run_with_versions(
     listing: (u16, &str),
     mut command: Command,
     root: &Path,
-) -> String {
+) -> (bool, String) {
     const NO_LOCK: &str = "<Error><Code>ObjectLockConfigurationNotFoundError</Code></Error>";
 
     let errors = root.join("errors.log");
@@ -57,9 +57,8 @@ pub(super) fn refused_with_versions(
         respond(&stream, status, "x-amz-version-id: 1\r\n", &body);
     }
 
-    let errors = fs::read_to_string(errors).unwrap();
-    assert!(!child.0.wait().unwrap().success(), "{errors}");
-    errors
+    let has_succeeded = child.0.wait().unwrap().success();
+    (has_succeeded, fs::read_to_string(errors).unwrap())
 }
 
 /// Runs a command with `root` as a bucket that it may only read. Returns its exit status and output.

@@ -29,7 +29,7 @@ use super::expiry::parse_entry;
 use super::location::{EntryReader, Location};
 use super::manifest::Manifest;
 use super::node_copy::NodeCopy;
-use super::published::ManifestState;
+use super::published::{ManifestState, TAIL};
 use super::surviving::Surviving;
 use super::tail;
 
@@ -278,14 +278,23 @@ impl LaterEntries {
     }
 
     /// Reads the tail of a backup whose newest generation has `size` entries. Returns a warning for
-    /// each segment that cannot be used.
+    /// each segment that cannot be used, and if deleted ones cannot be listed.
     pub(super) async fn read_tail(
         &mut self,
         location: &Location,
         size: u64,
     ) -> anyhow::Result<Vec<String>> {
+        let continuation = tail::after(&location.storage, size).await?;
         let mut warnings = Vec::new();
-        for first in tail::after(&location.storage, size).await? {
+        if let Some(error) = continuation.unknown {
+            let place = location.storage.describe(TAIL);
+            warnings.push(format!(
+                "cannot list the old versions in {place}, so the newest entries are missing if \
+                 files were deleted there: {error:#}"
+            ));
+        }
+
+        for first in continuation.firsts {
             let segment = match catch_damage(tail::load_after(location, first, size).await)? {
                 Ok(Some(segment)) => segment,
                 Ok(None) => continue,

@@ -497,7 +497,7 @@ impl<'a> Plan<'a> {
             {
                 write_awaited(decode_values(&location.load(&stored.file).await?)?)?;
             }
-            for first in tail::after(&location.storage, manifest.size).await? {
+            for first in tail::after(&location.storage, manifest.size).await?.firsts {
                 let segment = tail::load_after(location, first, manifest.size).await;
                 if let Ok(Some(segment)) = catch_damage(segment)? {
                     write_awaited(segment.values)?;

@@ -40,6 +40,14 @@ pub(super) struct Segment {
     pub(super) audit: Vec<u8>,
 }
 
+/// The segments that may continue a generation.
+pub(super) struct Continuation {
+    /// Where they start.
+    pub(super) firsts: BTreeSet<u64>,
+    /// Why deleted ones are left out. A bucket without versioning need not permit their list.
+    pub(super) unknown: Option<anyhow::Error>,
+}
+
 /// The segments that a generation supersedes.
 pub(super) struct Superseded {
     /// Where they start, in ascending order.
@@ -124,8 +132,8 @@ pub(super) async fn newest(location: &Location, size: u64) -> anyhow::Result<Opt
     Ok(None)
 }
 
-/// Returns where the segments start that may have entries after the first `size`, deleted ones too.
-pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<BTreeSet<u64>> {
+/// Finds the segments that may have entries after the first `size`, deleted ones too.
+pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<Continuation> {
     let mut firsts = BTreeSet::new();
     let mut last_below = None;
     let mut add = |first: u64| {
@@ -143,13 +151,12 @@ pub(super) async fn after(storage: &Storage, size: u64) -> anyhow::Result<BTreeS
         }
         true
     };
-    // A bucket without versioning need not permit this.
-    drop(storage.visit_versioned(TAIL, add_version).await);
+    let unknown = storage.visit_versioned(TAIL, add_version).await.err();
 
     if !firsts.contains(&size) {
         firsts.extend(last_below);
     }
-    Ok(firsts)
+    Ok(Continuation { firsts, unknown })
 }
 
 /// Loads a segment that [`after`] named, unless a generation of `size` entries supersedes it.

@@ -142,7 +142,7 @@ async fn verify_tail(
     verified: &mut Verified,
 ) -> anyhow::Result<()> {
     let size = manifest.size;
-    let firsts = tail::after(&location.storage, size).await?;
+    let firsts = tail::after(&location.storage, size).await?.firsts;
     if firsts.is_empty() {
         return Ok(());
     }
