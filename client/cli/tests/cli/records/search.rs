@@ -82,7 +82,7 @@ async fn records_are_found_by_any_id_by_their_key_and_by_a_local_day() {
         "credential_pseudonym": client.credential_pseudonym(&[b"sk-invented".to_vec()]),
     });
     let reported = json!({
-        "conversation": "chat 9", "event_id": 4711,
+        "occurred": "2999-01-01T00:00:00Z", "conversation": "chat 9", "event_id": 4711,
         "api_key_id": hex::encode(sha256_parts(&[b"sk-invented"])),
     });
     add(
@@ -104,6 +104,9 @@ async fn records_are_found_by_any_id_by_their_key_and_by_a_local_day() {
         ("4711", "reported"),
         ("--api-key-file api-key", "reported proxied"),
         ("--to 2026-04-28", ""),
+        // Nothing can have occurred after it was recorded.
+        ("--from 2998-01-01", ""),
+        ("--to 2998-01-01", "own reported proxied"),
         (
             "--from 2026-04-28 --to 2026-04-28 --timezone local",
             "proxied",
