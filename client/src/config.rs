@@ -161,7 +161,7 @@ struct ConfigFile {
     /// list, even an empty one, every other field outside the schema is erasable. Without it, a short
     /// custom field that a caller names explicitly is permanent, unless it looks personal.
     permanent_fields: Option<Vec<String>>,
-    /// Fields that became part of a schema in 0.2.0 and are to stay erasable, such as `["score"]`.
+    /// Fields that a schema gained after its release and are to stay erasable, such as `["score"]`.
     /// Such a field is otherwise permanent, with a warning unless it is in `permanent_fields`.
     erasable_fields: Option<Vec<String>>,
     /// A file with the trust policy: the public keys that responses are verified against. Get it

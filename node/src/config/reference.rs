@@ -68,9 +68,8 @@ fn the_configuration_reference_is_up_to_date() {
         comment.clear();
     }
 
-    page +=
-        "\n## Renamed keys\n\nThe old keys and their environment variables are still accepted. ";
-    page += "Versions up to 0.1.0 (rules 2) accept only the old names.\n\n";
+    page += "\n## Renamed keys\n\n";
+    page += "The old keys and their environment variables are still accepted.\n\n";
     page += "| Old key | Old environment variable | Current key |\n| --- | --- | --- |\n";
     for (section, current, old) in RENAMED {
         let variable = variable_name(section, old);
