@@ -126,6 +126,7 @@ class Quarter(Tenant):
     def administer(self) -> Page:
         """Names the organisation, adds the reviewers' group and a webhook, and meets a conflict."""
         page = self.sign_in(OLGA, "/settings")
+        self.assertIn("What you save is permanent", text(page), "the first page lacks her role")
         stale = page.context.new_page()
         stale.goto(page.url)
         for tab, name in ((page, "Acme Bank"), (stale, "Overwritten")):

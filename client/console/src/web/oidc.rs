@@ -268,6 +268,9 @@ async fn admit_by_groups(
         bail!("{name} is in no group that may sign in: ask an administrator");
     };
 
+    // Pages take the roles from the replica, and the user's first one follows at once.
+    console.refresh().await?;
+
     let token = provider.issued.token(own, &actor, &membership).await?;
     for _ in 1..NEW_TOKEN_ATTEMPTS {
         match client(console, &token).await {
