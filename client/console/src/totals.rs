@@ -42,6 +42,7 @@ pub(crate) struct Total {
     /// The name and the version as they were typed, separated by a space.
     pub(crate) model: String,
     pub(crate) stored_model: Option<String>,
+    pub(crate) stored_version: Option<String>,
     pub(crate) environment: Option<String>,
     pub(crate) occurred: Option<Span>,
     pub(crate) decisions: u32,
@@ -152,6 +153,7 @@ fn compute(
         let key = (period, model, environment);
         let total = totals.entry(key).or_insert_with(|| Total {
             stored_model: models.get(row).map(str::to_owned),
+            stored_version: versions.get(row).map(str::to_owned),
             environment: environment.map(str::to_owned),
             model: model
                 .into_iter()

@@ -24,7 +24,7 @@ use sha2::Sha256;
 pub(crate) const DIRECTORY: &str = "derived";
 
 /// Change this whenever a stored type, or the way in which it is computed, changes.
-const FORMAT: &str = "candor-console derived 3";
+const FORMAT: &str = "candor-console derived 4";
 
 pub(super) const TAG_BYTES: usize = 32;
 const KEY_ID_LEN: usize = 16;

@@ -291,6 +291,43 @@ fn the_total_of_a_table_is_that_of_its_filtered_rows() {
 }
 
 #[test]
+fn the_list_of_models_counts_uses_from_stored_totals() {
+    with_ledger(async |ledger| {
+        ledger.set("approvers", 1, &json!({"actors": ["risk"]}));
+        ledger.add(json!({
+            "id": "model:m/1", "kind": "model", "by": "risk", "event": "deployment_approved",
+            "mandate": {"bounds": [{"field": "prediction", "one_of": ["no"]}]},
+        }));
+        ledger.fill_segment();
+        ledger.advance(Duration::from_hours(24));
+
+        let common = json!({"model": "m", "model_version": "1", "prediction": "no"});
+        let records = json!([
+            {"id": "a", "occurred": "2025-05-15T09:00:10Z", "environment": "live"},
+            {"id": "b", "occurred": "2025-05-15T09:00:50Z", "environment": "live"},
+            {"id": "c", "kind": "inference", "environment": "test"},
+        ]);
+        ledger.add_all(&common, &records);
+        ledger.fill_segment();
+
+        let user = Browser::new(&ledger).await.signed_in().await;
+        let expect = async |query: &str, decisions: u8, calls: u8| {
+            let cells = format!(r#"{decisions}</bdi></td><td class="number"><bdi>{calls}</bdi>"#);
+            let page = user.get(&format!("/models?{query}")).await;
+            page.expect(200, &cells);
+        };
+        expect("", 2, 1).await;
+        expect("range=2025-05-15T09:00:30Z..", 1, 1).await;
+        expect("environment=live", 2, 0).await;
+        expect("environment=live&range=2020-01-01..2020-12-31", 0, 0).await;
+
+        // Reading it would fail.
+        ledger.damage_segment(64);
+        expect("", 2, 1).await;
+    });
+}
+
+#[test]
 fn a_dashboard_reads_only_the_segments_of_its_rows() {
     with_ledger(async |ledger| {
         let add_segment = |records| {

@@ -19,6 +19,7 @@ mod draft;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod uses;
 mod version;
 mod withdrawal;
 
@@ -36,17 +37,7 @@ use crate::governance::Judge;
 use crate::reports::table::Table;
 use crate::sql::Tables;
 use crate::sql::window::Source;
-
-/// Counts the uses of each version in the time range. It lists the versions of any time. A union of
-/// `decisions` and `calls` would read each segment twice.
-const USES_SQL: &str = "
-    SELECT model, model_version, COUNT(CASE WHEN is_within AND kind = 'decision' THEN 1 END),
-      COUNT(CASE WHEN is_within AND kind = 'inference' THEN 1 END)
-    FROM (
-      SELECT model, model_version, kind,
-        LEAST(occurred, time) BETWEEN CAST($since AS TIMESTAMPTZ) AND CAST($until AS TIMESTAMPTZ) AS is_within
-      FROM entries WHERE kind IN ('decision', 'inference') AND NOT retracted(seq) AND NOT is_copy(seq)
-    ) AS uses WHERE model IS NOT NULL GROUP BY model, model_version";
+use uses::UseCounts;
 
 #[derive(Template)]
 #[template(path = "models/list.html")]
@@ -56,12 +47,6 @@ struct ModelsPage {
     chart: Chart,
     tables: Vec<Table>,
     as_of: String,
-}
-
-#[derive(Default)]
-struct UseCounts {
-    decisions: u64,
-    calls: u64,
 }
 
 /// The lifecycle records of each model version, in the ledger's order.
@@ -117,21 +102,17 @@ async fn versions_table(view: &View, judge: &Judge) -> anyhow::Result<Table> {
         );
     }
 
-    let add = |row: [Option<&str>; 4]| {
-        let [model, version, decisions, calls] = row.map(Option::unwrap_or_default);
-        let calls: u64 = calls.parse()?;
-        let mut key = (model.to_owned(), version.to_owned());
-        if calls > 0 && !lifecycles.contains_key(&key) {
+    let period = Frame::current().range.period();
+    for (mut key, recorded) in uses::count(view, period).await? {
+        if recorded.calls > 0 && !lifecycles.contains_key(&key) {
+            let (model, version) = &key;
             key = other_spelling(&lifecycles, model, version).unwrap_or(key);
         }
 
-        let counts: &mut UseCounts = uses.entry(key).or_default();
-        counts.decisions += decisions.parse::<u64>()?;
-        counts.calls += calls;
-        Ok(())
-    };
-    let bounds = Frame::current().range.bounds()?;
-    view.tables.each_row(USES_SQL, bounds, add).await?;
+        let counts = uses.entry(key).or_default();
+        counts.decisions += recorded.decisions;
+        counts.calls += recorded.calls;
+    }
 
     let states = uses.keys().map(|version| {
         let events = lifecycles.get(version).map(Vec::as_slice);

@@ -1,0 +1,50 @@
+//! Counts the uses of each model version, from the segments' stored totals.
+
+use std::collections::BTreeMap;
+
+use tokio::task::{block_in_place, consume_budget};
+
+use crate::replica::outline::Span;
+use crate::totals::{self, Total};
+use crate::web::filter::PageFilter;
+use crate::web::view::View;
+
+#[derive(Default)]
+pub(super) struct UseCounts {
+    pub(super) decisions: u64,
+    pub(super) calls: u64,
+}
+
+/// Returns the uses in a period, by stored name and version. A version that was used only at other
+/// times has zeros.
+pub(super) async fn count(
+    view: &View,
+    period: Span,
+) -> anyhow::Result<BTreeMap<(String, String), UseCounts>> {
+    let mut uses = BTreeMap::<_, UseCounts>::new();
+    for part in view.snapshot.parts() {
+        for total in block_in_place(|| totals::stored(part))? {
+            if let Some(version) = selected_version(&total, &view.filter) {
+                uses.entry(version).or_default();
+            }
+        }
+
+        for total in block_in_place(|| totals::within(part, period, |_| 0))? {
+            if let Some(version) = selected_version(&total, &view.filter) {
+                let counts = uses.entry(version).or_default();
+                counts.decisions += u64::from(total.decisions);
+                counts.calls += u64::from(total.calls);
+            }
+        }
+        consume_budget().await;
+    }
+    Ok(uses)
+}
+
+/// Returns a total's name and version, if it has a model and passes the filter.
+fn selected_version(total: &Total, filter: &PageFilter) -> Option<(String, String)> {
+    let model = total.stored_model.as_deref()?;
+    let version = total.stored_version.as_deref().unwrap_or_default();
+    let is_selected = filter.matches(Some(model), total.environment.as_deref());
+    is_selected.then(|| (model.to_owned(), version.to_owned()))
+}
