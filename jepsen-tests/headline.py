@@ -260,7 +260,7 @@ def print_table(columns: dict[str, Figures]) -> None:
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
     add = parser.add_argument
-    add("programs", type=Path, help="the directory with the programs, such as target/dist")
+    add("programs", type=Path, help="the directory with the programs, such as target/release")
     add("--baseline", type=Path, metavar="DIR", help="the programs to compare with")
     add("--records", type=int, default=1_000_000, help="the size of the ledgers")
     add("--clients", type=int, default=256, help="the clients beside etcd")
