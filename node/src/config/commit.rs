@@ -16,10 +16,6 @@ pub struct SealingSection {
     /// while all callers are waiting.
     #[serde(rename = "interval_when_waiting_ms", alias = "awaited_ms")]
     pub awaited_ms: Option<u64>,
-    /// Time between two seals while nobody waits for one or reads the new entries. Defaults to 8000,
-    /// or to `interval_ms` if that is neither 250 nor 100.
-    #[serde(rename = "interval_when_unread_ms")]
-    pub unread_ms: Option<u64>,
     /// A group is closed as soon as it has this many operations. With 1, every operation gets its
     /// own three signatures, at about 150 per second and core.
     pub group_limit: u64,
@@ -35,8 +31,8 @@ const OLD_INTERVAL_MS: u64 = 100;
 /// The default of `sealing.interval_when_waiting_ms`.
 pub(crate) const WAITING_INTERVAL_MS: u64 = 40;
 
-/// The default of `sealing.interval_when_unread_ms`. A follower that polls every second is then at
-/// most ten seconds behind.
+/// With this time between two seals, a follower that polls every second is at most ten seconds
+/// behind.
 const UNREAD_INTERVAL_MS: u64 = 8_000;
 
 impl SealingSection {
@@ -46,10 +42,9 @@ impl SealingSection {
             .unwrap_or(self.custom_interval_or(WAITING_INTERVAL_MS))
     }
 
-    /// Returns `sealing.interval_when_unread_ms`, or its default.
-    pub fn unread_ms(&self) -> u64 {
-        self.unread_ms
-            .unwrap_or(self.custom_interval_or(UNREAD_INTERVAL_MS))
+    /// Returns the time between two seals while nobody waits for one or reads the new entries.
+    pub(crate) fn unread_ms(&self) -> u64 {
+        self.custom_interval_or(UNREAD_INTERVAL_MS)
     }
 
     /// An operator's own interval applies whoever is waiting.
@@ -66,7 +61,6 @@ impl Default for SealingSection {
         Self {
             interval_ms: INTERVAL_MS,
             awaited_ms: None,
-            unread_ms: None,
             group_limit: 16_384,
             max_silence_ms: 60_000,
         }

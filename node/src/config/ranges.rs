@@ -44,13 +44,6 @@ impl Config {
                 "expected 1 to 3600000",
             ),
             (
-                "sealing.interval_when_unread_ms",
-                sealing.unread_ms(),
-                1,
-                3_600_000,
-                "expected 1 to 3600000",
-            ),
-            (
                 "sealing.group_limit",
                 sealing.group_limit,
                 1,

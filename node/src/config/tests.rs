@@ -8,11 +8,9 @@ fn the_example_lists_every_key_with_its_default() {
     let sealing = config.sealing.clone();
     let default = SealingSection::default();
     assert_eq!(sealing.awaited_ms(), default.awaited_ms());
-    assert_eq!(sealing.unread_ms(), default.unread_ms());
     assert_eq!(
         SealingSection {
             awaited_ms: None,
-            unread_ms: None,
             ..sealing
         },
         default
@@ -38,7 +36,7 @@ fn the_example_lists_every_key_with_its_default() {
         .collect();
     assert_eq!(
         keys.len(),
-        42,
+        41,
         "a key is missing from the example: {keys:?}"
     );
 }

@@ -144,13 +144,6 @@ impl TestNode {
         self.start();
     }
 
-    /// Restarts the node so that a steady trickle of writes is sealed once a minute, unless it is read.
-    pub(crate) async fn seal_seldom_if_unread(&mut self) {
-        self.stop().await;
-        self.config.sealing.unread_ms = Some(3_600_000);
-        self.start();
-    }
-
     /// Restarts the node with an election timeout of more than a minute.
     pub(crate) async fn lengthen_election_timeout(&mut self) {
         self.stop().await;

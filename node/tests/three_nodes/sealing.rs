@@ -61,16 +61,15 @@ async fn checkpoint_size(node: &TestNode, is_tailing: bool) -> u64 {
 async fn a_trickle_of_writes_is_sealed_for_a_reader_on_any_node_but_not_for_one_that_tails() {
     let dir = tempfile::tempdir().unwrap();
     let mut nodes = start_cluster(dir.path(), &ClockOffset::default()).await;
-    for node in &mut nodes {
-        node.seal_seldom_if_unread().await;
-    }
     assert!(is_sealed(set(&nodes[0], &set_request(0)).await));
 
-    // The first writes are sealed at the usual interval.
+    // The first writes are sealed at the usual interval. After them, a seal that is due anyway may
+    // come just in time for one reader, but not for the next as well.
     let mut number = 0;
-    let (follower, seq) = loop {
+    let mut readers_served_in_a_row = 0;
+    while readers_served_in_a_row < 2 {
         number += 1;
-        assert!(number < 30, "each write was sealed although nobody read it");
+        assert!(number < 40, "seals do not follow the readers");
         let leader = leader_of(&nodes).await;
         let follower = &nodes[(leader + 1) % nodes.len()];
         let committed = SetRequest {
@@ -84,14 +83,15 @@ async fn a_trickle_of_writes_is_sealed_for_a_reader_on_any_node_but_not_for_one_
         tokio::time::sleep(Duration::from_millis(400)).await;
         checkpoint_size(follower, true).await;
         tokio::time::sleep(Duration::from_millis(300)).await;
-        if checkpoint_size(follower, true).await <= seq && number > 5 {
-            break (follower, seq);
-        }
-    };
+        let is_left_unsealed = checkpoint_size(follower, true).await <= seq && number > 5;
 
-    // One request is enough, even if a slow machine answers it before the seal.
-    checkpoint_size(follower, false).await;
-    until(follower, |status| status.sealed_size > seq).await;
+        if is_left_unsealed && checkpoint_size(follower, false).await > seq {
+            readers_served_in_a_row += 1;
+        } else {
+            readers_served_in_a_row = 0;
+        }
+    }
+
     for node in &mut nodes {
         node.stop().await;
     }
