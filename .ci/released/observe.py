@@ -21,6 +21,7 @@ env --ignore-environment PATH="$PATH" python -W ignore '{Path(__file__).with_nam
 ```
 """
 FIRST_EXAMPLE = "```sh\nSTART_DIRECTORY=$PWD\n```\n"
+BASELINE_ATTEMPTS = 4
 
 
 def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict[str, Any]:
@@ -46,6 +47,16 @@ def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict
     }
 
 
+def observe_baseline(page: Path, programs: Path) -> dict[str, Any]:
+    """Runs one page with the release's own programs, whose races nobody can mend any more."""
+    for _ in range(BASELINE_ATTEMPTS):
+        observation = observe(page, programs, {})
+        if "error" not in observation:
+            return observation
+        print(f"the release fails its own {page.name}: {observation['error']}", flush=True)
+    sys.exit(f"{page.name} failed {BASELINE_ATTEMPTS} times")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", action="store_true", help="these are the release's programs")
@@ -63,10 +74,10 @@ def main() -> None:
     observations = {}
     for page in examples.pages_below(arguments.sources):
         print(f"running {page.name}", flush=True)
-        observation = observe(page, arguments.programs, statuses)
-        if arguments.baseline and "error" in observation:
-            sys.exit(f"the release fails its own {page.name}: {observation['error']}")
-        observations[page.name] = observation
+        if arguments.baseline:
+            observations[page.name] = observe_baseline(page, arguments.programs)
+        else:
+            observations[page.name] = observe(page, arguments.programs, statuses)
 
     if statuses:
         sys.exit(f"these excused examples do not exist: {', '.join(statuses)}")
