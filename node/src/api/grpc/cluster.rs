@@ -330,6 +330,12 @@ impl<E: Env> Api<E> {
                 return Ok(());
             }
 
+            // A node that is stopping applies nothing more, so every further wait would end at once.
+            let is_stopping = self.ledger.applying.has_changed().is_err();
+            if is_stopping {
+                break;
+            }
+
             // Do not block: the operator's next change may be the one that restores the quorum.
             if self.lacks_cosigners()? {
                 tracing::warn!(
