@@ -2,6 +2,7 @@
 
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::FieldError;
+use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::field;
 
 use crate::request::record::NewRecord;
@@ -41,18 +42,24 @@ pub(crate) fn check_subject(record: &NewRecord) -> Result<(), FieldError> {
     Ok(())
 }
 
-#[cfg(feature = "schemas")]
 impl NewRecord {
-    /// Validates the record against its schema, as a client with this policy would before sending it.
+    /// Validates the record as a client with this policy would before sending it. Its schema is
+    /// checked only with the feature `schemas`.
     ///
     /// # Errors
     /// [`FieldError`] lists the invalid fields.
-    pub fn validate(
-        &self,
-        policy: &candor_records::privacy::PrivacyPolicy,
-    ) -> Result<(), FieldError> {
+    pub fn validate(&self, policy: &PrivacyPolicy) -> Result<(), FieldError> {
         super::permanence::warn_once(policy, self);
         check_subject(self)?;
+        #[cfg(feature = "schemas")]
+        self.check_permanent_fields(policy)?;
+        Ok(())
+    }
+}
+
+#[cfg(feature = "schemas")]
+impl NewRecord {
+    fn check_permanent_fields(&self, policy: &PrivacyPolicy) -> Result<(), FieldError> {
         let fields =
             super::conceal::normalize_fields(&self.kind, self.with_policy(policy).record, false);
         let fields =
