@@ -284,6 +284,12 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
     let location = Location::open(&args.location, args.archive.as_deref(), false)?;
     let location = location.with_scratch(args.scratch.clone());
     let verified = backup::verify(&location, &policy, &progress_callback()).await?;
+    if verified.is_tail_uncertain {
+        eprintln!(
+            "warning: cannot list the bucket's old versions, so it is unknown whether the newest \
+             entries were deleted"
+        );
+    }
 
     let backup = verified.backup;
     let fields = json!({

@@ -146,7 +146,7 @@ async fn an_erasure_is_not_called_done_in_a_bucket_that_does_not_show_its_versio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restore_warns_if_it_cannot_look_for_deleted_entries() {
+async fn restore_and_verify_warn_if_they_cannot_look_for_deleted_entries() {
     let cluster = cluster_after_two_runs().await;
     let root = cluster.root();
     let mut command = candor(root);
@@ -156,6 +156,13 @@ async fn a_restore_warns_if_it_cannot_look_for_deleted_entries() {
     let (has_succeeded, errors) = run_with_versions((403, DENIED), command, root);
     assert!(has_succeeded, "{errors}");
     let expected = "cannot list the old versions in `s3://bucket/before/tail`";
+    assert!(errors.contains(expected), "{errors}");
+
+    let mut command = candor(root);
+    command.args("backup verify s3://bucket/before --trust policy".split(' '));
+    let (has_succeeded, errors) = run_with_versions((403, DENIED), command, root);
+    assert!(has_succeeded, "{errors}");
+    let expected = "cannot list the bucket's old versions";
     assert!(errors.contains(expected), "{errors}");
 }
 

@@ -25,6 +25,9 @@ pub struct Verified {
     pub backup: Summary,
     /// The number of outputs that match their entries.
     pub outputs: u64,
+    /// Whether the bucket refused to list old versions, so that deleted files of the tail, which has
+    /// the newest entries, would go unnoticed.
+    pub is_tail_uncertain: bool,
 }
 
 /// Audits a backup, and checks each stored output against its entry.
@@ -130,7 +133,11 @@ pub(super) async fn verify_files(
         missing_outputs,
         sealed: Some(audited.sealed),
     };
-    Ok(Verified { backup, outputs })
+    Ok(Verified {
+        backup,
+        outputs,
+        is_tail_uncertain: false,
+    })
 }
 
 /// Audits the tail as a continuation of the newest generation, checks its values against its
@@ -142,7 +149,8 @@ async fn verify_tail(
     verified: &mut Verified,
 ) -> anyhow::Result<()> {
     let size = manifest.size;
-    let firsts = tail::after(&location.storage, size).await?.firsts;
+    let tail::Continuation { firsts, unknown } = tail::after(&location.storage, size).await?;
+    verified.is_tail_uncertain = unknown.is_some();
     if firsts.is_empty() {
         return Ok(());
     }
