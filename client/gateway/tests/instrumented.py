@@ -36,12 +36,13 @@ class Instrumented(unittest.TestCase):
         self.model = tool_model.start() + "/v1"
         self.gateway = Gateway(route("main", self.model) + PRICES)
         self.addCleanup(self.gateway.stop)
-        for model in ("clerk", "small-e"):
+        # A call is judged by the snapshot that answers it.
+        for model in ("clerk/clerk-2026", "small-e/1"):
             for event in ("evaluation_completed", "deployment_approved"):
                 run(
                     "record",
                     "add",
-                    f"model:{model}/1",
+                    f"model:{model}",
                     "--kind",
                     "model",
                     "--field",
