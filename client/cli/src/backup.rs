@@ -296,6 +296,7 @@ async fn verify(args: &VerifyArgs, output: Output) -> anyhow::Result<ExitCode> {
         "generation": backup.generation,
         "entries": backup.entries,
         "outputs": verified.outputs,
+        "tail_uncertain": verified.is_tail_uncertain,
         "missing_outputs": backup.missing_outputs,
         "sealed": time_text(backup.sealed),
     });

@@ -164,6 +164,12 @@ async fn restore_and_verify_warn_if_they_cannot_look_for_deleted_entries() {
     assert!(has_succeeded, "{errors}");
     let expected = "cannot list the bucket's old versions";
     assert!(errors.contains(expected), "{errors}");
+
+    let in_directory = run(root, "backup verify before --trust policy --output json");
+    assert!(
+        in_directory.contains(r#""tail_uncertain": false"#),
+        "{in_directory}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
