@@ -76,23 +76,24 @@ async fn wait_until(root: &Path, condition: impl AsyncFn() -> bool) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_throttled_import_waits_and_goes_on_in_order_after_the_leader_is_killed() {
     let setup = Setup::new(env!("CARGO_BIN_EXE_candor"));
-    let setup = setup.sections("[limits]\nsubjects_per_hour = 200\n");
+    let setup = setup.sections("[limits]\nsubjects_per_hour = 700\n");
     let mut cluster = setup.bootstrap().await.unwrap();
     let root = &cluster.root().to_owned();
     let client = cluster.client("service-a").unwrap();
-    let cases = write_rows(root, 400);
+    let cases = write_rows(root, 1_100);
     let import = start_import(root);
     wait_until(root, async || log_text(root).contains("is throttled")).await;
 
-    // A batch has 128 cases of two records. Each case counts once, so two batches are admitted.
-    // The third may begin before the last cases of the second are counted.
+    // A batch has 128 cases of two records. Each case counts once, so six batches are admitted. Two
+    // more can be in flight before the cases of the sixth are counted.
     let admitted = subjects(&client, "decision").await;
-    assert!((256..=384).contains(&admitted.len()), "{}", admitted.len());
-    assert_eq!(admitted, cases[..admitted.len()]);
+    let count = admitted.len();
+    assert!((768..=1_024).contains(&count), "{count}");
+    assert_eq!(admitted, cases[..count]);
 
-    // The next leader counts from zero.
+    // The next leader counts from zero, so it admits the rest.
     cluster.kill(cluster.leader().await.unwrap()).unwrap();
-    assert_contains(&finish(root, import), &["800 added, 0 already present"]);
+    assert_contains(&finish(root, import), &["2,200 added, 0 already present"]);
     for kind in ["decision", "outcome"] {
         assert_eq!(subjects(&client, kind).await, cases);
     }
