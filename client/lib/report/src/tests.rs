@@ -48,11 +48,11 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/retraction.rs", "a81a2d9d9f8d"),
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
-    ("records/src/timeline", "3f50cace8ad3"),
+    ("records/src/timeline", "60add8374b0d"),
     ("records/src/view.rs", "e07946ac221c"),
     ("report/src/cases.rs", "62d88810c9ef"),
     ("report/src/judge.rs", "2ccd7bf7486b"),
-    ("report/src/page", "8631e7d32e99"),
+    ("report/src/page", "020db41313a9"),
 ];
 
 fn path(relative: &str) -> PathBuf {

@@ -26,7 +26,7 @@ mod headline;
 mod model_events;
 
 pub use crate::view::seconds;
-pub use capture::{Capture, capture};
+pub use capture::{Capture, capture, capture_under};
 use headline::{Headline, describe_stated_review, format_value};
 pub use model_events::irregular_model_events;
 use model_events::irregular_under;
@@ -634,7 +634,8 @@ impl RecordEntry<'_> {
             return Vec::new();
         };
 
-        let mut facts = vec![("captured".to_owned(), capture(entry).by(&entry.actor))];
+        let captured = capture_under(self.revision, entry).by(&entry.actor);
+        let mut facts = vec![("captured".to_owned(), captured)];
         if record.delay() > SHIPPING_ALLOWANCE {
             let late = if record.is_late() { " late" } else { "" };
             facts.push((format!("recorded{late}"), seconds(entry.time)));

@@ -6,7 +6,7 @@ use std::fmt;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::mandate::{Answer, Question, Rating, ReviewState};
 use candor_records::schema::{Json, field};
-use candor_records::timeline::{Capture, capture, seconds};
+use candor_records::timeline::{Capture, capture, capture_under, seconds};
 use candor_records::view::{Revision, value_text};
 
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
@@ -27,11 +27,12 @@ fn is_layout_1(selection: &Selection<'_>) -> bool {
 
 /// Returns the number of records in the cases that were captured in this way.
 fn count_captured(selection: &Selection<'_>, kind: Capture) -> usize {
+    let revision = selection.bundle.revision();
     selection
         .cases
         .iter()
         .flat_map(Case::unretracted_records)
-        .filter(|record| capture(record.entry) == kind)
+        .filter(|record| capture_under(revision, record.entry) == kind)
         .count()
 }
 
@@ -201,7 +202,11 @@ fn write_provenance(page: &mut Html, selection: &Selection<'_>) {
         page.text("p class=\"notice\"", &notice);
     }
 
-    let counts = Capture::ALL.map(|kind| format!("{} {kind}", count_captured(selection, kind)));
+    let describe = |kind| format!("{} {kind}", count_captured(selection, kind));
+    let mut counts = Capture::ALL.map(describe).to_vec();
+    if count_captured(selection, Capture::ImportedUndated) > 0 {
+        counts.push(describe(Capture::ImportedUndated));
+    }
     let remark = format!("Records in these cases: {}.", counts.join(", "));
     page.text("p class=\"quiet\"", &remark);
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Answer::{No, NotEvidenced, Yes};
 use super::Question::{Approved, Authorised, Reconstructable, Usual, WithinBounds};
 use super::*;
-use crate::timeline::{Capture, Timeline, capture};
+use crate::timeline::{Capture, Timeline, capture, capture_under};
 use crate::view::Revision;
 
 mod added_records;
@@ -306,6 +306,25 @@ fn a_timeline_says_how_each_record_was_captured_and_whom_it_concerns() {
         "recorded late: 2026-04-01T00:00:00Z",
     ];
     assert_eq!(details.collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn an_import_without_a_time_is_not_stated_at_the_time() {
+    let direct = json!({"kind": "decision", "by": "service", "at": "2026-03-01T10:00:00Z"});
+    let digest = format!("sha3-256:{}", "ab".repeat(32));
+    let imported = with(&direct, json!({"source_id": digest}));
+    let dated = with(&imported, json!({"occurred": "2026-03-01T09:00:00Z"}));
+    let buffered = with(&imported, json!({"capture": "sdk"}));
+
+    for entry in entries(&json!([direct, dated, buffered])) {
+        assert_eq!(capture(&entry), Capture::StatedAtTheTime, "{entry:?}");
+    }
+
+    // Reports of the released layouts must render as before.
+    let undated = entries(&json!([imported])).remove(0);
+    assert_eq!(capture(&undated), Capture::ImportedUndated);
+    let released = capture_under(Revision::V2, &undated);
+    assert_eq!(released, Capture::StatedAtTheTime);
 }
 
 #[test]
