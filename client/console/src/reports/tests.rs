@@ -148,6 +148,37 @@ fn a_law_table_counts_nothing_foreign_missing_or_stated_afterwards_as_evidence()
 }
 
 #[test]
+fn a_law_table_does_not_count_an_import_without_a_time_as_timely() {
+    with_ledger(async |ledger| {
+        let digest = format!("sha3-256:{}", "ab".repeat(32));
+        let call = json!({"kind": "inference", "model_version": "1", "status": "error"});
+        let event = json!({"kind": "model", "by": "risk", "event": "deployed"});
+        let calls = json!([
+            {"id": "direct", "model": "m"},
+            {"id": "imported", "model": "old", "source_id": digest},
+        ]);
+        let events = json!([{"id": "model:m/1"}, {"id": "model:old/1", "source_id": digest}]);
+        ledger.add_all(&event, &events);
+        ledger.add_all(&call, &calls);
+
+        for (case, is_stated) in [("direct", false), ("imported", true)] {
+            let rows = evidence(&ledger, case, &["eu-ai-act", "iso-42001", "soc-2"]).await;
+            for section in [
+                "Article 12(1)",
+                "Article 12(2)(a)",
+                "Article 12(2)(c)",
+                "Control A.6.2.8",
+                "CC7.2",
+            ] {
+                let evidence = rows.get(section).unwrap();
+                let has_caveat = evidence.starts_with("As stated afterwards. ");
+                assert_eq!(has_caveat, is_stated, "{case}, {section}: {evidence}");
+            }
+        }
+    });
+}
+
+#[test]
 fn the_added_laws_find_their_evidence_and_a_late_report_of_an_incident_is_a_gap() {
     with_ledger(async |ledger| {
         let decision = json!({

@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, OnceCell, Semaphore};
 
 pub(crate) mod field;
 pub(crate) mod guard;
+mod imported;
 mod judged;
 mod marked;
 pub(crate) mod names;
@@ -127,6 +128,7 @@ impl Engine {
             .with_optimizer_rules(planner::rules());
         let context = SessionContext::new_with_state(state.build());
         context.register_udf(field::function());
+        context.register_udf(imported::function());
         context.register_udf(persons::function());
         for function in names::functions() {
             context.register_udf(function);
