@@ -294,7 +294,7 @@ mod tests {
     async fn only_metrics_can_be_read_after_the_grace() {
         let builder = Client::builder()
             .endpoint("http://127.0.0.1:0")
-            .policy(include_str!("../../lib/report/reports/policy"))
+            .policy(include_str!("../../../ledger/report/reports/policy"))
             .tenant("acme");
         let client = builder.clone().token(TOKEN).build().unwrap();
         let authenticator = Authenticator::new(builder, Duration::from_mins(1));

@@ -8,9 +8,8 @@ use candor_ledger::time::Micros;
 use candor_ledger::verify::Outcome;
 use candor_report::{Bundle, Expected, Verification, verify};
 
-static POLICY: LazyLock<Policy> = LazyLock::new(|| {
-    Policy::parse(include_str!("../../../client/lib/report/reports/policy")).unwrap()
-});
+static POLICY: LazyLock<Policy> =
+    LazyLock::new(|| Policy::parse(include_str!("../../../ledger/report/reports/policy")).unwrap());
 
 /// The seed's bundle, and the verdict on its page.
 static GENUINE: LazyLock<(Bundle, Verification)> = LazyLock::new(|| {

@@ -40,13 +40,16 @@ fn function_bodies_are_written_for_the_reader() {
     assert!(violations.is_empty(), "\n{}", violations.join("\n"));
 }
 
+/// The code that can read stored records through their types.
+const READERS: [&str; 3] = ["client/", "ledger/records/", "ledger/report/"];
+
 /// The code that reads other systems' JSON, through methods with the names of `Record`'s.
 const FOREIGN_PARSERS: [&str; 5] = [
     "client/gateway/",
-    "client/lib/records/src/transcript/body.rs",
-    "client/lib/records/src/transcript/message.rs",
-    "client/lib/records/src/transcript/stream.rs",
-    "client/lib/records/src/wire/",
+    "ledger/records/src/transcript/body.rs",
+    "ledger/records/src/transcript/message.rs",
+    "ledger/records/src/transcript/stream.rs",
+    "ledger/records/src/wire/",
 ];
 
 /// Returns whether a line calls one of `Record`'s untyped accessors with a literal name.
@@ -66,8 +69,8 @@ fn stored_records_are_read_through_their_types() {
     let mut violations = Vec::new();
     for (path, text) in super::sources("rs") {
         let is_parser = FOREIGN_PARSERS.iter().any(|start| path.starts_with(start));
-        let is_reader = path.starts_with("client/") && !is_parser;
-        if !is_reader || !super::product(&path) {
+        let is_reader = READERS.iter().any(|start| path.starts_with(start));
+        if !is_reader || is_parser || !super::product(&path) {
             continue;
         }
 

@@ -211,6 +211,20 @@ const DIRECTION: &[(&str, &[&str])] = &[
         ],
     ),
 ];
+/// The folders with crates, from the bottom up. `client` itself is the SDK.
+const LAYERS: &[&str] = &[
+    "ledger",
+    "proto",
+    "node",
+    "client",
+    "client/journal",
+    "client/auditor",
+    "client/gateway",
+    "client/python",
+    "client/console",
+    "client/cli",
+    "jepsen-tests",
+];
 const TOP_LEVEL: &[&str] = &[
     ".ci",
     ".github",
@@ -275,31 +289,34 @@ fn dependencies_point_one_way() {
 }
 
 #[test]
-fn the_node_imports_nothing_from_the_client_directory() {
+fn no_import_runs_upwards_between_folders() {
     let tree = metadata();
-    let root = Path::new(tree["workspace_root"].as_str().unwrap());
-    let is_in = |path: &serde_json::Value, directories: &[&str]| {
-        let path = Path::new(path.as_str().unwrap_or_default());
-        directories
-            .iter()
-            .any(|directory| path.starts_with(root.join(directory)))
+    let root = tree["workspace_root"].as_str().unwrap();
+    let layer_of = |path: &str| {
+        let path = Path::new(path).strip_prefix(root).unwrap();
+        // A folder is listed after its parent, so the last match is the closest.
+        let layer = LAYERS.iter().rposition(|folder| path.starts_with(folder));
+        layer.unwrap()
     };
-    let lower: Vec<_> = tree["packages"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .filter(|package| is_in(&package["manifest_path"], &["ledger", "node", "proto"]))
-        .collect();
-    assert!(lower.iter().any(|package| package["name"] == "candor-node"));
 
-    for package in lower {
+    let mut seen = 0;
+    for package in tree["packages"].as_array().unwrap() {
+        let name = &package["name"];
+        let layer = layer_of(package["manifest_path"].as_str().unwrap());
         for dependency in package["dependencies"].as_array().unwrap() {
-            let name = &package["name"];
             let on = &dependency["name"];
-            let is_upward = is_in(&dependency["path"], &["client"]);
-            assert!(!is_upward, "{name} must not depend on {on}");
+            // The tests of any crate may use the samples and mocks.
+            if dependency["kind"] == "dev" && on == "candor-test-support" {
+                continue;
+            }
+
+            if let Some(path) = dependency["path"].as_str() {
+                seen += 1;
+                assert!(layer_of(path) <= layer, "{name} must not depend on {on}");
+            }
         }
     }
+    assert!(seen > 50, "only {seen} dependencies were read");
 }
 
 #[test]

@@ -25,7 +25,7 @@ struct Calls {
 
 impl Calls {
     fn new() -> Self {
-        let policy = include_str!("../../../lib/report/reports/policy");
+        let policy = include_str!("../../../../ledger/report/reports/policy");
         let builder = Client::builder()
             .endpoint("http://127.0.0.1:0")
             .policy(policy);

@@ -56,7 +56,7 @@ fn hide(data: &mut Value, word: &str) {
     assert!(hidden > 0, "no entry has `{word}`");
 }
 
-/// Reports that were sent out must stay verifiable. If this fails, see `client/lib/report/src/tests.rs`.
+/// Reports that were sent out must stay verifiable. If this fails, see `ledger/report/src/tests.rs`.
 #[test]
 fn reports_of_this_layout_still_verify() {
     for name in ["period", "person"] {

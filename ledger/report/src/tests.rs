@@ -34,14 +34,14 @@ wording, markup or judging rules:
 /// The last layout that a release has produced.
 const RELEASED_LAYOUT: u32 = 2;
 
-/// The code that decides the bytes of the released layouts, below `client/lib/`, with the digests of
+/// The code that decides the bytes of the released layouts, below `ledger/`, with the digests of
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
 const RELEASED_SOURCES: [(&str, &str); 15] = [
-    ("../../ledger/verify/src/format/escape.rs", "80bac3b2d1bb"),
-    ("../../ledger/schemas/json/common-1.json", "07675935b8cc"),
-    ("../../ledger/schemas/json/decision-1.json", "03785bbe17ec"),
-    ("../../ledger/schemas/json/inference-1.json", "75d95b2ee166"),
+    ("verify/src/format/escape.rs", "80bac3b2d1bb"),
+    ("schemas/json/common-1.json", "07675935b8cc"),
+    ("schemas/json/decision-1.json", "03785bbe17ec"),
+    ("schemas/json/inference-1.json", "75d95b2ee166"),
     ("records/src/case.rs", "31a9b0591e13"),
     ("records/src/lifecycle.rs", "429e7d49a9a2"),
     ("records/src/mandate", "97ca81047d92"),
