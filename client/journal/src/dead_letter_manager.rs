@@ -178,7 +178,7 @@ impl DeadLetterManager {
         self.journal.dead_letters.store(count, Ordering::Relaxed);
     }
 
-    // § Brings `held` and `summaries` up to date with the files on disk.
+    /// Brings `held` and `summaries` up to date with the files on disk.
     fn scan(&mut self) -> io::Result<()> {
         let paths = held::list(&self.journal.folder)?;
         self.held.retain(|path, _| paths.contains(path));

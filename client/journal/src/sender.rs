@@ -273,7 +273,7 @@ impl Sender {
         Ok(outgoing)
     }
 
-    // § Drops the records that the ledger already has.
+    /// Drops the records that the ledger already has.
     async fn without_duplicates<'a>(
         &mut self,
         mut outgoing: Vec<(OutgoingRecord<'a>, NewRecord)>,
@@ -360,7 +360,7 @@ impl<'a> OutgoingRecord<'a> {
         subjects.map(under).collect()
     }
 
-    // § Builds the record or its stand-in, before a derived decision ID is keyed.
+    /// Builds the record or its stand-in, before a derived decision ID is keyed.
     fn build_as_stored(&mut self, client: &Client) -> NewRecord {
         if self.stand_in.is_none() {
             match self.build_original(client) {
@@ -379,7 +379,7 @@ impl<'a> OutgoingRecord<'a> {
         record
     }
 
-    // § Builds the record itself, or returns the reason why it needs a stand-in.
+    /// Builds the record itself, or returns the reason why it needs a stand-in.
     fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
         let pending = self.pending;
         let schema = self
@@ -535,7 +535,7 @@ impl<'a> OutgoingRecord<'a> {
         self.letter(self.pending, reason)
     }
 
-    // § Returns the batch's number, and a dead letter that holds `record`.
+    /// Returns the batch's number, and a dead letter that holds `record`.
     fn letter(&self, record: &PendingRecord, reason: String) -> (u64, DeadLetter) {
         let mut letter = DeadLetter::new(record, reason, self.since);
         // The operator and erasures know a derived ID only as the ledger has it.

@@ -238,7 +238,7 @@ fn verified_leaves(selection: &Selection<'_>, runs: &[RunSlices]) -> Result<Vec<
     Ok(listed)
 }
 
-// § Returns the entries that the sorted `leaves` list within `bounds`.
+/// Returns the entries that the sorted `leaves` list within `bounds`.
 fn within(leaves: &[Leaf], bounds: &RangeInclusive<Leaf>) -> impl Iterator<Item = Seq> {
     let first = leaves.partition_point(|leaf| leaf < bounds.start());
     leaves

@@ -52,7 +52,7 @@ impl Entries {
         Ok(entries)
     }
 
-    // § Verifies the register, and drops the entries that serve only as its proof.
+    /// Verifies the register, and drops the entries that serve only as its proof.
     fn take_register(&mut self, bundle: &Bundle) -> Result<(), Failure> {
         if bundle.scope.person.is_none() {
             return Err(unreadable("only a report on a person has a register"));

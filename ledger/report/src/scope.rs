@@ -243,7 +243,7 @@ impl Expected {
         Ok(())
     }
 
-    // § Adds one condition. Returns `None` if it is invalid.
+    /// Adds one condition. Returns `None` if it is invalid.
     fn add_term(&mut self, term: &str) -> Option<()> {
         let names = &mut self.index.names;
         match (Subject::parse(term), term.split_once(':')?) {

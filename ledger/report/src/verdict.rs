@@ -567,7 +567,7 @@ fn answers(case: &Case<'_>) -> Option<[Rating; Question::ALL.len()]> {
     Some(Question::ALL.map(|question| judgement.rating_of(question)))
 }
 
-// § Returns the report's claims with their verdicts. `current` is judged by today's rules.
+/// Returns the report's claims with their verdicts. `current` is judged by today's rules.
 fn statements(
     selection: &Selection<'_>,
     current: &Selection<'_>,

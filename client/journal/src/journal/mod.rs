@@ -434,7 +434,7 @@ impl Journal {
         Err(io::Error::new(io::ErrorKind::StorageFull, error))
     }
 
-    // § Waits until the writer has run an operation. Returns its call number, or else 0.
+    /// Waits until the writer has run an operation. Returns its call number, or else 0.
     async fn write(&self, operation: Operation) -> io::Result<u64> {
         let (done, written) = oneshot::channel();
         let stopped = || io::Error::other("the journal's writer thread has stopped");

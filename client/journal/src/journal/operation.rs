@@ -6,7 +6,7 @@ use crate::file::byte_count;
 pub(super) enum Operation {
     /// A call's initial fields. It gets a number only if the write succeeds, which leaves no gaps.
     Begin(String),
-    // § A call's number, and the line with its outcome.
+    /// A call's number, and the line with its outcome.
     End(u64, Vec<u8>),
     /// Lines, and their count.
     Ingest(Vec<u8>, usize),

@@ -34,7 +34,7 @@ const DEFERRED_BYTES_MAX: u64 = 64 << 20;
 /// The state that the writer, the recorder and callers share. The lock is never held across I/O.
 #[derive(Default)]
 pub(super) struct State {
-    // § The initial fields of the calls without an outcome, by call number.
+    /// The initial fields of the calls without an outcome, by call number.
     pub(super) open: BTreeMap<u64, String>,
     /// The number and size of each segment that is no longer written to, oldest first.
     pub(super) sealed: VecDeque<(u64, Size)>,
@@ -82,7 +82,7 @@ pub(super) struct Writer {
     name: String,
     state: Arc<Mutex<State>>,
     changed: Arc<Notify>,
-    // § The next call number.
+    /// The next call number.
     next: u64,
     segment: ActiveSegment,
     reserve: Reserve,
@@ -395,7 +395,7 @@ impl Writer {
         state.add_to_total(Size { bytes, batches });
     }
 
-    // § Closes the active segment, so that it can be sent, and starts the next.
+    /// Closes the active segment, so that it can be sent, and starts the next.
     fn seal(&mut self) -> io::Result<()> {
         self.segment.remove_partial_write()?;
 
@@ -417,7 +417,7 @@ impl Writer {
         Ok(())
     }
 
-    // § Writes an "incomplete" record for each call whose outcome is on a damaged line.
+    /// Writes an "incomplete" record for each call whose outcome is on a damaged line.
     fn repair(&mut self) -> io::Result<()> {
         // A call that is open on disk, but no longer in memory, has lost the line of its outcome.
         let mut lost = Replay::scan(&self.folder)?.open;

@@ -159,7 +159,7 @@ pub(super) fn settle(files: &[PathBuf], owner: &str, segments: &[PathBuf]) -> io
     Ok(())
 }
 
-// § Returns the last number that the segments drew from their source, or 0 if none.
+/// Returns the last number that the segments drew from their source, or 0 if none.
 fn last_number(segments: &[PathBuf]) -> io::Result<u64> {
     for path in segments.iter().rev() {
         let mut lines = Lines::open(path)?;

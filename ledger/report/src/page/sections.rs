@@ -36,7 +36,7 @@ fn count_captured(selection: &Selection<'_>, kind: Capture) -> usize {
         .count()
 }
 
-// § Formats a count as in "1 case" or "1200 cases", without a thousands separator.
+/// Formats a count as in "1 case" or "1200 cases", without a thousands separator.
 pub(crate) fn count(number: usize, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
@@ -100,7 +100,7 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         .collect()
 }
 
-// § Names the ledger and the tenant, and notes cases that are missing or out of scope.
+/// Names the ledger and the tenant, and notes cases that are missing or out of scope.
 pub(super) fn write_source(page: &mut Html, selection: &Selection<'_>) {
     let bundle = selection.bundle;
     let origin = &selection.entries.checkpoint.origin;

@@ -112,7 +112,7 @@ impl Age {
         self.confirmed.as_ref().map(|(_, time)| *time)
     }
 
-    // § Returns the file's latest time if it is too far ahead of `now`.
+    /// Returns the file's latest time if it is too far ahead of `now`.
     fn in_future(&self, now: Micros) -> Option<Micros> {
         let latest = self.dated.max(self.sealed).max(self.confirmed_at());
         latest.filter(|time| *time > now.plus_millis(FUTURE_TOLERANCE_MS))
