@@ -158,6 +158,8 @@ pub use request::item::SetItem;
 pub use request::key_ring::{KeyError, KeyRing};
 pub use request::options::{ChangeOptions, GetOptions, Metadata, Moment, SetOptions, WaitFor};
 pub use request::parameters::{ParameterValue, Parameters};
+#[doc(hidden)]
+pub use request::parsed::{GivenRecord, ParsedRecord};
 pub use request::privacy::{OpenError, TenantKey, TenantKeyError};
 pub use request::record::{NewContent, NewRecord, Search};
 pub use response::output::{CacheMiss, FromOutput, Lookup, Provenance, Verified};

@@ -19,10 +19,11 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::error::Error;
 use crate::proof::unproven::{Unproven, check_equal};
-use crate::record::conceal::{normalize_subject, write_requirements};
+use crate::record::conceal::normalize_subject;
 use crate::record::order::{BatchSequence, Overlap, SequencedBatch};
 use crate::record::stored_form::StoredForm;
 use crate::request::options::{ChangeOptions, acknowledgement};
+use crate::request::parsed::ParsedRecord;
 use crate::request::privacy::TenantKey;
 use crate::request::record::{KEY_ROLE, NewContent, NewRecord};
 use crate::response::recorded::Recorded;
@@ -113,15 +114,15 @@ struct OrderedCall<'p> {
 }
 
 impl PreparedRecords {
-    fn new(client: &Client, records: Vec<NewRecord>, packed: Vec<PackedContents>) -> Self {
-        let drafts = records
-            .into_iter()
-            .zip(packed)
-            .map(|(record, packed)| Draft {
-                form: client.stored_form(&record),
-                record,
+    fn new(client: &Client, records: Vec<ParsedRecord>, packed: Vec<PackedContents>) -> Self {
+        let drafts = records.into_iter().zip(packed).map(|(parsed, packed)| {
+            permanence::warn_once(&client.privacy, &parsed);
+            Draft {
+                form: client.concealed_form(&parsed.record),
+                record: parsed.record,
                 packed,
-            });
+            }
+        });
         Self::from_drafts(client, drafts.collect())
     }
 
@@ -202,11 +203,41 @@ impl Client {
         self.add_prepared(&prepared, options).await
     }
 
+    /// Like [`Client::add_records`], for records that have passed the intake.
+    #[doc(hidden)]
+    pub async fn add_parsed(
+        &self,
+        mut records: Vec<ParsedRecord>,
+        options: ChangeOptions,
+    ) -> Vec<Result<Recorded, Error>> {
+        if let Err(error) = self.move_to_cases(&mut records).await {
+            return vec![Err(error); records.len()];
+        }
+
+        let packed = vec![PackedContents::new(); records.len()];
+        let prepared = PreparedRecords::new(self, records, packed);
+        self.add_prepared(&prepared, options).await
+    }
+
+    /// Completes a record's intake under this client's policy.
+    #[doc(hidden)]
+    pub fn parse_record(&self, record: &NewRecord) -> ParsedRecord {
+        ParsedRecord::from_public(record, &self.privacy)
+    }
+
     /// Does the part of [`Client::add_records`] that needs no cluster: it applies the privacy policy,
     /// encrypts and validates. A bulk writer can so prepare one batch while another is in flight.
     pub fn prepare_records(&self, records: Vec<NewRecord>) -> PreparedRecords {
-        let packed = vec![PackedContents::new(); records.len()];
-        PreparedRecords::new(self, records, packed)
+        let drafts = records.into_iter().map(|record| {
+            let parsed = self.parse_record(&record);
+            permanence::warn_once(&self.privacy, &parsed);
+            Draft {
+                form: self.form_after_policy(&record, parsed.record),
+                record,
+                packed: PackedContents::new(),
+            }
+        });
+        PreparedRecords::from_drafts(self, drafts.collect())
     }
 
     /// Like [`Client::prepare_records`], for records with their [forms](Client::stored_form).
@@ -215,10 +246,13 @@ impl Client {
         &self,
         records: impl Iterator<Item = (NewRecord, StoredForm)>,
     ) -> PreparedRecords {
-        let drafts = records.map(|(record, form)| Draft {
-            record,
-            form,
-            packed: PackedContents::new(),
+        let drafts = records.map(|(record, form)| {
+            permanence::warn_once_of_public(&self.privacy, &record);
+            Draft {
+                record,
+                form,
+                packed: PackedContents::new(),
+            }
         });
         PreparedRecords::from_drafts(self, drafts.collect())
     }
@@ -401,12 +435,13 @@ impl Client {
     /// pseudonyms, and with keyed hashes of its contents and the key's id if the client has a tenant
     /// key. It goes by the register as last fetched; [`Client::is_recorded_in`] does not depend on that.
     pub fn ledger_fields(&self, record: &NewRecord) -> Object {
-        let record = record.with_policy(&self.privacy);
-        self.stored_fields(
-            &record,
-            &self.inner.register.known(),
-            &write_requirements(&record),
-        )
+        self.stored_form(record).fields().clone()
+    }
+
+    /// Like [`Client::ledger_fields`], for a record that has passed the intake.
+    #[doc(hidden)]
+    pub fn parsed_ledger_fields(&self, parsed: &ParsedRecord) -> Object {
+        self.concealed_form(&parsed.record).fields().clone()
     }
 
     /// Encrypts the contents of a record's form, and validates the result.
@@ -416,7 +451,6 @@ impl Client {
             form,
             packed,
         } = draft;
-        permanence::warn_once(&self.privacy, record);
         schema::check_subject(record)?;
         let applied = form.after_policy(record);
         let is_set = |name: &&str| {

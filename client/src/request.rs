@@ -9,5 +9,6 @@ pub(crate) mod json;
 pub(crate) mod key_ring;
 pub(crate) mod options;
 pub(crate) mod parameters;
+pub(crate) mod parsed;
 pub(crate) mod privacy;
 pub(crate) mod record;

@@ -321,7 +321,7 @@ impl DeadLetterManager {
                 origin: Origin::Retry,
                 since: letter.since(),
                 schema: None,
-                records: vec![letter.to_record()],
+                records: vec![letter.to_record().into()],
             };
             // A retry is checked for duplicates anyway, because of its origin.
             let is_first_attempt = true;

@@ -7,7 +7,7 @@ use candor_client::Client;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
 
-use crate::record::PendingRecord;
+use crate::journaled::JournaledRecord;
 
 /// The subjects that stand for one derived ID.
 pub(crate) struct DerivedSubjects {
@@ -21,7 +21,7 @@ impl DerivedSubjects {
     /// Returns `None` unless `subject` is derived from `pending`, or from its stand-in.
     pub(crate) fn detect(
         subject: &Subject,
-        pending: &PendingRecord,
+        pending: &JournaledRecord,
         client: &Client,
     ) -> Option<Self> {
         let Subject::Decision(id) = subject else {
@@ -29,11 +29,9 @@ impl DerivedSubjects {
         };
 
         let digest = TaggedDigest::parse(id).ok()?;
-        let fields = serde_json::from_str::<serde_json::Value>(&pending.record).ok();
-        let source_id = fields
-            .as_ref()
-            .and_then(|fields| fields.get("source_id")?.as_str());
-        if source_id != Some(&digest.to_string()) && digest != pending.digest() {
+        let source_id = pending.fields().get("source_id");
+        let is_source_id = source_id.is_some_and(|id| *id == digest.to_string());
+        if !is_source_id && digest != pending.to_pending().digest() {
             return None;
         }
 

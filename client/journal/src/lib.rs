@@ -18,6 +18,7 @@ mod file;
 mod health;
 mod held;
 mod journal;
+mod journaled;
 #[doc(hidden)]
 pub mod oversized;
 mod record;
@@ -35,6 +36,8 @@ pub use file::reencode_line;
 #[doc(hidden)]
 pub use health::{Health, Problem};
 pub use journal::{Backlog, Journal, JournalOptions};
+#[doc(hidden)]
+pub use journaled::JournaledRecord;
 pub use record::{PendingRecord, SpoolRecord};
 pub use recorder::Recorder;
 #[doc(hidden)]

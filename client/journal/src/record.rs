@@ -2,8 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use candor_client::{Client, NewContent, NewRecord};
-use candor_ledger::canonical::Value;
+use candor_client::{Client, GivenRecord, NewContent, NewRecord, ParsedRecord};
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_ledger::entry::Subject;
 use candor_ledger::fingerprint::{FieldError, name_problem};
@@ -11,9 +10,12 @@ use candor_ledger::rules::ID_FIELDS;
 use candor_ledger::time::Micros;
 use candor_records::json::Exact;
 use candor_records::packing::KEY_ROLE;
-use candor_records::{Verdict, intake, persons, typed};
+use candor_records::privacy::ERASABLE_FIELDS_ROLE;
+use candor_records::{Verdict, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
+
+use crate::journaled::JournaledRecord;
 
 /// The maximum size of a spooled record's contents in base64. Nodes accept messages of up to 10 MiB.
 const MAX_CONTENT_BYTES: usize = 8 << 20;
@@ -50,7 +52,7 @@ pub struct SpoolRecord {
 }
 
 /// The records that are pending under one sequence number.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct PendingBatch {
     pub(crate) number: u64,
     pub(crate) origin: Origin,
@@ -58,7 +60,7 @@ pub(crate) struct PendingBatch {
     pub(crate) since: Micros,
     /// The schema of the records, or `None` for the default of each kind.
     pub(crate) schema: Option<String>,
-    pub(crate) records: Vec<PendingRecord>,
+    pub(crate) records: Vec<JournaledRecord>,
 }
 
 /// The way in which a batch arrived.
@@ -134,8 +136,7 @@ impl SpoolRecord {
     /// Gives the record its place in a spool's numbering.
     pub(crate) fn assign_number(&mut self, source: &str, number: u64) -> Result<(), FieldError> {
         let record = &mut self.record.record;
-        let mut fields =
-            intake::parse_fields(record).map_err(|problem| invalid("record", problem))?;
+        let mut fields = GivenRecord::parse_fields(record)?;
 
         for (name, value) in [
             ("capture", json!("sdk")),
@@ -158,9 +159,19 @@ impl SpoolRecord {
         Ok(())
     }
 
-    /// Runs the checks that need neither the cluster nor encryption.
-    pub(crate) fn validate(&self, client: &Client) -> Result<(), FieldError> {
-        let record = self.record.without_contents(&self.schema)?;
+    /// Runs the intake.
+    pub(crate) fn parse(&self, client: &Client) -> Result<ParsedRecord, FieldError> {
+        JournaledRecord::from(self.record.clone()).parse(&self.schema, client.privacy_policy())
+    }
+
+    /// Runs the checks that need neither the cluster nor encryption, on the result of its intake.
+    pub(crate) fn validate(
+        &self,
+        parsed: &ParsedRecord,
+        client: &Client,
+    ) -> Result<(), FieldError> {
+        let record = &parsed.record;
+        checked_subject(&self.record.subject, &record.kind, &record.schema)?;
         if self.record.content_bytes() > MAX_CONTENT_BYTES {
             // The caller knows the size before base64.
             let limit = MAX_CONTENT_BYTES / 4 * 3;
@@ -170,8 +181,10 @@ impl SpoolRecord {
             ));
         }
 
+        let roles = record.contents.iter().map(|content| &content.role);
+        let has_clash = roles.filter(|role| *role == ERASABLE_FIELDS_ROLE).count() > 1;
         for (role, ..) in &self.record.contents {
-            if role == KEY_ROLE || record.contents.iter().any(|other| other.role == *role) {
+            if role == KEY_ROLE || (role == ERASABLE_FIELDS_ROLE && has_clash) {
                 return Err(invalid(
                     "contents",
                     format!("cannot use the reserved role `{role}`"),
@@ -182,7 +195,7 @@ impl SpoolRecord {
             }
         }
 
-        let fields = Value::Object(client.ledger_fields(&record)).to_text();
+        let fields = client.parsed_ledger_fields(parsed).to_text();
         match candor_records::check_text(&record.kind, &record.schema, &fields) {
             Verdict::Fits | Verdict::NotChecked => Ok(()),
             Verdict::Differs(violations) => {
@@ -258,17 +271,6 @@ impl PendingRecord {
             contents: std::mem::take(&mut self.contents),
             ..self.remainder(&[])
         })
-    }
-
-    pub(crate) fn to_new_record(&self, schema: &str) -> Result<NewRecord, FieldError> {
-        let mut record = self.without_contents(schema)?;
-        for (role, media_type, value) in &self.contents {
-            let value = STANDARD
-                .decode(value)
-                .map_err(|error| invalid("contents", error.to_string()))?;
-            record = record.with(role, media_type, value);
-        }
-        Ok(record)
     }
 
     /// Returns the record that stands in the ledger for this one if the ledger rejects it.
@@ -354,23 +356,44 @@ impl PendingRecord {
         fields
     }
 
-    fn without_contents(&self, schema: &str) -> Result<NewRecord, FieldError> {
-        let subject = candor_records::parse_subject(&self.subject);
-        let subject =
-            subject.map_err(|error| invalid("subject", format!("is invalid: {error}")))?;
-
-        // The search for duplicates would fail on an invalid kind, for the entire round.
-        for (field, name) in [("kind", self.kind.as_str()), ("schema", schema)] {
-            if let Some(problem) = name_problem(name) {
-                return Err(invalid(field, problem));
-            }
-        }
-        NewRecord::new(subject, &self.kind, schema, &self.record)
-    }
-
     fn content_bytes(&self) -> usize {
         self.contents.iter().map(|(_, _, value)| value.len()).sum()
     }
+}
+
+/// Parses a record's subject, and checks its other names.
+pub(crate) fn checked_subject(
+    subject: &str,
+    kind: &str,
+    schema: &str,
+) -> Result<Subject, FieldError> {
+    let subject = candor_records::parse_subject(subject);
+    let subject = subject.map_err(|error| invalid("subject", format!("is invalid: {error}")))?;
+
+    // The search for duplicates would fail on an invalid kind, for the entire round.
+    for (field, name) in [("kind", kind), ("schema", schema)] {
+        if let Some(problem) = name_problem(name) {
+            return Err(invalid(field, problem));
+        }
+    }
+    Ok(subject)
+}
+
+pub(crate) fn decode_contents(
+    stored: &[(String, String, String)],
+) -> Result<Vec<NewContent>, FieldError> {
+    let mut contents = Vec::new();
+    for (role, media_type, value) in stored {
+        let value = STANDARD
+            .decode(value)
+            .map_err(|error| invalid("contents", error.to_string()))?;
+        contents.push(NewContent {
+            role: role.clone(),
+            media_type: media_type.clone(),
+            value: value.into(),
+        });
+    }
+    Ok(contents)
 }
 
 fn stored_content(content: &NewContent) -> (String, String, String) {

@@ -8,7 +8,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::turn::TurnId;
 
-use crate::record::{PendingBatch, PendingRecord};
+use crate::journaled::JournaledRecord;
+use crate::record::PendingBatch;
 
 /// Completes records with what only the ledger knows.
 pub trait Resolver: Send {
@@ -25,7 +26,7 @@ pub trait Resolver: Send {
 #[non_exhaustive]
 pub struct Unresolved {
     /// The records, in the order in which they are added.
-    pub records: Vec<PendingRecord>,
+    pub records: Vec<JournaledRecord>,
     /// The time at which they were journaled.
     pub since: Micros,
     /// True if an earlier attempt may have added some of them.
@@ -36,7 +37,7 @@ pub struct Unresolved {
 
 impl Unresolved {
     /// Describes records that were never sent.
-    pub fn new(records: Vec<PendingRecord>, since: Micros) -> Self {
+    pub fn new(records: Vec<JournaledRecord>, since: Micros) -> Self {
         Self {
             records,
             since,

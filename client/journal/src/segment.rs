@@ -131,7 +131,7 @@ pub(crate) fn read_round(
             origin,
             since,
             schema,
-            records,
+            records: records.into_iter().map(Into::into).collect(),
         });
     }
     Ok(batches)

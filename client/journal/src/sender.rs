@@ -8,9 +8,8 @@ use std::collections::BTreeSet;
 
 use candor_client::{
     ChangeOptions, Client, Deduplicator, ErasureGuard, Error, ErrorCode, Fault, KeyError,
-    NewContent, NewRecord, Packer, Retries, WaitFor, WaitingRecord,
+    NewContent, NewRecord, Packer, ParsedRecord, Retries, WaitFor, WaitingRecord,
 };
-use candor_ledger::canonical::Value;
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{ENTRY_LEN_MAX, Subject};
 use candor_ledger::time::Micros;
@@ -20,6 +19,7 @@ use candor_records::schema::field;
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
 use crate::health::Problem;
+use crate::journaled::JournaledRecord;
 use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
 use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
 use crate::resolver::Resolver;
@@ -65,7 +65,7 @@ pub(crate) struct Round {
 /// A record on its way to the ledger.
 struct OutgoingRecord<'a> {
     batch: &'a PendingBatch,
-    pending: &'a PendingRecord,
+    pending: &'a JournaledRecord,
     /// The time from which erasures cover the record.
     since: Micros,
     request: RequestSize,
@@ -196,12 +196,12 @@ impl Sender {
 
         let watched: Vec<_> = outgoing
             .iter()
-            .map(|(item, record)| WaitingRecord::new(record, item.since))
+            .map(|(item, parsed)| WaitingRecord::new(&parsed.record, item.since))
             .collect();
         let (items, records): (Vec<_>, Vec<_>) = outgoing.into_iter().unzip();
         let outcomes = match &mut self.packer {
             Some(packer) => packer.add_records(records, OPTIONS).await,
-            None => self.client.add_records(records, OPTIONS).await,
+            None => self.client.add_parsed(records, OPTIONS).await,
         };
         Retries::note_outcomes(&outcomes);
 
@@ -232,7 +232,7 @@ impl Sender {
         &mut self,
         items: Vec<OutgoingRecord<'a>>,
         round: &mut Round,
-    ) -> Result<Vec<(OutgoingRecord<'a>, NewRecord)>, Error> {
+    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
         let mut outgoing = Vec::with_capacity(items.len());
         for mut item in items {
             let record = item.build(&self.client);
@@ -253,13 +253,14 @@ impl Sender {
         }
 
         let mut waiting = Vec::with_capacity(outgoing.len());
-        for (item, record) in &outgoing {
-            let record = WaitingRecord::new(record, item.since);
+        for (item, parsed) in &outgoing {
+            let record = WaitingRecord::new(&parsed.record, item.since);
             self.erasures.note_persons(&record);
             waiting.push(record);
         }
 
-        for ((item, record), waiting) in outgoing.iter_mut().zip(waiting) {
+        for ((item, parsed), waiting) in outgoing.iter_mut().zip(waiting) {
+            let record = &mut parsed.record;
             if let Some(roles) = self.erasures.erased_roles(&waiting).await? {
                 item.erased = Some(roles);
             }
@@ -276,10 +277,10 @@ impl Sender {
     /// Drops the records that the ledger already has.
     async fn without_duplicates<'a>(
         &mut self,
-        mut outgoing: Vec<(OutgoingRecord<'a>, NewRecord)>,
+        mut outgoing: Vec<(OutgoingRecord<'a>, ParsedRecord)>,
         is_in_sync: bool,
         round: &mut Round,
-    ) -> Result<Vec<(OutgoingRecord<'a>, NewRecord)>, Error> {
+    ) -> Result<Vec<(OutgoingRecord<'a>, ParsedRecord)>, Error> {
         let is_new = |item: &OutgoingRecord<'_>| {
             is_in_sync && matches!(item.batch.origin, Origin::Call | Origin::Program)
         };
@@ -292,11 +293,7 @@ impl Sender {
             return Ok(outgoing);
         }
 
-        let mut duplicates = self
-            .duplicates
-            .find_duplicates(&uncertain)
-            .await?
-            .into_iter();
+        let mut duplicates = self.duplicates.find_parsed(&uncertain).await?.into_iter();
         outgoing.retain(|(item, _)| {
             if is_new(item) {
                 return true;
@@ -335,13 +332,13 @@ impl<'a> OutgoingRecord<'a> {
     }
 
     /// Returns the form of the record that is to be sent next.
-    fn build(&mut self, client: &Client) -> NewRecord {
-        let mut record = self.build_as_stored(client);
-        self.derived = DerivedSubjects::detect(&record.subject, self.pending, client);
+    fn build(&mut self, client: &Client) -> ParsedRecord {
+        let mut parsed = self.build_as_stored(client);
+        self.derived = DerivedSubjects::detect(&parsed.record.subject, self.pending, client);
         if let Some(derived) = &self.derived {
-            record.subject = derived.subject.clone();
+            parsed.record.subject = derived.subject.clone();
         }
-        record
+        parsed
     }
 
     fn earlier_subjects(&self) -> &[Subject] {
@@ -351,17 +348,18 @@ impl<'a> OutgoingRecord<'a> {
     }
 
     /// Returns the forms of a record that the ledger may have already.
-    fn under_each_subject(&self, record: &NewRecord) -> Vec<NewRecord> {
-        let under = |subject: &Subject| NewRecord {
-            subject: subject.clone(),
-            ..record.clone()
+    fn under_each_subject(&self, parsed: &ParsedRecord) -> Vec<ParsedRecord> {
+        let under = |subject: &Subject| {
+            let mut moved = parsed.clone();
+            moved.record.subject = subject.clone();
+            moved
         };
-        let subjects = std::iter::once(&record.subject).chain(self.earlier_subjects());
+        let subjects = std::iter::once(&parsed.record.subject).chain(self.earlier_subjects());
         subjects.map(under).collect()
     }
 
     /// Builds the record or its stand-in, before a derived decision ID is keyed.
-    fn build_as_stored(&mut self, client: &Client) -> NewRecord {
+    fn build_as_stored(&mut self, client: &Client) -> ParsedRecord {
         if self.stand_in.is_none() {
             match self.build_original(client) {
                 Ok(record) => return record,
@@ -370,26 +368,27 @@ impl<'a> OutgoingRecord<'a> {
         }
 
         let version = *self.stand_in.get_or_insert(StandIn::Complete);
-        let mut record = self.pending.stand_in(version);
+        let mut record = self.pending.to_pending().stand_in(version);
         if self.omits_person {
             // An erasure of the person could not find the contents either.
             record.record.remove("person");
             record.contents.clear();
         }
-        record
+        client.parse_record(&record)
     }
 
     /// Builds the record itself, or returns the reason why it needs a stand-in.
-    fn build_original(&mut self, client: &Client) -> Result<NewRecord, String> {
+    fn build_original(&mut self, client: &Client) -> Result<ParsedRecord, String> {
         let pending = self.pending;
         let schema = self
             .batch
             .schema
             .clone()
             .unwrap_or_else(|| candor_records::schema_of(&pending.kind));
-        let mut record = pending
-            .to_new_record(&schema)
+        let parsed = pending
+            .parse(&schema, client.privacy_policy())
             .map_err(|error| error.to_string())?;
+        let record = &parsed.record;
 
         // An erasure also covers the calls that were in flight, and spans that were not exported yet.
         if (self.batch.origin == Origin::Call || Observer::from_fields(&record.record).is_some())
@@ -401,8 +400,8 @@ impl<'a> OutgoingRecord<'a> {
         }
 
         // A node would drop a message that is far too large, which looks like a network failure.
-        if pending.record.len() > ENTRY_LEN_MAX {
-            let len = Value::Object(client.ledger_fields(&record)).to_text().len();
+        if pending.stored_len > ENTRY_LEN_MAX {
+            let len = client.parsed_ledger_fields(&parsed).to_text().len();
             if len > ENTRY_LEN_MAX {
                 return Err(format!(
                     "its permanent fields have {len} bytes, more than an entry can hold"
@@ -410,20 +409,22 @@ impl<'a> OutgoingRecord<'a> {
             }
         }
 
+        if content_bytes(record) <= CONTENTS_BYTES_MAX && self.oversized == 0 {
+            return Ok(parsed);
+        }
+
+        // A reduced record says so in a field, which the policy must see too.
+        let mut record = parsed.record;
         self.fit_request(&mut record);
         if self.request != RequestSize::Large {
             self.leave_out_largest(&mut record);
         }
-        Ok(record)
+        Ok(client.parse_record(&record))
     }
 
     /// Notes a large request on the first attempt, and shortens it on later ones.
     fn fit_request(&mut self, record: &mut NewRecord) {
-        let total: usize = record
-            .contents
-            .iter()
-            .map(|content| content.value.len())
-            .sum();
+        let total = content_bytes(record);
         if self.batch.origin != Origin::Call || total <= CONTENTS_BYTES_MAX {
             return;
         }
@@ -448,14 +449,10 @@ impl<'a> OutgoingRecord<'a> {
     /// that the nodes have rejected it as too large.
     fn leave_out_largest(&mut self, record: &mut NewRecord) {
         self.omitted_contents.clear();
-        let total = |record: &NewRecord| {
-            let lengths = record.contents.iter().map(|content| content.value.len());
-            lengths.sum::<usize>()
-        };
 
         let mut rejected = 0;
-        while total(record) > MAX_CONTENT_BYTES || rejected < self.oversized {
-            if total(record) <= MAX_CONTENT_BYTES {
+        while content_bytes(record) > MAX_CONTENT_BYTES || rejected < self.oversized {
+            if content_bytes(record) <= MAX_CONTENT_BYTES {
                 rejected += 1;
             }
 
@@ -511,7 +508,7 @@ impl<'a> OutgoingRecord<'a> {
         let (number, letter) = match (&self.reason, self.stand_in) {
             (Some(reason), Some(_)) => self.whole_letter(reason.clone()),
             (Some(reason), None) => {
-                let remainder = self.pending.remainder(&self.omitted_contents);
+                let remainder = self.pending.to_pending().remainder(&self.omitted_contents);
                 self.letter(&remainder, reason.clone())
             }
             // The gateway itself makes such a record of a line that it cannot convert.
@@ -519,7 +516,7 @@ impl<'a> OutgoingRecord<'a> {
                 if self.pending.kind == DEAD_LETTER_KIND
                     && self.batch.origin == Origin::Redelivered =>
             {
-                let fields: serde_json::Value = serde_json::from_str(&self.pending.record).ok()?;
+                let fields = self.pending.fields();
                 self.whole_letter(fields.get("problem")?.as_str()?.to_owned())
             }
             (None, _) => return None,
@@ -532,7 +529,7 @@ impl<'a> OutgoingRecord<'a> {
     }
 
     fn whole_letter(&self, reason: String) -> (u64, DeadLetter) {
-        self.letter(self.pending, reason)
+        self.letter(&self.pending.to_pending(), reason)
     }
 
     /// Returns the batch's number, and a dead letter that holds `record`.
@@ -549,6 +546,11 @@ impl<'a> OutgoingRecord<'a> {
         }
         (self.batch.number, letter)
     }
+}
+
+fn content_bytes(record: &NewRecord) -> usize {
+    let lengths = record.contents.iter().map(|content| content.value.len());
+    lengths.sum()
 }
 
 fn log_unsettled(error: &Error) {

@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use candor_journal::{Spool, SpoolError, SpoolRecord};
+use candor_journal::{Spool, SpoolError};
 use pyo3::prelude::*;
 
 use crate::call::SIGNAL_POLL_INTERVAL;
 use crate::connection::Connection;
-use crate::errors::spool_exception;
+use crate::draft::Draft;
+use crate::errors::{spool_exception, to_exception};
 use crate::local::LedgerShare;
 use crate::process::{self, PerProcess, ProcessOwned};
-use crate::records::RawRecord;
 use crate::termination;
 
 /// A spool directory, with a separate spool in it for each process.
@@ -56,23 +56,21 @@ impl Buffer {
     fn append(
         &self,
         py: Python<'_>,
-        records: Vec<RawRecord>,
+        drafts: Vec<Py<Draft>>,
         deduplicate: bool,
     ) -> PyResult<Option<String>> {
-        let records = records
-            .into_iter()
-            .map(|(subject, kind, schema, fields, contents)| {
-                let mut record = SpoolRecord::new(subject, kind, schema, fields);
-                record.deduplicate = deduplicate;
-                for (role, media_type, value) in contents {
-                    record = record.with(role, media_type, &value);
-                }
-                record
-            });
+        let mut records = Vec::new();
+        for draft in drafts.iter().map(Py::get) {
+            let parsed = draft
+                .parsed
+                .as_ref()
+                .map_err(|error| to_exception(py, error))?;
+            records.push((draft.to_spool_record(deduplicate), parsed));
+        }
 
         let spool = &self.spool(py)?.value;
         spool
-            .append(records.collect())
+            .append_parsed(records)
             .map_err(|error| spool_exception(py, error))?;
 
         termination::stop_if_terminating();

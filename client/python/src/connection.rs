@@ -20,11 +20,12 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::call::{self, Call};
+use crate::draft::{Draft, RawRecord};
 use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
 use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
-use crate::records::{self, RawRecord, parse_subject};
+use crate::records::{self, parse_subject};
 use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
 use crate::{cases, rows};
 
@@ -142,20 +143,9 @@ impl Connection {
         Ok(field::INPUT_HASH.read(&stored).map(str::to_owned))
     }
 
-    /// Returns the warnings of the intake about a record.
-    fn warnings(&self, record: RawRecord) -> Vec<String> {
-        match records::to_new_record(record) {
-            Ok(record) => record.warnings(&self.privacy),
-            // Adding the record reports the error.
-            Err(_) => Vec::new(),
-        }
-    }
-
-    /// Returns the reason why a record is invalid, if it is.
-    fn find_problem(&self, record: RawRecord) -> Option<String> {
-        let checked =
-            records::to_new_record(record).and_then(|record| Ok(record.validate(&self.privacy)?));
-        checked.err().map(|error| error.to_string())
+    /// Runs the intake under this connection's privacy policy.
+    fn draft(&self, record: RawRecord) -> Draft {
+        Draft::new(record, &self.privacy)
     }
 
     fn fingerprint(&self, py: Python<'_>, fields: &Bound<'_, Fields>) -> PyResult<String> {
@@ -261,7 +251,7 @@ impl Connection {
     fn add<'py>(
         &self,
         py: Python<'py>,
-        records: Vec<RawRecord>,
+        records: Vec<Draft>,
         unconfirmed: Vec<Option<String>>,
         sealed: bool,
         deduplicate: bool,
@@ -286,7 +276,7 @@ impl Connection {
     fn add_rows<'py>(
         &self,
         py: Python<'py>,
-        rows: Vec<RawRecord>,
+        rows: Vec<Draft>,
         merge: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {

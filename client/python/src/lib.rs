@@ -7,6 +7,7 @@ mod buffer;
 mod call;
 mod cases;
 mod connection;
+mod draft;
 mod errors;
 mod fields;
 mod frames;
@@ -26,6 +27,8 @@ mod _candor {
     use crate::call::{Call, Completions};
     #[pymodule_export]
     use crate::connection::{Connection, has_default_config};
+    #[pymodule_export]
+    use crate::draft::Draft;
     #[pymodule_export]
     use crate::fields::Fields;
     #[pymodule_export]

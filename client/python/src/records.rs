@@ -3,22 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use candor_client::{ChangeOptions, Client, Deduplicator, Error, NewRecord, Recorded, Search};
+use candor_client::{ChangeOptions, Client, Deduplicator, Error, ParsedRecord, Recorded, Search};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::RequestId;
 use candor_ledger::time::Micros;
 
+use crate::draft::Draft;
 use crate::errors::field_error;
-
-/// A record as Python passes it: subject, kind, schema, fields as JSON, and the role, media type
-/// and bytes of each content.
-pub(crate) type RawRecord = (
-    String,
-    String,
-    String,
-    String,
-    Vec<(String, String, Vec<u8>)>,
-);
 
 /// The number of records that are looked up at the same time.
 const LOOKUPS_MAX: usize = 256;
@@ -28,7 +19,7 @@ type Outcome = Result<Recorded, Error>;
 /// A valid record, with its position in the call.
 struct Item {
     index: usize,
-    record: NewRecord,
+    parsed: ParsedRecord,
     /// An earlier attempt to add it, whose outcome is unknown.
     attempt: Option<RequestId>,
 }
@@ -39,7 +30,7 @@ struct Item {
 /// an equal record is. Its outcome is then the existing entry.
 pub(crate) async fn add(
     client: &Client,
-    records: Vec<RawRecord>,
+    records: Vec<Draft>,
     unconfirmed: Vec<Option<String>>,
     deduplicate: bool,
     options: ChangeOptions,
@@ -51,11 +42,9 @@ pub(crate) async fn add(
     // With `deduplicate`, equal records of one call share the outcome of the first.
     let mut first_index_by_key = HashMap::new();
     let mut copies = Vec::new();
-    for (index, (raw, attempt)) in records.into_iter().zip(unconfirmed).enumerate() {
+    for (index, (draft, attempt)) in records.into_iter().zip(unconfirmed).enumerate() {
         if deduplicate {
-            let (subject, kind, schema, fields, _) = &raw;
-            let key = [subject, kind, schema, fields].map(String::clone);
-            let first = *first_index_by_key.entry(key).or_insert(index);
+            let first = *first_index_by_key.entry(draft.identity()).or_insert(index);
             if first != index {
                 copies.push((index, first));
                 continue;
@@ -63,13 +52,13 @@ pub(crate) async fn add(
         }
 
         let attempt = attempt.and_then(|id| RequestId::parse(&id).ok());
-        match to_new_record(raw) {
-            Ok(record) if deduplicate || attempt.is_some() => uncertain.push(Item {
+        match draft.parsed {
+            Ok(parsed) if deduplicate || attempt.is_some() => uncertain.push(Item {
                 index,
-                record,
+                parsed,
                 attempt,
             }),
-            Ok(record) => new.push((index, record)),
+            Ok(parsed) => new.push((index, parsed)),
             Err(error) => {
                 outcomes.insert(index, Err(error));
             }
@@ -91,14 +80,14 @@ pub(crate) async fn add(
                     outcome.map_err(|error| still_unknown(item, error)),
                 );
             } else {
-                new.push((item.index, item.record.clone()));
+                new.push((item.index, item.parsed.clone()));
             }
         }
     }
 
     new.sort_by_key(|(index, _)| *index);
     let (indexes, records): (Vec<_>, Vec<_>) = new.into_iter().unzip();
-    let sent = client.add_records(records, options).await;
+    let sent = client.add_parsed(records, options).await;
     outcomes.extend(indexes.into_iter().zip(sent));
 
     for (index, first) in copies {
@@ -115,14 +104,14 @@ async fn find_duplicates(
     duplicates: &mut Deduplicator,
     items: &mut [Item],
 ) -> Result<Vec<bool>, Error> {
-    let mut records: Vec<_> = items.iter().map(|item| item.record.clone()).collect();
+    let mut records: Vec<_> = items.iter().map(|item| item.parsed.clone()).collect();
     client.move_to_cases(&mut records).await?;
-    for (item, record) in items.iter_mut().zip(&records) {
-        item.record.subject.clone_from(&record.subject);
+    for (item, moved) in items.iter_mut().zip(&records) {
+        item.parsed.record.subject.clone_from(&moved.record.subject);
     }
 
     // This also waits until searches see everything that was committed before.
-    duplicates.find_duplicates(&records).await
+    duplicates.find_parsed(&records).await
 }
 
 /// Finds the entry of the item's earlier attempt, or with `deduplicate` that of any equal record.
@@ -131,7 +120,7 @@ async fn find_existing(
     item: &Item,
     deduplicate: bool,
 ) -> Result<Option<Recorded>, Error> {
-    let record = &item.record;
+    let record = &item.parsed.record;
     let mut search = Search {
         kind: Some(record.kind.clone()),
         ..Search::default()
@@ -146,7 +135,7 @@ async fn find_existing(
     }
 
     let is_match = |recorded: &Recorded| {
-        client.is_recorded_in(record, &recorded.entry)
+        client.is_parsed_recorded_in(&item.parsed, &recorded.entry)
             && (deduplicate || recorded.entry.request_id == item.attempt)
     };
 
@@ -171,17 +160,6 @@ fn still_unknown(item: &Item, error: Error) -> Error {
             last: error.to_string(),
         },
     }
-}
-
-pub(crate) fn to_new_record(
-    (subject, kind, schema, fields, contents): RawRecord,
-) -> Result<NewRecord, Error> {
-    let subject = parse_subject(&subject)?;
-    let mut record = NewRecord::new(subject, &kind, &schema, &fields)?;
-    for (role, media_type, value) in contents {
-        record = record.with(&role, &media_type, value);
-    }
-    Ok(record)
 }
 
 /// Parses a subject. A bare ID means a decision.

@@ -6,8 +6,8 @@ use candor_client::{
 };
 use candor_records::schema::RecordKind;
 
+use crate::draft::Draft;
 use crate::errors::field_error;
-use crate::records::{RawRecord, to_new_record};
 
 /// The number of rows that are looked up at the same time.
 const LOOKUPS_MAX: usize = 256;
@@ -35,7 +35,7 @@ struct Selection {
 /// Unless `merge` is set, it adds none if a row's ID is in use for something else.
 pub(crate) async fn add(
     client: &Client,
-    rows: Vec<RawRecord>,
+    rows: Vec<Draft>,
     merge: bool,
 ) -> Result<(Vec<(usize, Result<Recorded, Error>)>, Vec<String>), Error> {
     let mut selection = Selection {
@@ -55,7 +55,7 @@ pub(crate) async fn add(
         let mut records = Vec::new();
         for (position, row) in rows.by_ref().take(LOOKUPS_MAX) {
             positions.push(position);
-            records.push(to_new_record(row)?);
+            records.push(row.parsed?.record);
         }
 
         client.move_to_cases(&mut records).await?;

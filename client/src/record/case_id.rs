@@ -1,5 +1,6 @@
 //! Finds the case that an ID from a gateway's response, or a session's ID, stands for.
 
+use std::borrow::BorrowMut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -95,11 +96,17 @@ impl Client {
     /// # Errors
     /// See [`Client::turn_cases`].
     #[doc(hidden)]
-    pub async fn move_to_cases(&self, records: &mut [NewRecord]) -> Result<(), Error> {
-        let turns = records.iter().filter_map(|record| turn_of(&record.subject));
+    pub async fn move_to_cases(
+        &self,
+        records: &mut [impl BorrowMut<NewRecord>],
+    ) -> Result<(), Error> {
+        let turns = records
+            .iter()
+            .filter_map(|record| turn_of(&record.borrow().subject));
         let cases = Box::pin(self.wait_for_turn_cases(turns.collect())).await?;
 
         for record in records {
+            let record = record.borrow_mut();
             if let Some(case) = turn_of(&record.subject).and_then(|turn| cases.get(&turn)) {
                 record.subject = Subject::Decision(case.clone());
             }

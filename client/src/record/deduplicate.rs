@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::record::conceal::{conceal, normalize_fields, normalize_subject};
 use crate::record::search::NextPage;
 use crate::request::key_ring::{KeyError, KeyRing};
+use crate::request::parsed::ParsedRecord;
 use crate::request::record::{NewRecord, Search};
 
 /// Maximum cached digests. Beyond this, the cache is cleared and the ledger is queried again.
@@ -73,6 +74,13 @@ impl Deduplicator {
     /// # Errors
     /// See [`Error`].
     pub async fn find_duplicates(&mut self, records: &[NewRecord]) -> Result<Vec<bool>, Error> {
+        let records = self.parse_all(records);
+        self.find_parsed(&records).await
+    }
+
+    /// Like [`Deduplicator::find_duplicates`], for records that have passed the intake.
+    #[doc(hidden)]
+    pub async fn find_parsed(&mut self, records: &[ParsedRecord]) -> Result<Vec<bool>, Error> {
         // A shipped log line is one record, whichever release mapped its fields.
         let by_source = |record: &NewRecord| {
             let (_, kind) = group_key(record);
@@ -94,6 +102,7 @@ impl Deduplicator {
         records: &[NewRecord],
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Result<Vec<bool>, Error> {
+        let records = &self.parse_all(records);
         self.fetch(records).await?;
 
         let state = self.client.inner.register.known();
@@ -115,11 +124,16 @@ impl Deduplicator {
         self.len > KNOWN_MAX
     }
 
+    fn parse_all(&self, records: &[NewRecord]) -> Vec<ParsedRecord> {
+        let parse = |record| self.client.parse_record(record);
+        records.iter().map(parse).collect()
+    }
+
     /// Returns, for each record, whether the cache has it, and adds it if not. `by_source` selects
     /// the records that their source identifies, rather than all their fields.
     fn find_by(
         &mut self,
-        records: &[NewRecord],
+        records: &[ParsedRecord],
         by_source: impl Fn(&NewRecord) -> bool,
         earlier_forms: impl Fn(usize) -> Vec<Object>,
     ) -> Vec<bool> {
@@ -128,16 +142,17 @@ impl Deduplicator {
         let state = inner.register.known();
         let fold_case = state.register.folds_case();
 
-        let duplicates = records.iter().enumerate().map(|(index, record)| {
+        let duplicates = records.iter().enumerate().map(|(index, parsed)| {
+            let record = &parsed.record;
             let kind = &record.kind;
             let schema = &record.schema;
-            // If the source identifies it, the other fields need no policy and no pseudonyms.
+            // If the source identifies it, the other fields need no pseudonyms.
             let fields = if by_source(record)
                 && let Some(source) = only_source(record)
             {
                 source
             } else {
-                record.with_policy(&self.client.privacy).record
+                record.record.clone()
             };
             let identity = |fields: Object| match source_digest(&fields) {
                 Some(source) if by_source(record) => source,
@@ -157,8 +172,8 @@ impl Deduplicator {
                 self.client.any_stored_form(record, fields, &is_known)
             };
             let is_known_as_released = || {
-                let released = record.released_fields(&self.client.privacy);
-                released != fields && has_any(&released, &identity)
+                let released = parsed.released_fields.as_ref();
+                released.is_some_and(|fields| has_any(fields, &identity))
             };
             let is_duplicate = !known.is_empty()
                 && (has_any(&fields, &identity)
@@ -177,7 +192,7 @@ impl Deduplicator {
     }
 
     /// Loads what the ledger has about each subject and kind that is not cached yet.
-    async fn fetch(&mut self, records: &[NewRecord]) -> Result<(), Error> {
+    async fn fetch(&mut self, records: &[ParsedRecord]) -> Result<(), Error> {
         if self.is_full() {
             self.clear();
         }
@@ -186,7 +201,7 @@ impl Deduplicator {
             self.client.inner.fetch_register(None).await?;
         }
 
-        let keys = records.iter().map(group_key);
+        let keys = records.iter().map(|parsed| group_key(&parsed.record));
         let unknown: Vec<_> = keys
             .filter(|(subject, _)| matches!(subject, Subject::Decision(_) | Subject::Model(_)))
             .filter(|key| !self.known.contains_key(key))
@@ -232,6 +247,13 @@ impl Client {
     /// Returns whether an entry holds this record, under any key of the ring and any spelling. As in
     /// [`Deduplicator`], contents are not compared.
     pub fn is_recorded_in(&self, record: &NewRecord, entry: &Entry) -> bool {
+        self.is_parsed_recorded_in(&self.parse_record(record), entry)
+    }
+
+    /// Like [`Client::is_recorded_in`], for a record that has passed the intake.
+    #[doc(hidden)]
+    pub fn is_parsed_recorded_in(&self, parsed: &ParsedRecord, entry: &Entry) -> bool {
+        let record = &parsed.record;
         let subjects = [record.subject.clone(), normalize_subject(&record.subject)];
         let add = match &entry.body {
             Body::RecordAdd(add) if add.kind == record.kind => add,
@@ -244,7 +266,7 @@ impl Client {
         let known = HashSet::from([digest(&add.schema, fields)]);
         deduplicator.known.insert(group_key(record), known);
         subjects.contains(&entry.subject)
-            && deduplicator.find_by(std::slice::from_ref(record), |_| false, |_| Vec::new())
+            && deduplicator.find_by(std::slice::from_ref(parsed), |_| false, |_| Vec::new())
                 == [true]
     }
 

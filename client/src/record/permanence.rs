@@ -7,8 +7,10 @@ use std::sync::Mutex;
 use candor_ledger::digest::TaggedDigest;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::field;
+use candor_records::warnings::Warning;
 use candor_runtime::locked;
 
+use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
 
 /// A gateway's callers can spell a field's name in any number of ways.
@@ -18,7 +20,18 @@ const LOGGED_MAX: usize = 1_000;
 static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
 /// Logs each warning about a record, unless this process has logged it before.
-pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
+pub(super) fn warn_once(policy: &PrivacyPolicy, parsed: &ParsedRecord) {
+    log_warnings(policy, &parsed.record, || parsed.warnings.clone());
+}
+
+/// Like [`warn_once`], for a record from the public API.
+pub(super) fn warn_once_of_public(policy: &PrivacyPolicy, record: &NewRecord) {
+    log_warnings(policy, record, || {
+        ParsedRecord::from_public(record, policy).warnings
+    });
+}
+
+fn log_warnings(policy: &PrivacyPolicy, record: &NewRecord, all: impl FnOnce() -> Vec<Warning>) {
     if policy.is_quiet() {
         return;
     }
@@ -33,10 +46,10 @@ pub(super) fn warn_once(policy: &PrivacyPolicy, record: &NewRecord) {
     let warnings = if is_imported {
         policy.warnings(&record.kind, fields)
     } else {
-        record.warnings(policy)
+        all()
     };
 
-    for warning in warnings {
+    for Warning { text: warning, .. } in warnings {
         if !is_new(&warning) {
             continue;
         }

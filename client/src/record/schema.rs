@@ -5,6 +5,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_records::privacy::PrivacyPolicy;
 use candor_records::schema::field;
 
+use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
 
 /// Validates a record against the schema that it names. Unknown schemas are not checked.
@@ -49,19 +50,29 @@ impl NewRecord {
     /// # Errors
     /// [`FieldError`] lists the invalid fields.
     pub fn validate(&self, policy: &PrivacyPolicy) -> Result<(), FieldError> {
-        super::permanence::warn_once(policy, self);
-        check_subject(self)?;
+        let parsed = ParsedRecord::from_public(self, policy);
+        super::permanence::warn_once(policy, &parsed);
+        parsed.validate()
+    }
+}
+
+impl ParsedRecord {
+    /// Like [`NewRecord::validate`], but logs no warning.
+    ///
+    /// # Errors
+    /// [`FieldError`] lists the invalid fields.
+    pub fn validate(&self) -> Result<(), FieldError> {
+        check_subject(&self.record)?;
         #[cfg(feature = "schemas")]
-        self.check_permanent_fields(policy)?;
+        self.record.check_permanent_fields()?;
         Ok(())
     }
 }
 
 #[cfg(feature = "schemas")]
 impl NewRecord {
-    fn check_permanent_fields(&self, policy: &PrivacyPolicy) -> Result<(), FieldError> {
-        let fields =
-            super::conceal::normalize_fields(&self.kind, self.with_policy(policy).record, false);
+    fn check_permanent_fields(&self) -> Result<(), FieldError> {
+        let fields = super::conceal::normalize_fields(&self.kind, self.record.clone(), false);
         let fields =
             super::conceal::conceal(self, fields, None, candor_records::digests::Keyed::All);
         check(

@@ -90,13 +90,24 @@ impl Client {
     /// Applies the privacy policy and pseudonyms, by the register as last fetched.
     #[doc(hidden)]
     pub fn stored_form(&self, record: &NewRecord) -> StoredForm {
-        let applied = record.with_policy(&self.privacy);
-        let needs = write_requirements(&applied);
+        self.form_after_policy(record, record.with_policy(&self.privacy))
+    }
+
+    /// Returns the form of `record`, of which the policy has made `applied`.
+    pub(super) fn form_after_policy(&self, record: &NewRecord, applied: NewRecord) -> StoredForm {
+        let mut form = self.concealed_form(&applied);
+        form.moved = (applied != *record).then_some(applied);
+        form
+    }
+
+    /// Applies pseudonyms to a record that the policy has divided already.
+    pub(super) fn concealed_form(&self, record: &NewRecord) -> StoredForm {
+        let needs = write_requirements(record);
         let state = self.inner.register.known();
         StoredForm {
-            fields: self.stored_fields(&applied, &state, &needs).encoded(),
+            fields: self.stored_fields(record, &state, &needs).encoded(),
             register: RegisterVersion::of(&state),
-            moved: (applied != *record).then_some(applied),
+            moved: None,
             needs,
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use candor_ledger::canonical::{self, Object};
+use candor_ledger::canonical::{self, Object, Value};
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
@@ -15,10 +15,13 @@ use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
 
+use super::parsed::{GivenRecord, ParsedRecord};
+
 const JSON: &str = "application/json";
 
-/// The role under which a record carries [`Intake::originals`] to the client, whose policy
-/// [`NewRecord::new`] cannot know. It is never sent, and no valid role has spaces.
+/// The role under which the public constructors pass [`Intake::originals`] to a client, whose policy
+/// they cannot know. Released programs build a [`NewRecord`] from its fields, so it cannot gain one
+/// for this. A [`ParsedRecord`] has no such content, and no valid role has spaces.
 const ORIGINALS_ROLE: &str = "fields as given";
 
 /// A record to add to the ledger.
@@ -89,8 +92,17 @@ impl NewRecord {
         schema: &str,
         record: &str,
     ) -> Result<Self, FieldError> {
-        let intake = Intake::from_json(kind, schema, record).map_err(invalid)?;
-        Self::from_intake(subject, kind, schema, &intake)
+        Self::from_fields(subject, kind, schema, GivenRecord::parse_fields(record)?)
+    }
+
+    fn from_fields(
+        subject: Subject,
+        kind: &str,
+        schema: &str,
+        fields: ExactMembers,
+    ) -> Result<Self, FieldError> {
+        let intake = Intake::from_fields(kind, schema, fields).map_err(invalid)?;
+        Ok(Self::from_intake(subject, kind, schema, &intake)?.with_originals(&intake))
     }
 
     /// Creates a record from an imported row. Its `source_id` lets [`Deduplicator::find_imported`]
@@ -114,16 +126,16 @@ impl NewRecord {
                 structure => record.with(role, JSON, structure.to_string()),
             };
         }
-        Ok(record)
+        Ok(record.with_originals(&intake))
     }
 
-    fn from_intake(
+    pub(super) fn from_intake(
         subject: Subject,
         kind: &str,
         schema: &str,
         intake: &Intake<'_>,
     ) -> Result<Self, FieldError> {
-        let mut record = Self {
+        let record = Self {
             subject,
             kind: kind.to_owned(),
             schema: schema.to_owned(),
@@ -131,14 +143,19 @@ impl NewRecord {
             contents: Vec::new(),
         };
 
-        // The record may still be nested too deeply.
-        let text = record.record.to_text();
-        canonical::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
-
-        if let Some(originals) = intake.originals() {
-            record = record.with(ORIGINALS_ROLE, JSON, originals);
+        // The ledger's parser words the error, with its position.
+        if depth(&record.record) > canonical::DEPTH_MAX {
+            let text = record.record.to_text();
+            canonical::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
         }
         Ok(record.with_erasable_fields(intake.erasable()))
+    }
+
+    fn with_originals(self, intake: &Intake<'_>) -> Self {
+        match intake.originals() {
+            Some(originals) => self.with(ORIGINALS_ROLE, JSON, originals),
+            None => self,
+        }
     }
 
     /// Creates a record of a known kind, under its default schema, from typed fields. They are
@@ -148,9 +165,9 @@ impl NewRecord {
     /// [`FieldError`] if the ledger cannot store it.
     pub fn typed(subject: Subject, fields: RecordFields) -> Result<Self, FieldError> {
         let kind = fields.kind().name();
-        // Intake reads numbers from text, so that every way in stores the same digits.
-        let text = serde_json::Value::Object(fields.into_json()).to_string();
-        Self::new(subject, kind, &schema_of(kind), &text)
+        let fields = fields.into_json().into_iter();
+        let fields = fields.map(|(name, value)| (name, Exact::from(value)));
+        Self::from_fields(subject, kind, &schema_of(kind), fields.collect())
     }
 
     /// Adds a content.
@@ -172,16 +189,8 @@ impl NewRecord {
     /// Returns what a client with this policy would warn of: a field of the schema that becomes
     /// erasable, a time without a zone, or a permanent field that an earlier release kept erasable.
     pub fn warnings(&self, policy: &PrivacyPolicy) -> Vec<String> {
-        let mut intake = self.resume_intake();
-
-        // The erasable fields can be large, and their names mostly show that none matters.
-        let text = self.json_content(ERASABLE_FIELDS_ROLE).unwrap_or("{}");
-        #[expect(clippy::zero_sized_map_values, reason = "a set would parse a list")]
-        let names: BTreeMap<String, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
-        if names.keys().any(|name| intake.is_typed(name)) {
-            intake.resume_erasable(Exact::parse_members(text).unwrap_or_default());
-        }
-        intake.warnings(policy)
+        let warnings = ParsedRecord::from_public(self, policy).warnings;
+        warnings.into_iter().map(|warning| warning.text).collect()
     }
 
     /// Returns the record as release 0.2.0 built it from the same call, to recognise a repeat.
@@ -202,34 +211,32 @@ impl NewRecord {
         record
     }
 
-    /// Returns the permanent fields that a client of 0.2.0 with this policy stored for the same call.
-    pub(crate) fn released_fields(&self, policy: &PrivacyPolicy) -> Object {
-        let mut intake = self.resume_intake();
-        if policy.lists_fields() {
-            intake.resume_erasable(self.clone().take_erasable_fields());
-        }
-
-        let (permanent, _) = intake.into_released(policy);
-        permanent
-    }
-
     /// Moves fields between the entry and the erasable content, as a client's policy demands.
     #[doc(hidden)]
     #[must_use]
     pub fn with_policy(&self, policy: &PrivacyPolicy) -> Self {
         let mut intake = self.resume_intake();
         let mut record = self.without_originals();
-        if !intake.is_affected_by(policy) && intake.permanent() == self.record {
+        if !self.is_changed_by(&intake, policy) {
             return record;
         }
 
         intake.resume_erasable(record.take_erasable_fields());
-        intake.apply(policy);
-        record.record = intake.permanent();
-        record.with_erasable_fields(intake.erasable())
+        record.divided(&mut intake, policy)
     }
 
-    fn resume_intake(&self) -> Intake<'_> {
+    pub(super) fn is_changed_by(&self, intake: &Intake<'_>, policy: &PrivacyPolicy) -> bool {
+        intake.is_affected_by(policy) || intake.permanent() != self.record
+    }
+
+    /// Applies a policy to an intake that has all the fields, and takes the result.
+    pub(super) fn divided(mut self, intake: &mut Intake<'_>, policy: &PrivacyPolicy) -> Self {
+        intake.apply(policy);
+        self.record = intake.permanent();
+        self.with_erasable_fields(intake.erasable())
+    }
+
+    pub(super) fn resume_intake(&self) -> Intake<'_> {
         let originals = self
             .json_content(ORIGINALS_ROLE)
             .and_then(Exact::parse_members);
@@ -241,7 +248,7 @@ impl NewRecord {
         )
     }
 
-    fn without_originals(&self) -> Self {
+    pub(super) fn without_originals(&self) -> Self {
         let mut record = self.clone();
         record
             .contents
@@ -257,16 +264,29 @@ impl NewRecord {
         str::from_utf8(&content.value).ok()
     }
 
-    /// Removes the content with the erasable fields, unless the caller has used its role for
+    /// Parses the content with the erasable fields, unless the caller has used its role for
     /// something else.
-    fn take_erasable_fields(&mut self) -> ExactMembers {
-        let fields = self
-            .json_content(ERASABLE_FIELDS_ROLE)
-            .and_then(Exact::parse_members);
-        if fields.is_some()
-            && let Some(position) = self.erasable_fields_position()
-        {
+    pub(super) fn erasable_fields(&self) -> Option<ExactMembers> {
+        Exact::parse_members(self.json_content(ERASABLE_FIELDS_ROLE)?)
+    }
+
+    pub(super) fn has_typed_erasable_field(&self, intake: &Intake<'_>) -> bool {
+        let text = self.json_content(ERASABLE_FIELDS_ROLE).unwrap_or("{}");
+        #[expect(clippy::zero_sized_map_values, reason = "a set would parse a list")]
+        let names: BTreeMap<String, IgnoredAny> = serde_json::from_str(text).unwrap_or_default();
+        names.keys().any(|name| intake.is_typed(name))
+    }
+
+    pub(super) fn remove_erasable_fields(&mut self) {
+        if let Some(position) = self.erasable_fields_position() {
             self.contents.remove(position);
+        }
+    }
+
+    fn take_erasable_fields(&mut self) -> ExactMembers {
+        let fields = self.erasable_fields();
+        if fields.is_some() {
+            self.remove_erasable_fields();
         }
         fields.unwrap_or_default()
     }
@@ -310,7 +330,21 @@ impl Search {
     }
 }
 
-fn invalid(problem: String) -> FieldError {
+/// Returns the number of levels of arrays and objects, this one included.
+fn depth(object: &Object) -> usize {
+    let members = object.iter().map(|(_, member)| value_depth(member));
+    1 + members.max().unwrap_or(0)
+}
+
+fn value_depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(value_depth).max().unwrap_or(0),
+        Value::Object(object) => depth(object),
+        _ => 0,
+    }
+}
+
+pub(super) fn invalid(problem: String) -> FieldError {
     FieldError {
         field: "record",
         problem,
@@ -320,8 +354,6 @@ fn invalid(problem: String) -> FieldError {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "test")]
-    use candor_ledger::canonical::Value;
-
     use super::*;
 
     fn decision(fields: &str) -> NewRecord {
@@ -445,5 +477,8 @@ mod tests {
         for wrong in ["", "[]", "7", r#"{"a":1,"a":2}"#, "{\"a\":", "null"] {
             assert!(record(wrong).is_err(), "{wrong}");
         }
+        assert!(record(r#"{"a":1e999}"#).is_err());
+        assert!(record(r#"{"a":[[[[[[[1]]]]]]]}"#).is_ok());
+        assert!(record(r#"{"a":[[[[[[[[1]]]]]]]]}"#).is_err());
     }
 }

@@ -1,7 +1,7 @@
 //! The one intake of records: it parses fields, reads and validates them, and only then lets the
 //! privacy policy divide them.
 //!
-//! A way in only translates its syntax: into a JSON object for [`Intake::from_json`], or into a
+//! A way in only translates its syntax: into a JSON object for [`Intake::from_fields`], or into a
 //! mapped row for [`Intake::from_row`].
 
 use candor_ledger::canonical::Object;
@@ -13,7 +13,7 @@ use crate::json::{self, Exact, ExactMembers};
 use crate::mapping::convert::{Converted, is_missing};
 use crate::privacy::{AGENT_FIELD, Fields, PrivacyPolicy, Storage, is_identifier};
 use crate::schema::field;
-use crate::warnings::{NO_ZONE, about_erasable};
+use crate::warnings::{NO_ZONE, Warning, about_erasable};
 use crate::{MappedRecord, apply_aliases, typed};
 
 mod read;
@@ -25,17 +25,8 @@ use read::{Reader, has_form};
 pub struct Intake<'r> {
     reader: Reader<'r>,
     fields: Fields,
-    /// The values as the caller wrote them.
+    /// The erasable values and the [originals](Self::originals), as the caller wrote them.
     given: ExactMembers,
-}
-
-/// Parses a record's fields for a writer that adds some of its own, and passes them on as text.
-///
-/// # Errors
-/// The message continues a sentence that begins with the record.
-pub fn parse_fields(text: &str) -> Result<ExactMembers, String> {
-    json::parse(text).map_err(|error| format!("is not valid JSON: {error}"))?;
-    Exact::parse_members(text).ok_or_else(|| "is not a JSON object".to_owned())
 }
 
 impl<'r> Intake<'r> {
@@ -43,12 +34,15 @@ impl<'r> Intake<'r> {
     ///
     /// # Errors
     /// The message continues a sentence that begins with the record.
-    pub fn from_json(kind: &'r str, schema: &'r str, text: &str) -> Result<Self, String> {
-        let mut fields = typed::parse(kind, schema, text)?;
+    pub fn from_fields(
+        kind: &'r str,
+        schema: &'r str,
+        members: ExactMembers,
+    ) -> Result<Self, String> {
+        let mut fields = typed::from_given(kind, schema, &members);
         fields.retain(|_, value| !value.is_null());
         apply_aliases(kind, &mut fields);
 
-        let members = Exact::parse_members(text).unwrap_or_default();
         let (mut given, renamed): (ExactMembers, ExactMembers) = members
             .into_iter()
             .filter(|(_, value)| *value != Exact::Null)
@@ -110,18 +104,40 @@ impl<'r> Intake<'r> {
         }
     }
 
-    fn admit(reader: Reader<'r>, mut fields: Fields, given: ExactMembers) -> Result<Self, String> {
+    fn admit(
+        reader: Reader<'r>,
+        mut fields: Fields,
+        mut given: ExactMembers,
+    ) -> Result<Self, String> {
         reader.read_all(&mut fields.permanent);
 
         typed::check(&fields.permanent)?;
         reader.check_lists(&fields.permanent)?;
 
         PrivacyPolicy::default().apply(reader.kind, &mut fields);
-        Ok(Self {
+        let mut intake = Self {
             reader,
             fields,
-            given,
-        })
+            given: ExactMembers::new(),
+        };
+        given.retain(|name, value| {
+            intake.fields.erasable.contains_key(name) || intake.is_original(name, value)
+        });
+        intake.given = given;
+        Ok(intake)
+    }
+
+    /// Lets an alias or a default take the place of a schema's field whose value became erasable.
+    /// [`resume`](Self::resume) does this too.
+    pub fn fill_vacated_fields(&mut self) {
+        if self.fields.erasable.keys().any(|name| self.is_typed(name)) {
+            self.reader.read_all(&mut self.fields.permanent);
+        }
+    }
+
+    /// Whether any erasable field is here.
+    pub fn has_erasable(&self) -> bool {
+        !self.fields.erasable.is_empty()
     }
 
     /// Whether a policy could move a field into the entry or out of it.
@@ -154,17 +170,33 @@ impl<'r> Intake<'r> {
     /// Returns the given values that the permanent fields no longer show, and that a client needs:
     /// to keep them if its policy makes them erasable, to warn, and to recognise duplicates.
     pub fn originals(&self) -> Option<String> {
+        let originals = self
+            .given
+            .iter()
+            .filter(|(name, given)| self.is_original(name, given))
+            .map(|(name, given)| (name.clone(), given.clone()));
+        object_text(originals.collect())
+    }
+
+    fn is_original(&self, name: &str, given: &Exact) -> bool {
         let kind = self.reader.kind;
-        let needed = self.given.iter().filter(|(name, given)| {
-            let may_move = self.fields.permanent.contains_key(*name)
-                && (fields::type_of(kind, name).is_none() || fields::is_added(kind, name));
-            (may_move && !given.fits_entry()) || self.reading(name, given).is_some()
-        });
-        object_text(
-            needed
-                .map(|(name, given)| (name.clone(), given.clone()))
-                .collect(),
-        )
+        let may_move = || {
+            self.fields.permanent.contains_key(name)
+                && (fields::type_of(kind, name).is_none() || fields::is_added(kind, name))
+        };
+        (!given.fits_entry() && may_move()) || self.reading(name, given).is_some()
+    }
+
+    /// Returns the permanent fields that 0.2.0 stored, unless it read every value as we do.
+    pub fn released_fields(&self, policy: &PrivacyPolicy) -> Option<Object> {
+        let mut given = self.given.iter();
+        let has_reading = given.any(|(name, given)| self.reading(name, given).is_some());
+        if !has_reading && !self.has_agent_with_spaces() {
+            return None;
+        }
+
+        let (permanent, _) = self.clone().into_released(policy);
+        Some(permanent)
     }
 
     /// Returns the permanent and the erasable fields as 0.2.0 divided them. It did not read a text
@@ -177,12 +209,7 @@ impl<'r> Intake<'r> {
             }
         }
 
-        let agent = self
-            .fields
-            .permanent
-            .get(AGENT_FIELD)
-            .and_then(Value::as_str);
-        if agent.is_some_and(|name| !is_identifier(name)) {
+        if self.has_agent_with_spaces() {
             let agent = self.fields.permanent.remove_entry(AGENT_FIELD);
             self.fields.erasable.extend(agent);
         }
@@ -191,42 +218,51 @@ impl<'r> Intake<'r> {
         (self.permanent(), json::to_canonical(&self.fields.erasable))
     }
 
-    /// Whether [`warnings`](Self::warnings) looks at an erasable field of this name.
+    fn has_agent_with_spaces(&self) -> bool {
+        let agent = self.fields.permanent.get(AGENT_FIELD);
+        agent
+            .and_then(Value::as_str)
+            .is_some_and(|name| !is_identifier(name))
+    }
+
+    /// Whether a name stands for a field of the schema.
     pub fn is_typed(&self, name: &str) -> bool {
         self.reader.type_of(field_of(name)).is_some()
     }
 
-    /// Warns of what is not stored as the caller may expect. The texts contain no values, because
-    /// they end up in logs.
-    pub fn warnings(mut self, policy: &PrivacyPolicy) -> Vec<String> {
-        let kind = self.reader.kind;
+    /// Warns of the permanent fields. Call it before [`apply`](Self::apply).
+    pub fn permanent_warnings(&self, policy: &PrivacyPolicy) -> Vec<Warning> {
         let record = self.permanent();
-        let mut warnings = policy.warnings(kind, &record);
+        let mut warnings = policy.warnings(self.reader.kind, &record);
 
         for (name, given) in &self.given {
             if self
                 .reading(name, given)
                 .is_some_and(|reading| reading.is_assumed)
             {
-                warnings.push(format!(
+                warnings.push(Warning::new(format!(
                     "`{}` {NO_ZONE}: add an offset, such as +02:00",
                     escaped(name)
-                ));
+                )));
             }
         }
 
         // The schema accepts 30 February, and a schema of the caller's accepts anything.
         if field::OCCURRED.raw().read(&record).is_some() && field::OCCURRED.read(&record).is_none()
         {
-            warnings.push(
-                "`occurred` is not a valid time, such as 2026-05-14T10:00:00+02:00".to_owned(),
-            );
+            warnings.push(Warning::new(
+                "`occurred` is not a valid time, such as 2026-05-14T10:00:00+02:00",
+            ));
         }
+        warnings
+    }
 
-        self.apply(policy);
+    /// Warns of the schema's fields that have become erasable. Call it after [`apply`](Self::apply).
+    pub fn erasable_warnings(&self, policy: &PrivacyPolicy) -> Vec<Warning> {
+        let mut warnings = Vec::new();
         for (name, value) in &self.fields.erasable {
             if let Some(field_type) = self.missed_type(name, value, policy) {
-                warnings.push(about_erasable(name, field_type));
+                warnings.push(Warning::new(about_erasable(name, field_type)));
             }
         }
         warnings

@@ -36,6 +36,7 @@ pub fn parse(text: &str) -> Result<Value, String> {
 
 /// Like [`parse`], but a number whose spelling `parse` changes, such as `3.10`, becomes that text.
 /// Returns `None` if there is no such number.
+#[cfg(feature = "files")]
 pub(crate) fn parse_as_typed(text: &str) -> Option<Value> {
     match quote_respelled_numbers(text) {
         Cow::Borrowed(_) => None,
@@ -46,11 +47,27 @@ pub(crate) fn parse_as_typed(text: &str) -> Option<Value> {
 /// Quotes the numbers in a JSON text whose spelling [`parse`] would change.
 pub fn quote_respelled_numbers(text: &str) -> Cow<'_, str> {
     replace_tokens(text, |token| {
-        // Without a trailing zero or an exponent, a fraction is in its shortest spelling.
-        let is_respelled =
-            token.contains(['e', 'E']) || (token.contains('.') && token.ends_with('0'));
-        (is_respelled && number::normalize(token, 0).is_some()).then(|| format!("\"{token}\""))
+        is_respelled(token).then(|| format!("\"{token}\""))
     })
+}
+
+fn is_respelled(token: &str) -> bool {
+    // Without a trailing zero or an exponent, a fraction is in its shortest spelling.
+    let is_long = token.contains(['e', 'E']) || (token.contains('.') && token.ends_with('0'));
+    is_long && number::normalize(token, 0).is_some()
+}
+
+/// Parses the fields of a record.
+///
+/// # Errors
+/// The message continues a sentence that begins with the record.
+#[doc(hidden)]
+pub fn parse_fields(text: &str) -> Result<ExactMembers, String> {
+    match Exact::parse_strictly(text) {
+        Ok(Exact::Object(fields)) => Ok(fields),
+        Ok(_) => Err("is not a JSON object".to_owned()),
+        Err(error) => Err(format!("is not valid JSON: {error}")),
+    }
 }
 
 /// Converts a result of [`parse`] to the ledger's JSON. Null members are dropped.

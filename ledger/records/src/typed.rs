@@ -6,6 +6,7 @@ use candor_ledger::entry::tenant::{KEY_FIELD, PERSONS_FIELD};
 use serde_json::{Map, Value};
 
 pub use crate::fields::field_of;
+use crate::json::{Exact, ExactMembers};
 use crate::shape::{self, Shape, Text};
 use crate::{json, list, names, number, persons};
 
@@ -15,20 +16,21 @@ use crate::{json, list, names, number, persons};
 /// # Errors
 /// The message continues a sentence that begins with the record.
 pub fn parse(kind: &str, schema: &str, text: &str) -> Result<Map<String, Value>, String> {
-    let parsed = json::parse(text).map_err(|error| format!("is not valid JSON: {error}"))?;
-    let Value::Object(mut fields) = parsed else {
-        return Err("is not a JSON object".to_owned());
-    };
+    Ok(from_given(kind, schema, &json::parse_fields(text)?))
+}
 
-    if let Some(Value::Object(as_typed)) = json::parse_as_typed(text) {
-        let shape = shape::for_schema(kind, schema);
-        for (name, as_typed) in &as_typed {
-            if let Some(value) = fields.get_mut(name) {
-                restore_numbers(shape, field_of(name), value, as_typed);
-            }
+/// Like [`parse`], for fields that are parsed already.
+pub(crate) fn from_given(kind: &str, schema: &str, given: &ExactMembers) -> Map<String, Value> {
+    let shape = shape::for_schema(kind, schema);
+    let mut fields = Map::new();
+    for (name, given) in given {
+        let mut value = given.to_value();
+        if given.has_respelled_number() {
+            restore_numbers(shape, field_of(name), &mut value, given);
         }
+        fields.insert(name.clone(), value);
     }
-    Ok(fields)
+    fields
 }
 
 /// Sets fields that were given as texts, as on a command line. Outside text fields, integers, `true`
@@ -145,23 +147,27 @@ fn join_persons(lists: [Option<Vec<String>>; 2]) -> Value {
     lists.into_iter().flatten().flatten().collect()
 }
 
-/// Gives the numbers in text fields the spelling that they have in `as_typed`.
-fn restore_numbers(shape: &Shape, path: &str, value: &mut Value, as_typed: &Value) {
-    match (value, as_typed) {
-        (Value::Array(items), Value::Array(as_typed)) => {
-            for (item, as_typed) in items.iter_mut().zip(as_typed) {
-                restore_numbers(shape, path, item, as_typed);
+/// Gives the numbers in text fields the spelling in which they were given.
+fn restore_numbers(shape: &Shape, path: &str, value: &mut Value, given: &Exact) {
+    match (value, given) {
+        (Value::Array(items), Exact::Array(given)) => {
+            for (item, given) in items.iter_mut().zip(given) {
+                restore_numbers(shape, path, item, given);
             }
         }
-        (Value::Object(members), Value::Object(as_typed)) => {
+        (Value::Object(members), Exact::Object(given)) => {
             for (name, member) in members {
-                let as_typed = as_typed.get(name).unwrap_or(&Value::Null);
-                restore_numbers(shape, &format!("{path}.{name}"), member, as_typed);
+                let given = given.get(name).unwrap_or(&Exact::Null);
+                restore_numbers(shape, &format!("{path}.{name}"), member, given);
             }
         }
         // pandas writes the ids of a column with gaps as `17.0`.
         (Value::Number(_), _) if !is_version(path) => {}
-        (value, Value::String(_)) if shape.contains_key(path) => as_typed.clone_into(value),
+        (value, Exact::Number(text))
+            if shape.contains_key(path) && given.has_respelled_number() =>
+        {
+            *value = text.as_str().into();
+        }
         _ => {}
     }
 }

@@ -18,6 +18,32 @@ const ORDINARY: [&str; 24] = [
     "scope", "steps", "stop", "store", "token",
 ];
 
+/// A warning of the intake. Unstable.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The message. It contains no value, because it ends up in logs.
+    pub text: String,
+    /// The field, if the warning is that it becomes permanent.
+    pub permanent_field: Option<String>,
+}
+
+impl Warning {
+    pub(crate) fn new(text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            permanent_field: None,
+        }
+    }
+
+    pub(crate) fn about_permanent(field: &str, text: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            permanent_field: Some(field.to_owned()),
+        }
+    }
+}
+
 /// Warns of a decision ID that identifies a person. The text does not repeat the ID, because
 /// warnings end up in logs.
 pub fn about_subject(subject: &Subject) -> Option<String> {

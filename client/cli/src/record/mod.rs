@@ -8,9 +8,9 @@ use candor_client::{ChangeOptions, Client, HoldChange, NewRecord, Recorded};
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
-use candor_records::json::Exact;
+use candor_records::json::{Exact, parse_fields};
 use candor_records::schema::RecordKind;
-use candor_records::{intake, typed, warnings};
+use candor_records::{typed, warnings};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -114,7 +114,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
         Some(schema) => schema.clone(),
         None => format!("candor.{}/1", args.kind),
     };
-    let mut fields = intake::parse_fields(text.trim_start_matches('\u{feff}'))
+    let mut fields = parse_fields(text.trim_start_matches('\u{feff}'))
         .map_err(|error| Usage(format!("--json: the record {error}")))?;
     let mut options = serde_json::Map::new();
     typed::set(&args.kind, &schema, &mut options, &args.fields);

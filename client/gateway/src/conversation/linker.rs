@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use candor_client::{Client, Error};
-use candor_journal::{PendingRecord, Resolver, Unresolved};
+use candor_journal::{JournaledRecord, Resolver, Unresolved};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::action::is_unique_id;
@@ -168,8 +168,9 @@ impl Linker {
         }
 
         for (position, mut record) in std::mem::take(&mut batch.records).into_iter().enumerate() {
-            if let Some(finished) = kept.remove(&position) {
-                (record.subject, record.record) = finished;
+            if let Some((subject, fields)) = kept.remove(&position) {
+                record.subject = subject;
+                record.set_fields(fields);
                 batch.records.push(record);
             }
         }
@@ -249,9 +250,9 @@ impl Linker {
             .iter_mut()
             .filter(|record| is_semantic(record))
         {
-            let fields: Map<_, _> = serde_json::from_str(&record.record).unwrap_or_default();
-            let parent_id: Option<String> = read(&fields, field::PARENT_SPAN_ID);
-            let trace_id: Option<String> = read(&fields, field::TRACE_ID);
+            let fields = record.fields();
+            let parent_id: Option<String> = read(fields, field::PARENT_SPAN_ID);
+            let trace_id: Option<String> = read(fields, field::TRACE_ID);
             if trace_id.as_ref() != Some(&record.subject) {
                 continue;
             }
@@ -329,12 +330,12 @@ impl Turn {
 }
 
 impl<C: DeserializeOwned> Draft<C> {
-    fn parse(position: usize, record: &PendingRecord) -> Option<Self> {
-        if !record.record.contains(PENDING_FIELD) {
+    fn parse(position: usize, record: &JournaledRecord) -> Option<Self> {
+        if !record.fields().contains_key(PENDING_FIELD) {
             return None;
         }
 
-        let mut fields: Map<_, _> = serde_json::from_str(&record.record).ok()?;
+        let mut fields = record.fields().clone();
         Some(Self {
             position,
             clues: serde_json::from_value(fields.remove(PENDING_FIELD)?).ok()?,
@@ -344,7 +345,7 @@ impl<C: DeserializeOwned> Draft<C> {
     }
 
     /// Returns the subject and the fields, with the changes to the summary.
-    fn finish(mut self, client: &Client) -> (String, String) {
+    fn finish(mut self, client: &Client) -> (String, Map<String, Value>) {
         let summary = self.summary;
         let own = pseudonyms(&self.fields, client);
         let mut persons = stated_persons(&self.fields);
@@ -362,10 +363,7 @@ impl<C: DeserializeOwned> Draft<C> {
             SPAN_ID: Some(summary.span_id).filter(|id| !id.is_empty()),
             TRACE_ID: Some(summary.trace_id).filter(|id| !id.is_empty()),
         }));
-        (
-            subject_text(summary.case),
-            Value::Object(self.fields).to_string(),
-        )
+        (subject_text(summary.case), self.fields)
     }
 }
 
@@ -465,7 +463,7 @@ impl Draft<ToolClue> {
 }
 
 /// Whether the semantic cache has made a record.
-pub(super) fn is_semantic(record: &PendingRecord) -> bool {
+pub(super) fn is_semantic(record: &JournaledRecord) -> bool {
     record.kind.starts_with("semantic_")
 }
 

@@ -4,12 +4,11 @@
 //! or a record of its own.
 
 use candor_client::{Client, Error};
-use candor_journal::{PendingRecord, Resolver, Unresolved};
+use candor_journal::{JournaledRecord, Resolver, Unresolved};
 use candor_records::schema::field;
 use candor_runtime::now;
 use futures::future::BoxFuture;
 use serde::Deserialize as _;
-use serde_json::{Map, Value};
 
 use super::clues::{CaseSource, Clues, PENDING_FIELD};
 use super::index::read;
@@ -57,10 +56,10 @@ impl Resolver for ReferenceResolver {
 }
 
 /// Whether the gateway itself has put a record under its subject, so that the linker moves it.
-fn is_provisional(record: &PendingRecord) -> bool {
-    let fields: Map<String, Value> = serde_json::from_str(&record.record).unwrap_or_default();
+fn is_provisional(record: &JournaledRecord) -> bool {
+    let fields = record.fields();
     if is_semantic(record) {
-        return read::<String>(&fields, field::TRACE_ID).as_ref() == Some(&record.subject);
+        return read::<String>(fields, field::TRACE_ID).as_ref() == Some(&record.subject);
     }
 
     // The clue of a tool has no caller.

@@ -9,7 +9,7 @@ use super::placement::{LINKS_MAX, Placement, link};
 use super::sighting::{Activity, CLOCK_TOLERANCE, SECOND, Sighting};
 use super::span_tree::prefer_own_trace;
 use crate::candidates::prefer;
-use crate::journal::PendingRecord;
+use crate::journal::JournaledRecord;
 
 /// The most by which the ends of two records in one case may differ, if no ID joins them.
 pub(super) const SAME_CASE_TOLERANCE: u64 = 5 * SECOND;
@@ -172,7 +172,7 @@ pub(super) fn early_reports<'i>(index: &'i Index, call: &Sighting) -> Vec<(&'i S
 }
 
 /// Returns the links of a report that was sent before its original could be seen.
-pub(super) fn late_links(index: &Index, report: &Sighting) -> Vec<PendingRecord> {
+pub(super) fn late_links(index: &Index, report: &Sighting) -> Vec<JournaledRecord> {
     let Some(originals) = Originals::find(index, report) else {
         return Vec::new();
     };

@@ -8,10 +8,10 @@ use candor_ledger::time::Micros;
 use candor_records::action::{Link, Marks};
 use candor_records::persons;
 use candor_records::schema::{CaptureMethod, RecordKind, field};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::sighting::Sighting;
-use crate::journal::PendingRecord;
+use crate::journal::JournaledRecord;
 use crate::json::{non_null_fields, record_fields};
 
 /// The most calls to which a report that fits several is linked.
@@ -54,7 +54,7 @@ pub(super) struct Placement {
     pub(super) parent: Option<String>,
     /// The record that counts in its place. It then becomes a step.
     pub(super) same_call_as: Option<String>,
-    pub(super) links: Vec<PendingRecord>,
+    pub(super) links: Vec<JournaledRecord>,
     /// Whether only its links are recorded.
     pub(super) is_omitted: bool,
 }
@@ -96,11 +96,8 @@ impl Placement {
     }
 
     /// Gives a journaled record its place, and its keyed marks.
-    pub(super) fn rewrite(&self, record: &mut PendingRecord, marks: &Marks) {
-        let Ok(mut fields) = serde_json::from_str::<Map<String, Value>>(&record.record) else {
-            return;
-        };
-
+    pub(super) fn rewrite(&self, record: &mut JournaledRecord, marks: &Marks) {
+        let mut fields = record.fields().clone();
         fields.remove(field::CANDOR_ACTION.name());
         if *marks != Marks::default() {
             field::CANDOR_ACTION.write(&mut fields, json!(marks));
@@ -130,12 +127,12 @@ impl Placement {
             fields.extend(added);
             record.kind = RecordKind::AgentStep.to_string();
         }
-        record.record = Value::Object(fields).to_string();
+        record.set_fields(fields);
     }
 }
 
 /// Builds the record that links a report, in its own case, to a call in another.
-pub(super) fn link(link: Link, report: &Sighting, call: &Sighting) -> PendingRecord {
+pub(super) fn link(link: Link, report: &Sighting, call: &Sighting) -> JournaledRecord {
     let parts = [link.name(), &report.case, &report.id, &call.id].map(str::as_bytes);
     let fields = record_fields! {
         CAPTURE: CaptureMethod::Gateway.name(),
@@ -149,7 +146,7 @@ pub(super) fn link(link: Link, report: &Sighting, call: &Sighting) -> PendingRec
 }
 
 /// Builds the record by which an erasure under a further name reaches a call's case.
-pub(super) fn person_link(person: &str, call: &Sighting) -> PendingRecord {
+pub(super) fn person_link(person: &str, call: &Sighting) -> JournaledRecord {
     let fields = record_fields! {
         CAPTURE: CaptureMethod::Gateway.name(),
         OCCURRED: Micros(call.start).to_string(),
@@ -159,13 +156,8 @@ pub(super) fn person_link(person: &str, call: &Sighting) -> PendingRecord {
     new_record(&call.case, RecordKind::PersonLink.name(), fields)
 }
 
-fn new_record(case: &str, kind: &str, fields: Value) -> PendingRecord {
-    PendingRecord {
-        subject: subject(case),
-        kind: kind.to_owned(),
-        record: Value::Object(non_null_fields(fields)).to_string(),
-        contents: Vec::new(),
-    }
+fn new_record(case: &str, kind: &str, fields: Value) -> JournaledRecord {
+    JournaledRecord::new(subject(case), kind.to_owned(), non_null_fields(fields))
 }
 
 fn subject(case: &str) -> String {

@@ -12,7 +12,7 @@ use super::placement::{Placement, link, person_link};
 use super::sighting::{Activity, Keys, SECOND, Sighting};
 use super::span_tree::{SpanTree, nearest_persons};
 use super::tool_call::{self, Requests};
-use crate::journal::PendingRecord;
+use crate::journal::JournaledRecord;
 
 /// The time in which another gateway's call can be expected in the ledger.
 const SHORT_WAIT: u64 = 3 * SECOND;
@@ -175,7 +175,7 @@ impl Placer {
 
     /// Links the reports that were on their way to the ledger at the same time as their originals,
     /// so that neither gateway saw the other's record.
-    fn link_crossed_calls(&mut self, keys: &impl Keys) -> Vec<PendingRecord> {
+    fn link_crossed_calls(&mut self, keys: &impl Keys) -> Vec<JournaledRecord> {
         let mut links = Vec::new();
         for id in std::mem::take(&mut self.unmatched) {
             let Some((report, _)) = self
@@ -196,7 +196,7 @@ impl Placer {
         links
     }
 
-    fn note_links(&mut self, links: &[PendingRecord], keys: &impl Keys) {
+    fn note_links(&mut self, links: &[JournaledRecord], keys: &impl Keys) {
         for link in links
             .iter()
             .filter_map(|link| Sighting::from_pending(link, keys))
@@ -474,9 +474,9 @@ impl Placer {
 
     fn rewrite(
         &self,
-        records: Vec<PendingRecord>,
+        records: Vec<JournaledRecord>,
         ids: &[Option<SightingId>],
-    ) -> Vec<PendingRecord> {
+    ) -> Vec<JournaledRecord> {
         let mut rewritten = Vec::with_capacity(records.len());
         for (mut record, id) in records.into_iter().zip(ids) {
             match id.and_then(|id| self.index.get(id)) {

@@ -12,7 +12,7 @@ use candor_records::view::Record;
 use candor_records::{json, names, persons};
 
 use super::marks::DISTINCTIVE;
-use crate::journal::PendingRecord;
+use crate::journal::JournaledRecord;
 
 /// A second, in the microseconds of all times here.
 pub(super) const SECOND: u64 = 1_000_000;
@@ -103,12 +103,12 @@ impl Sighting {
         Some(sighting)
     }
 
-    pub(super) fn from_pending(record: &PendingRecord, keys: &impl Keys) -> Option<Self> {
+    pub(super) fn from_pending(record: &JournaledRecord, keys: &impl Keys) -> Option<Self> {
         let Ok(Subject::Decision(case)) = candor_records::parse_subject(&record.subject) else {
             return None;
         };
-        let fields = json::parse(&record.record).ok()?;
-        let canonical = json::to_canonical(fields.as_object()?);
+        let fields = record.fields();
+        let canonical = json::to_canonical(fields);
         let mut sighting = Self::new(&names::name(&case), &record.kind, &canonical)?;
 
         let stated = fields
@@ -144,7 +144,11 @@ impl Sighting {
         let marks = Marks::from_fields(fields).unwrap_or_default();
 
         let start = field::OCCURRED.read(fields).map_or(0, |time| time.0);
-        let latency_ms = field::LATENCY_MS.raw().read(fields).and_then(Value::as_int);
+        let latency_ms = match field::LATENCY_MS.raw().read(fields) {
+            // The intake has yet to make an integer of a journaled `500.0`.
+            Some(Value::Str(text)) => text.strip_suffix(".0").and_then(|text| text.parse().ok()),
+            other => other.and_then(Value::as_int),
+        };
         let latency_ms = latency_ms
             .and_then(|millis| u64::try_from(millis).ok())
             .unwrap_or(0);

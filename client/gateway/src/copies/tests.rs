@@ -9,7 +9,7 @@ use super::index::State;
 use super::marks;
 use super::placer::Placer;
 use super::sighting::{Keys, SECOND, Sighting};
-use crate::journal::PendingRecord;
+use crate::journal::{JournaledRecord, PendingRecord};
 
 const ID: &str = "chatcmpl-0123456789";
 
@@ -100,17 +100,17 @@ fn deliver(groups: &[&[Value]]) -> Vec<String> {
     lines
 }
 
-fn pending(fields: &Value) -> PendingRecord {
-    PendingRecord {
+fn pending(fields: &Value) -> JournaledRecord {
+    JournaledRecord::from(PendingRecord {
         subject: fields["case"].as_str().unwrap().to_owned(),
         kind: fields["kind"].as_str().unwrap().to_owned(),
         record: fields.to_string(),
         contents: Vec::new(),
-    }
+    })
 }
 
-fn describe(record: &PendingRecord) -> Option<String> {
-    let fields: Value = serde_json::from_str(&record.record).unwrap();
+fn describe(record: &JournaledRecord) -> Option<String> {
+    let fields = Value::Object(record.fields().clone());
     let text = |name: &str| fields[name].as_str().unwrap_or_default();
     let description = match record.kind.as_str() {
         "person_link" => format!("also {}", text("person")),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use candor_client::NewRecord;
+use candor_client::{NewRecord, ParsedRecord};
 use candor_ledger::rules::privileged;
 use candor_records::json::{self, Exact, ExactMembers};
 use candor_records::privacy::PrivacyPolicy;
@@ -100,11 +100,12 @@ fn convert_line(
     let kind = if is_record { "decision" } else { "log" };
     match map_line(given, kind, &id) {
         Ok((record, notes)) => {
-            warnings.extend(record.warnings(policy));
+            let parsed = ParsedRecord::from_public(&record, policy);
+            warnings.extend(parsed.warnings.into_iter().map(|warning| warning.text));
             if notes.iter().any(|note| note.contains(NO_ZONE)) {
                 warnings.insert(format!("`occurred` {NO_ZONE}"));
             }
-            PendingRecord::from(record.with_policy(policy))
+            PendingRecord::from(parsed.record)
         }
         Err(error) => dead_letter(&text, &id, &error),
     }

@@ -23,7 +23,8 @@ async fn drain(journal: &Journal) -> Vec<PendingRecord> {
         let mut lines = Lines::open(&path).unwrap();
         let mut is_damaged = false;
         let batches = read_round(&mut lines, &mut is_damaged).unwrap();
-        records.extend(batches.into_iter().flat_map(|batch| batch.records));
+        let read = batches.into_iter().flat_map(|batch| batch.records);
+        records.extend(read.map(|record| record.to_pending()));
         if is_damaged {
             journal.repair(&path).await.unwrap();
         }

@@ -17,7 +17,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use candor_client::Client;
+use candor_client::{Client, ParsedRecord};
 use candor_ledger::digest::sha3_256;
 use candor_ledger::fingerprint::FieldError;
 use candor_runtime::locked;
@@ -168,9 +168,24 @@ impl Spool {
     /// even if there is no room for them.
     pub fn append(&self, records: Vec<SpoolRecord>) -> Result<(), SpoolError> {
         for record in &records {
-            record.validate(&self.client)?;
+            record.validate(&record.parse(&self.client)?, &self.client)?;
         }
+        self.append_valid(records)
+    }
 
+    /// Like [`Spool::append`], for a caller that has the result of each record's intake.
+    #[doc(hidden)]
+    pub fn append_parsed(
+        &self,
+        records: Vec<(SpoolRecord, &ParsedRecord)>,
+    ) -> Result<(), SpoolError> {
+        for (record, parsed) in &records {
+            record.validate(parsed, &self.client)?;
+        }
+        self.append_valid(records.into_iter().map(|(record, _)| record).collect())
+    }
+
+    fn append_valid(&self, records: Vec<SpoolRecord>) -> Result<(), SpoolError> {
         let count = records.len();
         let mut lines = Vec::new();
         let mut numbers_used = 0;

@@ -39,12 +39,15 @@ async fn send_calls(sender: &mut Sender, calls: Vec<(Value, String)>) {
             origin: Origin::Call,
             since: now(),
             schema: None,
-            records: vec![PendingRecord {
-                subject: CASE.to_owned(),
-                kind: "inference".to_owned(),
-                record: fields.to_string(),
-                contents: vec![content("request", &request), content("answer", "Yes.")],
-            }],
+            records: vec![
+                PendingRecord {
+                    subject: CASE.to_owned(),
+                    kind: "inference".to_owned(),
+                    record: fields.to_string(),
+                    contents: vec![content("request", &request), content("answer", "Yes.")],
+                }
+                .into(),
+            ],
         });
     }
 

@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, cast
 
-from candor._candor import Buffer, after_fork
+from candor._candor import Buffer, Draft, after_fork
 from candor._client import Client
 from candor._disabled import DisabledBuffer
 from candor._exit import ExitHooks
-from candor._requests import Identifier, RawRecord, Record, to_record
+from candor._requests import Identifier, Record, to_record
 from candor.errors import SpoolError, Unavailable
 
 _log = logging.getLogger("candor")
@@ -133,7 +133,7 @@ class BufferedClient:
         converted = [to_record(connection, record, deduplicate, unique=True) for record in records]
         self._append(converted, deduplicate)
 
-    def _append(self, records: list[RawRecord], deduplicate: bool) -> None:
+    def _append(self, records: list[Draft], deduplicate: bool) -> None:
         self._check_open()
         if self._exit_hooks:
             _hooks.install()

@@ -56,6 +56,16 @@ class NotRecorded:
         return None
 
 
+class DisabledDraft:
+    """Stands in for the native `Draft`."""
+
+    def __init__(self, raw: RawRecord) -> None:
+        _, self.kind, *_ = raw
+
+    def warnings(self, *_: object) -> list[str]:
+        return []
+
+
 class DisabledConnection:
     """Stands in for the native `Connection`. The methods that it does not list raise."""
 
@@ -70,8 +80,8 @@ class DisabledConnection:
             raise AttributeError(name)
         return _refuse
 
-    def add(self, records: Sequence[RawRecord], *_: object) -> Any:
-        refuse_holds(kind for _, kind, *_ in records)
+    def add(self, records: Sequence[DisabledDraft], *_: object) -> Any:
+        refuse_holds(record.kind for record in records)
         return self._respond([NotRecorded() for _ in records])
 
     def add_rows(self, *_: object) -> Any:
@@ -83,8 +93,8 @@ class DisabledConnection:
     def set_attested(self, *_: object) -> Any:
         return self._respond(NotRecorded())
 
-    def warnings(self, _record: RawRecord) -> list[str]:
-        return []
+    def draft(self, record: RawRecord) -> DisabledDraft:
+        return DisabledDraft(record)
 
     def recorded_input_hash(self, _digest: str) -> None:
         return None
@@ -104,8 +114,8 @@ class DisabledBuffer:
 
     is_started = False
 
-    def append(self, records: Sequence[RawRecord], _deduplicate: bool) -> None:
-        refuse_holds(kind for _, kind, *_ in records)
+    def append(self, records: Sequence[DisabledDraft], _deduplicate: bool) -> None:
+        refuse_holds(record.kind for record in records)
 
     def flush(self, _timeout: float) -> bool:
         return True

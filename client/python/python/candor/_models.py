@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
+from candor._candor import Draft
 from candor._columns import check_alignment, to_column
 from candor._decision import Content, link_to_enclosing
-from candor._requests import RawRecord, Record, format_time, to_record
+from candor._requests import Record, format_time, to_record
 from candor._tables import by_name
 from candor._values import invalid, simplify, to_identifier
 from candor.errors import CandorError
@@ -128,10 +129,10 @@ class RecordedModel:
         is_buffered = self.logger.buffer is not None
         converted = []
         for position, record in enumerate(records):
-            raw = to_record(connection, record, False, unique=is_buffered, permanent="score")
-            if problem := connection.find_problem(raw):
+            draft = to_record(connection, record, False, unique=is_buffered, permanent="score")
+            if problem := draft.find_problem():
                 raise invalid("X", f"the row at position {position} is invalid: {problem}")
-            converted.append(raw)
+            converted.append(draft)
 
         for start in range(0, len(records), _BATCH_SIZE):
             batch = slice(start, start + _BATCH_SIZE)
@@ -147,7 +148,7 @@ class RecordedModel:
                 for record in records[batch]:
                     link_to_enclosing(self.logger._link, record.subject, record.fields["person"])
 
-    def _send(self, records: list[RawRecord]) -> None:
+    def _send(self, records: list[Draft]) -> None:
         if self.logger.buffer is not None:
             self.logger.buffer._append(records, deduplicate=False)
             return

@@ -7,9 +7,8 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from candor._candor import Connection
+from candor._candor import Connection, Draft
 from candor._columns import check_alignment, is_column, to_column
-from candor._requests import RawRecord
 from candor._rows import to_records
 from candor._values import invalid, simplify
 
@@ -28,7 +27,7 @@ class _Table:
         return self.rows
 
 
-def to_outcomes(connection: Connection, ids: Any, truth: Any, occurred: Any) -> list[RawRecord]:
+def to_outcomes(connection: Connection, ids: Any, truth: Any, occurred: Any) -> list[Draft]:
     check_alignment(ids=ids, truth=truth, occurred=occurred)
     ids = to_column(ids, "ids")
     labels = to_column(truth, "truth", len(ids))
@@ -65,9 +64,8 @@ def _to_time(value: Any) -> Any:
     return _DATE.sub(r"\1T00:00:00Z", value) if isinstance(value, str) else value
 
 
-def _stated_time(record: RawRecord) -> str:
-    subject, _, _, fields, _ = record
-    time = json.loads(fields).get("occurred")
+def _stated_time(record: Draft) -> str:
+    time = json.loads(record.fields).get("occurred")
     if time is None:
-        raise invalid("occurred", f"is missing for `{subject}`, so no outcome was added")
+        raise invalid("occurred", f"is missing for `{record.subject}`, so no outcome was added")
     return str(time).removesuffix("Z")

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from uuid import UUID
 
 from candor._aliases import keyword_alias
-from candor._candor import Connection, Fields
+from candor._candor import Connection, Draft, Fields
 from candor._values import as_mapping, encode, encode_plain, invalid, simplify, to_identifier
 from candor._warnings import check_names, check_subject, warn
 from candor.errors import FieldError
@@ -108,8 +108,8 @@ def to_record(
     deduplicate: bool,
     *,
     unique: bool = False,
-    permanent: str = "",
-) -> RawRecord:
+    permanent: str | None = None,
+) -> Draft:
     """Converts a record.
 
     Unless it has a `source_id`, it gets one: its own digest if `deduplicate` is set, because the
@@ -124,13 +124,14 @@ def to_record(
             fields["source_id"] = os.urandom(16).hex()
 
     raw = to_raw_record(Record(record.subject, fields, record.kind, record.schema, record.contents))
-    subject, kind, schema, text, _ = raw
+    subject, kind, schema, _, _ = raw
     check_subject(subject)
     check_names(kind, schema, fields)
-    for message in connection.warnings((subject, kind, schema, text, [])):
-        if not message.startswith(f"`{permanent}` is stored permanently"):
-            warn(message)
-    return raw
+
+    draft = connection.draft(raw)
+    for message in draft.warnings(permanent):
+        warn(message)
+    return draft
 
 
 def to_raw_record(record: Record) -> RawRecord:

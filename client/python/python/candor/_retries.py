@@ -7,7 +7,7 @@ from collections import Counter, OrderedDict
 from collections.abc import Sequence
 from typing import Generic, TypeVar
 
-from candor._requests import RawRecord
+from candor._candor import Draft
 from candor.errors import OutcomeUnknown
 
 T = TypeVar("T")
@@ -39,20 +39,21 @@ class Unconfirmed:
         # A list, because a caller may add the same record several times on purpose.
         self._requests: Bounded[list[str]] = Bounded()
 
-    def attempts(self, records: Sequence[RawRecord]) -> list[str | None]:
+    def attempts(self, records: Sequence[Draft]) -> list[str | None]:
         """Returns the request ID of each record's unconfirmed attempt, if it has one."""
         if not self._requests:
             return [None] * len(records)
         attempts: list[str | None] = []
         seen: Counter[bytes] = Counter()
-        for key in map(digest, records):
+        for record in records:
+            key = digest(record.raw)
             attempts.append(next(iter(self._requests.get(key, [])[seen[key] :]), None))
             seen[key] += 1
         return attempts
 
     def update(
         self,
-        records: Sequence[RawRecord],
+        records: Sequence[Draft],
         attempts: Sequence[str | None],
         outcomes: Sequence[object],
     ) -> None:
@@ -61,7 +62,7 @@ class Unconfirmed:
             request = outcome.request_id if isinstance(outcome, OutcomeUnknown) else None
             if request == attempt:
                 continue
-            key = digest(record)
+            key = digest(record.raw)
             requests = [other for other in self._requests.pop(key, []) if other != attempt]
             if request is not None:
                 requests.append(request)

@@ -9,9 +9,9 @@ import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from candor._candor import Connection, FrameMapper, Recorded
+from candor._candor import Connection, Draft, FrameMapper, Recorded
 from candor._disabled import DisabledConnection, refuse_holds
-from candor._requests import RawRecord, Record, to_raw_record, to_record_fields
+from candor._requests import Record, to_raw_record, to_record_fields
 from candor._values import encode, encode_plain, invalid, simplify, to_identifier
 from candor._warnings import check_names, check_subject, warn
 from candor.errors import CandorError, FieldError
@@ -25,7 +25,7 @@ def to_records(
     columns: Mapping[str, str | None],
     fields: Mapping[str, Any],
     kind: str,
-) -> list[RawRecord]:
+) -> list[Draft]:
     """Converts all rows, or raises `FieldError` for the first that is invalid."""
     names, rows = _rows_of(frame, [id_column, *columns.values()])
     if isinstance(connection, DisabledConnection):
@@ -55,17 +55,17 @@ def to_records(
 
     mapped, questions = mapper.map(connection, texts)
     warnings = dict.fromkeys(questions)
-    raw_records = []
+    drafts = []
     for position, (record, (converted, recognised)) in enumerate(zip(records, mapped, strict=True)):
         with _naming_row(position):
             record = _with_fields(record, json.loads(converted))
-            raw, messages = _add_recognised(connection, record, recognised)
-        raw_records.append(raw)
+            draft, messages = _add_recognised(connection, record, recognised)
+        drafts.append(draft)
         warnings.update(dict.fromkeys(messages))
 
     for message in warnings:
         warn(message)
-    return raw_records
+    return drafts
 
 
 @contextlib.contextmanager
@@ -94,11 +94,11 @@ def _to_record(subject: str, kind: str, fields: dict[str, Any], inputs: dict[Any
 
 def _add_recognised(
     connection: Connection, record: Record, recognised: list[tuple[str, str, str]]
-) -> tuple[RawRecord, list[str]]:
+) -> tuple[Draft, list[str]]:
     """Adds the fields that the mapper has found. Returns the valid record, and the warnings."""
 
-    def find_problem(fields: dict[str, Any]) -> str | None:
-        return connection.find_problem(to_raw_record(_with_fields(record, fields)))
+    def draft_with(fields: dict[str, Any]) -> Draft:
+        return connection.draft(to_raw_record(_with_fields(record, fields)))
 
     added = {
         field: json.loads(value)
@@ -108,12 +108,14 @@ def _add_recognised(
 
     # The caller did not ask for these fields, so they must not make a row fail. Persons may,
     # because no erasure would find a row that has lost them.
-    problem = find_problem(added)
+    draft = draft_with(added)
+    problem = draft.find_problem()
     warnings = []
     while problem is not None:
         for field in sorted(added.keys() - {"persons"}):
             others = {name: value for name, value in added.items() if name != field}
-            if (remaining := find_problem(others)) != problem:
+            draft = draft_with(others)
+            if (remaining := draft.find_problem()) != problem:
                 break
         else:
             raise FieldError(problem, "INVALID_FIELD")
@@ -124,8 +126,7 @@ def _add_recognised(
     warnings += [
         _permanence_warning(field, name) for field, name, _ in recognised if field in added
     ]
-    raw = to_raw_record(_with_fields(record, added))
-    return raw, [*warnings, *connection.warnings(raw)]
+    return draft, [*warnings, *draft.warnings()]
 
 
 def _permanence_warning(field: str, column: str) -> str:

@@ -23,6 +23,7 @@ use crate::error::{Error, Fault};
 use crate::record::conceal::normalize_subject;
 use crate::record::{BYTES_MAX, PackedContents, PreparedRecords};
 use crate::request::options::ChangeOptions;
+use crate::request::parsed::ParsedRecord;
 use crate::request::record::NewRecord;
 use crate::response::recorded::Recorded;
 
@@ -84,7 +85,7 @@ struct PackedContent {
 /// Records that are sent together, so that none can be the base of another.
 #[derive(Default)]
 struct Batch {
-    records: Vec<(NewRecord, Vec<PackedContent>)>,
+    records: Vec<(ParsedRecord, Vec<PackedContent>)>,
     newest: BTreeMap<(Subject, Scope), Bytes>,
 }
 
@@ -103,7 +104,7 @@ impl Packer {
     /// Like [`Client::add_records`], but packs the contents if the ledger's rules allow it.
     pub async fn add_records(
         &mut self,
-        records: Vec<NewRecord>,
+        records: Vec<ParsedRecord>,
         options: ChangeOptions,
     ) -> Vec<Result<Recorded, Error>> {
         let count = records.len();
@@ -144,44 +145,49 @@ impl Packer {
     /// Adds the records in order. An error applies to all that have no outcome yet.
     async fn add_in_batches(
         &mut self,
-        records: Vec<NewRecord>,
+        records: Vec<ParsedRecord>,
         options: ChangeOptions,
         outcomes: &mut Vec<Result<Recorded, Error>>,
     ) -> Result<(), Error> {
         let inner = &self.client.inner;
-        if inner.register.fetched().is_none() && records.iter().any(has_long_content) {
+        let may_pack = records
+            .iter()
+            .any(|parsed| has_long_content(&parsed.record));
+        if may_pack && inner.register.fetched().is_none() {
             inner.fetch_register(None).await?;
         }
         self.forget_unusable(&records).await;
 
         let mut batch = Batch::default();
-        for record in records {
+        for parsed in records {
+            let record = &parsed.record;
             let subject = normalize_subject(&record.subject);
-            let mut contents = self.pack(&subject, &record);
+            let mut contents = self.pack(&subject, record);
 
             // A base must be in the ledger first, which may yet reject it.
             let has_better_base = contents
                 .iter()
                 .any(|content| batch.has_better_base(&subject, content));
-            if has_better_base || (needs_base(&record) && batch.has_case(&subject)) {
+            if has_better_base || (needs_base(record) && batch.has_case(&subject)) {
                 self.send(std::mem::take(&mut batch), options, outcomes)
                     .await?;
-                contents = self.pack(&subject, &record);
+                contents = self.pack(&subject, record);
             }
 
             for content in &contents {
                 let key = (subject.clone(), content.scope.clone());
                 batch.newest.insert(key, content.whole.clone());
             }
-            batch.records.push((record, contents));
+            batch.records.push((parsed, contents));
         }
         self.send(batch, options, outcomes).await
     }
 
     /// Forgets each case of these records, unless the ledger confirms that its pieces still exist.
-    async fn forget_unusable(&mut self, records: &[NewRecord]) {
+    async fn forget_unusable(&mut self, records: &[ParsedRecord]) {
         let subjects: BTreeSet<_> = records
             .iter()
+            .map(|parsed| &parsed.record)
             .filter(|record| has_long_content(record))
             .map(|record| normalize_subject(&record.subject))
             .collect();
@@ -222,15 +228,13 @@ impl Packer {
             return Vec::new();
         }
 
-        // The policy may change the content that holds the erasable fields.
-        let record = record.with_policy(&self.client.privacy);
         let parties = parties(&record.record);
         let sharing = sharing(&record.record);
         let case = self.cases.get(subject);
         let no_branches = Branches::default();
 
         let mut packed = Vec::new();
-        for content in record.contents {
+        for content in record.contents.iter().cloned() {
             let scope = Scope {
                 parties: parties.clone(),
                 kind: record.kind.clone(),

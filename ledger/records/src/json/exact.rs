@@ -7,7 +7,7 @@ use std::fmt;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::{lossless_token, replace_tokens};
+use super::{Unique, is_respelled, lossless_token, replace_tokens};
 use crate::number;
 
 /// The members of an object.
@@ -34,6 +34,29 @@ pub enum Exact {
 impl Exact {
     /// Parses what [`super::parse`] does. Of two equal keys, the last counts.
     pub fn parse(text: &str) -> Option<Self> {
+        Self::parse_with(text, |indexed| serde_json::from_str(indexed).ok())
+    }
+
+    /// Like [`Self::parse`], but refuses what [`super::parse`] does, with the same message.
+    pub(crate) fn parse_strictly(text: &str) -> Result<Self, String> {
+        let parsed = Self::parse_with(text, |indexed| {
+            let Unique(value) = serde_json::from_str(indexed).ok()?;
+            Some(value)
+        });
+
+        let is_out_of_range =
+            |number: &str| number.contains(['e', 'E']) && number::normalize(number, 0).is_none();
+        match parsed {
+            Some(value) if !value.has_number(&is_out_of_range) => Ok(value),
+            // Only that parser knows the position of an error in the original text.
+            parsed => {
+                let value = super::parse(text)?;
+                Ok(parsed.unwrap_or_else(|| value.into()))
+            }
+        }
+    }
+
+    fn parse_with(text: &str, parse: impl FnOnce(&str) -> Option<Value>) -> Option<Self> {
         // `serde_json` would round the numbers, so it gets their positions in this list instead.
         let mut numbers = Vec::new();
         let indexed = replace_tokens(text, |token| {
@@ -50,7 +73,7 @@ impl Exact {
             Some((numbers.len() - 1).to_string())
         });
 
-        let value = serde_json::from_str(&indexed).ok()?;
+        let value = parse(&indexed)?;
         Some(Self::convert(value, &mut |index| {
             let index = index.as_u64().and_then(|index| usize::try_from(index).ok());
             let number = index.and_then(|index| numbers.get_mut(index));
@@ -71,15 +94,30 @@ impl Exact {
         match self {
             Self::Null => Value::Null,
             Self::Bool(flag) => (*flag).into(),
-            Self::Number(text) => {
-                number::to_json(number::normalize(text, 0).unwrap_or_else(|| text.clone()))
-            }
+            Self::Number(text) => match number::safe_integer(text) {
+                Some(integer) => integer.into(),
+                None => number::to_json(number::normalize(text, 0).unwrap_or_else(|| text.clone())),
+            },
             Self::Text(text) => text.as_str().into(),
             Self::Array(items) => items.iter().map(Self::to_value).collect(),
             Self::Object(members) => members
                 .iter()
                 .map(|(name, member)| (name.clone(), member.to_value()))
                 .collect(),
+        }
+    }
+
+    /// Whether [`Self::to_value`] changes the spelling of a number, as that of `3.10`.
+    pub(crate) fn has_respelled_number(&self) -> bool {
+        self.has_number(&is_respelled)
+    }
+
+    fn has_number(&self, test: &dyn Fn(&str) -> bool) -> bool {
+        match self {
+            Self::Null | Self::Bool(_) | Self::Text(_) => false,
+            Self::Number(text) => test(text),
+            Self::Array(items) => items.iter().any(|item| item.has_number(test)),
+            Self::Object(members) => members.values().any(|member| member.has_number(test)),
         }
     }
 

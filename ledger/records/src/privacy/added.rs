@@ -11,6 +11,7 @@ use super::{AGENT_FIELD, PrivacyPolicy, Storage, is_identifier, is_number};
 use crate::fields::{self, FieldType, snake_case};
 use crate::lifecycle::DOCUMENT_EVENT;
 use crate::schemas::SCHEMAS;
+use crate::warnings::Warning;
 use crate::{json, retraction};
 
 const SHIPPED_SCORE_WARNING: &str = "a `score` from 0 to 1 is permanent, and is also stored as \
@@ -48,7 +49,7 @@ impl PrivacyPolicy {
     /// Warns of each field that this policy stores permanently, and that a release kept erasable.
     /// The texts contain no values.
     #[doc(hidden)]
-    pub fn warnings(&self, kind: &str, record: &Object) -> Vec<String> {
+    pub fn warnings(&self, kind: &str, record: &Object) -> Vec<Warning> {
         let mut warnings = Vec::from_iter(self.agent_warning(kind, record));
 
         let awaits_user_choice = |name: &str| {
@@ -72,27 +73,28 @@ impl PrivacyPolicy {
             if is_mapped && name == "score" && record.get("confidence") == record.get(name) {
                 // 0.1.0 stored this value permanently too. An import has its own note about it.
                 if is_shipped {
-                    warnings.push(SHIPPED_SCORE_WARNING.to_owned());
+                    warnings.push(Warning::new(SHIPPED_SCORE_WARNING));
                 }
             } else if self.was_erasable(kind, name, value, is_mapped) {
-                warnings.push(format!(
+                let text = format!(
                     "`{name}` is stored permanently, and no erasure removes it. To choose, list it in \
                      `permanent_fields` or `erasable_fields` of the client configuration"
-                ));
+                );
+                warnings.push(Warning::about_permanent(name, text));
             }
         }
         warnings
     }
 
     /// Warns of an agent's name that 0.2.0 kept erasable for its spaces: it may be a human agent's.
-    fn agent_warning(&self, kind: &str, record: &Object) -> Option<String> {
+    fn agent_warning(&self, kind: &str, record: &Object) -> Option<Warning> {
         let name = text(record, AGENT_FIELD)?;
         let awaits_user_choice = kind != "agent"
             && !is_identifier(name)
             && !self.is_listed(AGENT_FIELD)
             && !is_set_by_candor(kind, AGENT_FIELD, record)
             && self.storage(kind, AGENT_FIELD, &name.into()) != Storage::Erasable;
-        awaits_user_choice.then(|| AGENT_WARNING.to_owned())
+        awaits_user_choice.then(|| Warning::about_permanent(AGENT_FIELD, AGENT_WARNING))
     }
 
     /// Whether the user has chosen to keep a field of the schema erasable.

@@ -30,6 +30,10 @@ fn call(case: &str, mut fields: Value) -> NewRecord {
 
 /// Stores records as a gateway does.
 async fn add(client: Client, records: Vec<NewRecord>) {
+    let records = records
+        .into_iter()
+        .map(|record| client.parse_record(&record))
+        .collect();
     for outcome in Packer::new(client)
         .add_records(records, ChangeOptions::default())
         .await

@@ -1,0 +1,116 @@
+//! A record that was read from the journal. The steps before the ledger share one parse of its fields.
+
+use std::sync::OnceLock;
+
+use candor_client::{GivenRecord, ParsedRecord, PrivacyPolicy};
+use candor_ledger::fingerprint::FieldError;
+use candor_records::json::Exact;
+use serde_json::{Map, Value};
+
+use crate::record::{PendingRecord, checked_subject, decode_contents};
+
+/// A record between the journal and the ledger. Unstable.
+#[derive(Clone, Debug)]
+pub struct JournaledRecord {
+    /// A decision ID or a full subject.
+    pub subject: String,
+    /// The record's kind, such as `decision`.
+    pub kind: String,
+    fields: Fields,
+    /// The length of its fields in the journal.
+    pub(crate) stored_len: usize,
+    /// As in [`PendingRecord`].
+    pub(crate) contents: Vec<(String, String, String)>,
+}
+
+#[derive(Clone, Debug)]
+enum Fields {
+    /// The text counts, because only it has the caller's spelling of numbers.
+    Stored {
+        text: String,
+        parsed: OnceLock<Map<String, Value>>,
+    },
+    /// Resolvers change only the records that the gateway itself has made.
+    Changed(Map<String, Value>),
+}
+
+impl JournaledRecord {
+    /// Creates a record without contents, for a resolver to add.
+    pub fn new(subject: String, kind: String, fields: Map<String, Value>) -> Self {
+        Self {
+            subject,
+            kind,
+            fields: Fields::Changed(fields),
+            stored_len: 0,
+            contents: Vec::new(),
+        }
+    }
+
+    /// Returns the fields, or none if their text is not a JSON object.
+    pub fn fields(&self) -> &Map<String, Value> {
+        match &self.fields {
+            Fields::Stored { text, parsed } => {
+                parsed.get_or_init(|| serde_json::from_str(text).unwrap_or_default())
+            }
+            Fields::Changed(fields) => fields,
+        }
+    }
+
+    /// Replaces the fields.
+    pub fn set_fields(&mut self, fields: Map<String, Value>) {
+        self.fields = Fields::Changed(fields);
+    }
+
+    /// Runs the intake.
+    pub(crate) fn parse(
+        &self,
+        schema: &str,
+        policy: &PrivacyPolicy,
+    ) -> Result<ParsedRecord, FieldError> {
+        let subject = checked_subject(&self.subject, &self.kind, schema)?;
+        let fields = match &self.fields {
+            Fields::Stored { text, .. } => GivenRecord::parse_fields(text)?,
+            Fields::Changed(fields) => fields
+                .iter()
+                .map(|(name, value)| (name.clone(), Exact::from(value.clone())))
+                .collect(),
+        };
+
+        let given = GivenRecord {
+            subject,
+            kind: &self.kind,
+            schema,
+            fields,
+            contents: decode_contents(&self.contents)?,
+        };
+        ParsedRecord::new(given, policy)
+    }
+
+    /// Returns the stored format, from which stand-ins and dead letters are made.
+    pub(crate) fn to_pending(&self) -> PendingRecord {
+        PendingRecord {
+            subject: self.subject.clone(),
+            kind: self.kind.clone(),
+            record: match &self.fields {
+                Fields::Stored { text, .. } => text.clone(),
+                Fields::Changed(fields) => Value::Object(fields.clone()).to_string(),
+            },
+            contents: self.contents.clone(),
+        }
+    }
+}
+
+impl From<PendingRecord> for JournaledRecord {
+    fn from(pending: PendingRecord) -> Self {
+        Self {
+            subject: pending.subject,
+            kind: pending.kind,
+            stored_len: pending.record.len(),
+            fields: Fields::Stored {
+                text: pending.record,
+                parsed: OnceLock::new(),
+            },
+            contents: pending.contents,
+        }
+    }
+}
