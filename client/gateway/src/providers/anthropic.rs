@@ -1,8 +1,8 @@
 //! Anthropic's Messages API, also as Vertex AI serves it.
 
-use std::collections::HashSet;
-
 use axum::http::{HeaderMap, HeaderName, StatusCode};
+use candor_records::wire::deltas::{Format, ItemEvent};
+use candor_records::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
@@ -12,7 +12,7 @@ use super::openai::{self, OpenAi};
 use super::provider::{Provider, RequestFacts, ResponseFormat, bearer, error_type};
 use super::repeatable::{check_parts, check_settings, is_greedy};
 use super::response::{Output, ParsedResponse};
-use super::tools::{ToolCall, ToolResult};
+use super::tools::ToolCall;
 use crate::price::TokenUsage;
 
 /// The types of content blocks that a cacheable request may have.
@@ -104,8 +104,10 @@ impl Provider for Anthropic {
             return;
         }
 
-        let index = event.count("index").unwrap_or(0);
-        let delta = event.at("delta");
+        if let Some(event) = ItemEvent::read(Format::Messages, event) {
+            return response.add_item_event(event, read_block);
+        }
+
         match event.kind() {
             "message_start" => {
                 read_message(event.at("message"), response);
@@ -113,14 +115,9 @@ impl Provider for Anthropic {
                     response.forget_output_tokens();
                 }
             }
-            "content_block_start" => read_block(index, event.at("content_block"), response),
-            "content_block_delta" => match delta.text("partial_json") {
-                Some(piece) => response.add_arguments((0, index), piece),
-                None => response.add_text(0, delta.text("text")),
-            },
             "message_delta" => {
                 read_usage(event.at("usage"), response);
-                response.update_choice(0, delta.text("stop_reason"));
+                response.update_choice(0, event.at("delta").text("stop_reason"));
             }
             "message_stop" => {
                 response.is_complete = response.has_finish_reasons();
@@ -134,36 +131,7 @@ impl Provider for Anthropic {
 fn history(body: &Value) -> History {
     let mut history = History::default();
     history.continues(body.at("thread").text("previous_message_id"));
-    for message in body.list("messages") {
-        // Claude Code puts these between the turns, also after a tool's result.
-        if message.text("role") == Some("system") {
-            continue;
-        }
-
-        let blocks = message.list("content");
-        if message.text("role") == Some("assistant") {
-            history.add_answer(message.at("content"));
-
-            // The provider's own tools have their results in the same message, unless it paused.
-            let finished: HashSet<_> = blocks
-                .iter()
-                .filter_map(|block| block.text("tool_use_id"))
-                .collect();
-            let is_open = |block: &&Value| {
-                block.kind().ends_with("tool_use")
-                    && block.text("id").is_none_or(|id| !finished.contains(id))
-            };
-            for block in blocks.iter().filter(is_open) {
-                let call = ToolCall::new(block.text("id"), block.text("name"), block.at("input"));
-                history.add_call(block.text("id"), call);
-            }
-        } else {
-            for block in blocks.iter().filter(|block| block.has("tool_use_id")) {
-                history.add_result(block.text("tool_use_id"), None, tool_result(block).or_ok());
-            }
-            history.add_input(message.at("content"));
-        }
-    }
+    history.add_messages(body.list("messages"), |call| call.into());
     history
 }
 
@@ -181,28 +149,16 @@ fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
         "text" => response.add_text(0, block.text("text")),
         "thinking" | "redacted_thinking" => {}
         _ if block.has("tool_use_id") => {
-            response.add_tool_result(block.text("tool_use_id"), tool_result(block));
+            let reply = Reply::read(block);
+            response.add_tool_result(reply.id, reply.into());
         }
         // Also `server_tool_use`, `mcp_tool_use`, and new types of the same shape.
         kind if kind.ends_with("tool_use") || block.enables("input") => {
-            // A stream starts with an empty object and sends the arguments later, as text.
-            let input = match block.at("input") {
-                Value::Object(members) if members.is_empty() => &Value::Null,
-                input => input,
-            };
-            let call = ToolCall::new(block.text("id"), block.text("name").or(Some(kind)), input);
+            let call = ToolCall::from(Call::read(block).without_placeholder());
             response.add_tool_call(call.at_position((0, index)));
         }
         _ => response.add_output(Output::Unknown),
     }
-}
-
-fn tool_result(block: &Value) -> ToolResult {
-    let content = block.at("content");
-    ToolResult::new(
-        content,
-        block.enables("is_error") || content.kind().ends_with("_error"),
-    )
 }
 
 /// Reads a `usage` object, whose `input_tokens` exclude the tokens read from or written to the

@@ -3,7 +3,7 @@
 use candor_ledger::digest::sha3_256;
 use candor_records::names;
 use candor_records::wire::fields::MAX_COUNT;
-pub(super) use candor_records::wire::fields::{Fields, is_blank, to_text};
+pub(super) use candor_records::wire::fields::{Fields, is_blank, items, to_text};
 use serde_json::Value;
 
 /// The maximum length of a `name` in the record schemas.

@@ -2,10 +2,11 @@
 
 use axum::http::{HeaderMap, HeaderName, StatusCode};
 use candor_records::schema::Status;
+use candor_records::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
-use super::fields::{Fields as _, has_only, is_blank, sum};
+use super::fields::{Fields as _, has_only, is_blank, items, sum};
 use super::history::History;
 use super::interactions;
 use super::openai::{self, OpenAi};
@@ -123,7 +124,7 @@ impl Provider for Gemini {
             },
             is_deterministic: is_greedy(settings) || is_seeded(settings),
             bypass_reason: check_cacheable(body).err(),
-            history: history(repeated(body, "contents")),
+            history: History::from_messages(repeated(body, "contents")),
             ..RequestFacts::default()
         }
     }
@@ -202,11 +203,7 @@ fn member<'v>(object: &'v Value, name: &str) -> &'v Value {
 
 /// Returns the items of a repeated member. The API takes a single item without the array too.
 fn repeated<'v>(object: &'v Value, name: &str) -> &'v [Value] {
-    match member(object, name) {
-        Value::Null => &[],
-        Value::Array(items) => items,
-        item => std::slice::from_ref(item),
-    }
+    items(member(object, name))
 }
 
 /// Checks that `object` sets only `known` members. An empty object counts, as in `googleSearch: {}`.
@@ -243,38 +240,6 @@ fn check_content(content: &Value) -> Result<(), &'static str> {
         // A function's result can have parts of its own.
         check_content(member(part, "functionResponse"))
     })
-}
-
-fn history(contents: &[Value]) -> History {
-    let mut history = History::default();
-    for content in contents {
-        for part in repeated(content, "parts") {
-            let call = member(part, "functionCall");
-            let reply = member(part, "functionResponse");
-            if call.is_object() {
-                history.add_call(call.text("id"), function_call(call));
-            }
-            if reply.is_object() {
-                history.add_result(reply.text("id"), reply.text("name"), tool_result(reply));
-            }
-        }
-
-        if content.text("role") == Some("model") {
-            history.add_answer(content.at("parts"));
-        } else {
-            history.add_input(content.at("parts"));
-        }
-    }
-    history
-}
-
-fn function_call(call: &Value) -> ToolCall {
-    ToolCall::new(call.text("id"), call.text("name"), call.at("args"))
-}
-
-fn tool_result(reply: &Value) -> ToolResult {
-    let content = reply.at("response");
-    ToolResult::new(content, content.has("error"))
 }
 
 /// Reads a response, or one chunk of it. A stream has no terminal event: it ends with the chunk in
@@ -320,7 +285,8 @@ fn read_part(index: u64, part: &Value, response: &mut ParsedResponse) {
         let id = value.text("id");
         match key.as_str() {
             "functionCall" if value.has("name") => {
-                response.add_tool_call(function_call(value).at_position((index, 0)));
+                let call = ToolCall::from(Call::read(value));
+                response.add_tool_call(call.at_position((index, 0)));
                 add_partial_arguments(index, value, response);
             }
             "functionCall" => add_partial_arguments(index, value, response),
@@ -331,7 +297,7 @@ fn read_part(index: u64, part: &Value, response: &mut ParsedResponse) {
                 let is_error = value.text("outcome") != Some("OUTCOME_OK");
                 response.add_tool_result(id, ToolResult::new(value.at("output"), is_error));
             }
-            "toolResponse" => response.add_tool_result(id, tool_result(value)),
+            "toolResponse" => response.add_tool_result(id, Reply::read(value).into()),
             // `toolCall`, and new types that are named like it.
             _ if key.ends_with("Call") => {
                 let name = value

@@ -3,12 +3,13 @@
 //! System prompts do not count, because they may change between steps. The digests here have no
 //! key, and must get one before they are stored.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use candor_ledger::digest::{sha3_256, sha3_256_parts};
+use candor_records::wire::message::{self, Call, Role, ToolPart};
 use serde_json::Value;
 
-use super::fields::{Fields as _, record_name};
+use super::fields::{Fields as _, items, record_name};
 use super::tools::{DerivedIds, MAX_TOOL_CALLS, ToolCall, ToolResult, arguments_digest};
 
 /// The number of a history's latest steps that are kept.
@@ -138,6 +139,48 @@ impl ModelOutput {
 }
 
 impl History {
+    pub(super) fn from_messages(messages: &[Value]) -> Self {
+        let mut history = Self::default();
+        history.add_messages(messages, |call| call.into());
+        history
+    }
+
+    /// Adds messages with roles. `convert` must treat a call as the reader of responses does.
+    pub(super) fn add_messages(&mut self, messages: &[Value], convert: fn(Call<'_>) -> ToolCall) {
+        for message in messages {
+            // Claude Code puts these between the turns, also after a tool's result.
+            let role = Role::of(message);
+            if role == Some(Role::System) {
+                continue;
+            }
+
+            let is_answer = role == Some(Role::Assistant);
+            let content = message::content(message);
+            let finished = items(content)
+                .iter()
+                .filter_map(|part| part.text("tool_use_id"))
+                .collect();
+            for part in message::tool_parts(message) {
+                match part {
+                    ToolPart::Call(call) if !is_hosted(call, &finished) => {
+                        self.add_call(call.id, convert(call));
+                    }
+                    // Only Gemini takes the result of a client's tool under the model's role.
+                    ToolPart::Reply(reply) if !is_answer || reply.source.enables("response") => {
+                        self.add_result(reply.id, reply.name, reply.into());
+                    }
+                    _ => {}
+                }
+            }
+
+            if is_answer {
+                self.add_answer(content);
+            } else {
+                self.add_input(content);
+            }
+        }
+    }
+
     /// Adds a message of the user or of a tool, after any results in it.
     pub(super) fn add_input(&mut self, content: &Value) {
         if std::mem::take(&mut self.is_answering)
@@ -149,7 +192,7 @@ impl History {
             self.end.context = sha3_256_parts(&[&self.end.context, &answer, &ids]);
         }
 
-        let digests: Vec<_> = parts(content).iter().flat_map(part_digest).collect();
+        let digests: Vec<_> = items(content).iter().flat_map(part_digest).collect();
         self.end.input = sha3_256(&digests);
         self.end.context = sha3_256_parts(&[&self.end.context, &self.end.input]);
 
@@ -165,7 +208,7 @@ impl History {
     /// Adds the text in one of the model's messages.
     pub(super) fn add_answer(&mut self, content: &Value) {
         let answer = &mut self.answering_step().answer;
-        for part in parts(content)
+        for part in items(content)
             .iter()
             .filter(|part| !part.enables("thought"))
         {
@@ -242,7 +285,8 @@ impl History {
 
     /// Returns the step that the model's output belongs to, which is new after an input.
     fn answering_step(&mut self) -> &mut Step {
-        if !std::mem::replace(&mut self.is_answering, true) {
+        if !self.is_answering {
+            self.is_answering = true;
             if self.steps.len() == STEPS_MAX {
                 self.steps.pop_front();
             }
@@ -260,11 +304,13 @@ impl History {
     }
 }
 
-fn parts(content: &Value) -> &[Value] {
-    match content {
-        Value::Array(parts) => parts,
-        single => std::slice::from_ref(single),
+/// Whether the provider has run a call itself. Anthropic has the result in the same message, unless
+/// it paused.
+fn is_hosted(call: Call<'_>, finished: &HashSet<&str>) -> bool {
+    if call.source.has("toolUseId") {
+        return call.source.kind() == "server_tool_use";
     }
+    call.id.is_some_and(|id| finished.contains(id))
 }
 
 fn part_text(part: &Value) -> Option<&str> {

@@ -2,9 +2,11 @@
 //!
 //! Responses are not cached, because Google stores interactions for later requests to continue.
 
+use candor_records::wire::deltas::{Change, Format, ItemEvent};
+use candor_records::wire::message::{Call, Reply};
 use serde_json::{Value, json};
 
-use super::fields::{Fields as _, sum, to_text};
+use super::fields::{Fields as _, sum};
 use super::history::History;
 use super::provider::RequestFacts;
 use super::response::{CONTENT_FILTER, Output, ParsedResponse};
@@ -33,7 +35,8 @@ pub(super) fn read_request(body: &Value) -> RequestFacts {
             "model_output" => history.add_answer(step.at("content")),
             "function_call" => history.add_call(step.text("id"), tool_call(step)),
             "function_result" => {
-                history.add_result(step.text("call_id"), step.text("name"), tool_result(step));
+                let reply = Reply::read(step);
+                history.add_result(reply.id, reply.name, reply.into());
                 history.add_input(step.at("result"));
             }
             _ => {}
@@ -51,11 +54,19 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
 }
 
 pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
-    let index = event.count("index").unwrap_or(0);
+    if let Some(event) = ItemEvent::read(Format::Interactions, event) {
+        response.add_item_event(event, read_step);
+        if let Change::Append(delta) = event.change
+            && delta.value.kind().ends_with("_result")
+            && let Some(call) = response.tool_call_at((0, event.index))
+        {
+            call.result = Some(ToolResult::from(Reply::read(delta.value)).or_ok());
+        }
+        return;
+    }
+
     let interaction = event.at("interaction");
     match event.text("event_type").unwrap_or_default() {
-        "step.start" => read_step(index, event.at("step"), response),
-        "step.delta" => read_delta(index, event.at("delta"), response),
         "interaction.status_update" => read_state(event, response),
         "interaction.completed" => {
             // It may repeat the steps that were streamed.
@@ -113,7 +124,7 @@ fn read_step(index: u64, step: &Value, response: &mut ParsedResponse) {
         }
         kind if kind.ends_with("_result") => {
             let id = step.text("call_id");
-            response.add_tool_result(id, tool_result(step));
+            response.add_tool_result(id, Reply::read(step).into());
 
             // A stream sends the result itself later, under this step's index.
             if let Some(call) = response
@@ -125,18 +136,6 @@ fn read_step(index: u64, step: &Value, response: &mut ParsedResponse) {
             }
         }
         _ => {}
-    }
-}
-
-fn read_delta(index: u64, delta: &Value, response: &mut ParsedResponse) {
-    if delta.kind() == "text" {
-        response.add_text(0, delta.text("text"));
-    } else if delta.enables("arguments") {
-        response.add_arguments((0, index), &to_text(delta.at("arguments")));
-    } else if delta.kind().ends_with("_result")
-        && let Some(call) = response.tool_call_at((0, index))
-    {
-        call.result = Some(tool_result(delta).or_ok());
     }
 }
 
@@ -168,22 +167,7 @@ fn read_state(interaction: &Value, response: &mut ParsedResponse) {
 }
 
 fn tool_call(step: &Value) -> ToolCall {
-    let name = step
-        .text("name")
-        .or_else(|| step.kind().strip_suffix("_call"));
-    // A stream starts with an empty object, and sends the arguments later.
-    let arguments = match step.at("arguments") {
-        Value::Object(members) if members.is_empty() => &Value::Null,
-        arguments => arguments,
-    };
-    ToolCall::new(step.text("id"), name, arguments)
-}
-
-fn tool_result(step: &Value) -> ToolResult {
-    let result = ToolResult::new(step.at("result"), step.enables("is_error"));
-    if step.at("is_error") == false {
-        result.or_ok()
-    } else {
-        result
-    }
+    let call = Call::read(step).without_placeholder();
+    let name = call.name.or_else(|| step.kind().strip_suffix("_call"));
+    ToolCall::new(call.id, name, call.arguments)
 }

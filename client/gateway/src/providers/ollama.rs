@@ -1,6 +1,7 @@
 //! Ollama's native API. Its `/v1` routes are `OpenAI`'s.
 
 use axum::http::{HeaderMap, StatusCode};
+use candor_records::wire::message::{Call, listed_calls};
 use serde_json::{Value, json};
 
 use super::endpoint::{Endpoint, Operation};
@@ -12,7 +13,7 @@ use super::repeatable::{
     NOT_UNDERSTOOD, check_parts, check_settings, is_greedy, is_seeded, require,
 };
 use super::response::{Output, ParsedResponse};
-use super::tools::{ToolCall, ToolResult};
+use super::tools::ToolCall;
 use crate::price::TokenUsage;
 
 /// The members that the message of a cacheable response may have.
@@ -88,34 +89,13 @@ impl Provider for Ollama {
 
 fn history(messages: &[Value]) -> History {
     let mut history = History::default();
-    for message in messages {
-        for tool in message.list("tool_calls") {
-            history.add_call(tool.text("id"), tool_call(tool));
-        }
-
-        let role = message
-            .text("role")
-            .unwrap_or_default()
-            .to_ascii_lowercase();
-        if role == "tool" {
-            let name = message.text("tool_name").or_else(|| message.text("name"));
-            // This API does not mark a tool's result as an error.
-            let result = ToolResult::new(message.at("content"), false);
-            history.add_result(message.text("tool_call_id"), name, result);
-        }
-        if role == "assistant" {
-            history.add_answer(message.at("content"));
-        } else if role != "system" {
-            history.add_input(message.at("content"));
-        }
-    }
+    history.add_messages(messages, tool_call);
     history
 }
 
 /// Reads a call without its ID. Newer servers send one, but the Python SDK drops it.
-fn tool_call(tool: &Value) -> ToolCall {
-    let function = tool.at("function");
-    ToolCall::new(None, function.text("name"), function.at("arguments"))
+fn tool_call(call: Call<'_>) -> ToolCall {
+    ToolCall::new(None, call.name, call.arguments)
 }
 
 /// Reads the response of `/api/chat` or `/api/generate`, or one line of it.
@@ -125,11 +105,7 @@ fn read_generation(body: &Value, response: &mut ParsedResponse) {
     let message = body.at("message");
     response.expect_known(has_only(message, &HARMLESS_MEMBERS) && !body.has("image"));
     response.add_text(0, message.text("content").or_else(|| body.text("response")));
-    for tool in message
-        .list("tool_calls")
-        .iter()
-        .chain(body.list("tool_calls"))
-    {
+    for tool in listed_calls(message).chain(listed_calls(body)) {
         response.add_tool_call(tool_call(tool));
     }
 

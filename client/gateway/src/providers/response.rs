@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use candor_records::wire::deltas::{Change, ItemEvent};
 use serde_json::Value;
 
 use super::billing::Billing;
@@ -297,6 +298,24 @@ impl ParsedResponse {
             && let Some(choice) = self.choice(choice)
         {
             choice.text.push_str(text);
+        }
+    }
+
+    /// Applies an event about one item of a stream. `read_item` gets an item that begins or ends.
+    pub(super) fn add_item_event(
+        &mut self,
+        event: ItemEvent<'_>,
+        read_item: fn(u64, &Value, &mut Self),
+    ) {
+        match event.change {
+            Change::Set(item) => read_item(event.index, item, self),
+            Change::Append(delta) => {
+                self.add_text(0, delta.text());
+                self.add_refusal(0, delta.refusal());
+                if let Some(piece) = delta.arguments() {
+                    self.add_arguments((0, event.index), &piece);
+                }
+            }
         }
     }
 

@@ -9,9 +9,10 @@ use std::sync::LazyLock;
 
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::schema::Status;
+use candor_records::wire::message::{Call, Outcome, Reply};
 use serde_json::Value;
 
-use super::fields::{record_name, to_text};
+use super::fields::{Fields as _, record_name, to_text};
 
 /// The maximum number of tool calls that are read from one response.
 pub(super) const MAX_TOOL_CALLS: usize = 1024;
@@ -76,6 +77,25 @@ impl ToolCall {
 
     pub(super) fn at_position(self, position: (u64, u64)) -> Self {
         Self { position, ..self }
+    }
+}
+
+impl From<Call<'_>> for ToolCall {
+    fn from(call: Call<'_>) -> Self {
+        // A tool of the provider's own may have only a type.
+        let kind = call.source.text("type");
+        let kind = kind.filter(|kind| !matches!(*kind, "function" | "custom"));
+        Self::new(call.id, call.name.or(kind), call.arguments)
+    }
+}
+
+impl From<Reply<'_>> for ToolResult {
+    fn from(reply: Reply<'_>) -> Self {
+        let result = Self::new(reply.content, reply.outcome == Outcome::Failed);
+        match reply.outcome {
+            Outcome::Succeeded => result.or_ok(),
+            Outcome::Failed | Outcome::Unknown => result,
+        }
     }
 }
 

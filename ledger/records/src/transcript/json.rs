@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value};
 
+pub(super) use crate::wire::fields::items;
 use crate::wire::fields::{is_blank, parse_lenient, without_lone_surrogates};
 
 /// The most levels in the name of an attribute.
@@ -109,13 +110,4 @@ pub(super) fn other_members<'v>(
     members.filter(|(name, value)| {
         !known.iter().any(|names| names.contains(&name.as_str())) && !is_blank(value)
     })
-}
-
-/// Returns the items of an array, nothing for null, and any other value by itself.
-pub(super) fn items(value: &Value) -> &[Value] {
-    match value {
-        Value::Null => &[],
-        Value::Array(items) => items,
-        single => std::slice::from_ref(single),
-    }
 }

@@ -8,6 +8,9 @@ use serde_json::{Map, Value};
 use super::json::{self, items, other_members};
 use super::model::{Block, Part, Speaker, Tool, ToolResult};
 use crate::wire::fields::{Fields as _, to_text};
+use crate::wire::message::{
+    CALL_IDS, CALLS, Call, Outcome, RESULTS, Reply, Role, TOOL_NAMES, ToolPart, listed_calls,
+};
 
 /// The members of messages and parts that say nothing to a reader.
 const BOOKKEEPING: &[&str] = &[
@@ -36,21 +39,6 @@ const BOOKKEEPING: &[&str] = &[
 
 const CONTENTS: &[&str] = &["content", "contents", "parts", "message", "text", "refusal"];
 const REASONING: &[&str] = &["reasoning", "reasoning_content", "thinking"];
-const CALLS: &[&str] = &["tool_calls", "function_call"];
-
-const CALL_IDS: &[&str] = &[
-    "call_id",
-    "tool_call_id",
-    "tool_use_id",
-    "toolUseId",
-    "toolCallId",
-    "id",
-];
-const TOOL_NAMES: &[&str] = &["name", "tool_name", "toolName"];
-const ARGUMENTS: &[&str] = &["arguments", "partial_json", "input", "args"];
-const RESULTS: &[&str] = &[
-    "content", "error", "output", "outputs", "response", "result", "results",
-];
 
 /// The members that hold a file or its address, directly or in one more such member.
 const FILE_SOURCES: &[&str] = &[
@@ -94,19 +82,13 @@ fn unwrap(message: &Value) -> &Value {
 
 /// Returns `None` unless the value is a message that names its role.
 pub(super) fn speaker(message: &Value) -> Option<Speaker> {
-    let role = message.text("role");
-    if role.is_none() && message.get("content").is_none() {
-        return None;
-    }
-    Some(
-        match role.unwrap_or(message.kind()).to_ascii_lowercase().as_str() {
-            "system" | "developer" => Speaker::System,
-            "user" | "human" | "user_input" => Speaker::User,
-            "assistant" | "model" | "ai" | "chatbot" | "model_output" => Speaker::Assistant,
-            "tool" | "function" => Speaker::Tool,
-            _ => Speaker::Other(role?.to_owned()),
-        },
-    )
+    Some(match Role::of(message) {
+        Some(Role::System) => Speaker::System,
+        Some(Role::User) => Speaker::User,
+        Some(Role::Assistant) => Speaker::Assistant,
+        Some(Role::Tool) => Speaker::Tool,
+        None => Speaker::Other(message.text("role")?.to_owned()),
+    })
 }
 
 pub(super) fn is_message(value: &Value) -> bool {
@@ -198,9 +180,7 @@ fn message_parts(message: &Value) -> Vec<Part> {
 
     found.extend(items(message.at("images")).iter().flat_map(file));
     found.extend(items(message.at("audio")).iter().flat_map(file));
-    for name in CALLS {
-        found.extend(items(message.at(name)).iter().map(tool_call));
-    }
+    found.extend(listed_calls(message).map(tool_call));
 
     let known = [
         BOOKKEEPING,
@@ -252,18 +232,15 @@ fn named_part(name: &str, value: &Value, part: &Value) -> Vec<Part> {
         "text" if part.enables("thought") => vec![Part::Reasoning(to_text(value))],
         "text" | "message_content" => parts(value),
         "reasoningContent" => vec![reasoning(value.get("reasoningText").unwrap_or(value))],
-        "functionCall" | "function_call" | "toolUse" => vec![tool_call(value)],
-        "functionResponse" | "function_response" | "toolResult" => vec![tool_result(value)],
         "json" => vec![Part::Text(value.to_string())],
         "audio" | "b64_json" | "document" | "fileData" | "file_data" | "image" | "inlineData"
         | "inline_data" | "url" | "video" => file(value),
-        _ => vec![data(name, value)],
+        _ => vec![ToolPart::from_member(name, value).map_or_else(|| data(name, value), tool)],
     }
 }
 
 fn typed_part(part: &Value) -> Vec<Part> {
     let kind = part.kind().replace('-', "_");
-    let has_suffix = |suffixes: &[&str]| suffixes.iter().any(|suffix| kind.ends_with(suffix));
     match kind.as_str() {
         "text" | "input_text" | "output_text" | "refusal" => message_parts(part),
         "reasoning" | "redacted_thinking" | "thinking" | "thought" => vec![reasoning(part)],
@@ -279,17 +256,7 @@ fn typed_part(part: &Value) -> Vec<Part> {
         | "input_image"
         | "uri"
         | "video" => file(part),
-        _ if has_suffix(&["tool_use", "_call"]) => vec![tool_call(part)],
-        _ if has_suffix(&[
-            "tool_result",
-            "function_result",
-            "_call_output",
-            "_call_response",
-        ]) =>
-        {
-            vec![tool_result(part)]
-        }
-        _ => vec![data(part.kind(), part)],
+        _ => vec![ToolPart::from_typed(part).map_or_else(|| data(part.kind(), part), tool)],
     }
 }
 
@@ -391,37 +358,32 @@ pub(super) fn embedded_file(label: &str, bytes: &[u8]) -> Part {
     }
 }
 
-fn first_text(object: &Value, names: &[&str]) -> Option<String> {
-    names
-        .iter()
-        .find_map(|name| object.text(name))
-        .map(str::to_owned)
+fn tool(part: ToolPart<'_>) -> Part {
+    match part {
+        ToolPart::Call(call) => tool_call(call),
+        ToolPart::Reply(reply) => tool_result(reply),
+    }
 }
 
-/// Reads a call. That of a tool which the provider runs may have its result too.
-fn tool_call(call: &Value) -> Part {
-    let call = call.get("tool_call").unwrap_or(call);
-    let details = call
-        .first_non_null(&[call.kind(), "function", "custom"])
-        .unwrap_or(call);
-
-    // A stream's `partial_json` stays empty for a tool without arguments.
-    let mut named = ARGUMENTS.iter().map(|name| to_text(details.at(name)));
-    let arguments = named.find(|text| !text.is_empty()).unwrap_or_else(|| {
-        let others = other_members(details, &[BOOKKEEPING, CALL_IDS, TOOL_NAMES, RESULTS]);
+/// Shows a call. That of a tool which the provider runs may have its result too.
+fn tool_call(call: Call<'_>) -> Part {
+    let arguments = if call.arguments.is_null() {
+        let others = other_members(call.details, &[BOOKKEEPING, CALL_IDS, TOOL_NAMES, RESULTS]);
         let members: Map<_, _> = others
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect();
         Value::Object(members).to_string()
-    });
+    } else {
+        to_text(call.arguments)
+    };
 
     let mut results = Vec::new();
-    if RESULTS.iter().any(|name| call.has(name)) {
-        results.push(read_result(call));
+    if RESULTS.iter().any(|name| call.source.has(name)) {
+        results.push(read_result(Reply::read(call.source)));
     }
     Part::Tool(Tool {
-        id: first_text(call, CALL_IDS).unwrap_or_default(),
-        name: first_text(details, TOOL_NAMES).unwrap_or_else(|| call.kind().to_owned()),
+        id: call.id.unwrap_or_default().to_owned(),
+        name: call.name.unwrap_or(call.source.kind()).to_owned(),
         arguments: Some(arguments),
         results,
         entries: Vec::new(),
@@ -436,13 +398,13 @@ fn tool_message(message: &Value) -> Vec<Part> {
             return parts;
         }
     }
-    vec![tool_result(message)]
+    vec![tool_result(Reply::read(message))]
 }
 
-fn tool_result(result: &Value) -> Part {
-    let mut read = read_result(result);
+fn tool_result(reply: Reply<'_>) -> Part {
+    let mut read = read_result(reply);
     let known = [BOOKKEEPING, CALL_IDS, TOOL_NAMES, RESULTS, &["is_error"]];
-    for (name, value) in other_members(result, &known) {
+    for (name, value) in other_members(reply.source, &known) {
         match name.as_str() {
             "contents" | "parts" => read.parts.extend(parts(value)),
             _ => read.parts.push(data(name, value)),
@@ -450,14 +412,15 @@ fn tool_result(result: &Value) -> Part {
     }
 
     Part::Tool(Tool {
-        id: first_text(result, CALL_IDS).unwrap_or_default(),
-        name: first_text(result, TOOL_NAMES).unwrap_or_default(),
+        id: reply.id.unwrap_or_default().to_owned(),
+        name: reply.name.unwrap_or_default().to_owned(),
         results: vec![read],
         ..Tool::default()
     })
 }
 
-fn read_result(holder: &Value) -> ToolResult {
+fn read_result(reply: Reply<'_>) -> ToolResult {
+    let holder = reply.source;
     let values = RESULTS
         .iter()
         .filter_map(|name| holder.first_non_null(&[name]));
@@ -466,10 +429,7 @@ fn read_result(holder: &Value) -> ToolResult {
             "image_generation_call" => values.flat_map(file).collect(),
             _ => values.flat_map(result_parts).collect(),
         },
-        is_error: holder.enables("is_error")
-            || holder.has("error")
-            || holder.at("content").kind().ends_with("_error")
-            || matches!(holder.text("status"), Some("error" | "failed")),
+        is_error: reply.outcome == Outcome::Failed,
         entry: None,
     }
 }

@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::json;
+use crate::wire::deltas::{Change, ItemEvent};
 use crate::wire::events::{self, EventSplitter, Framing};
 use crate::wire::fields::{Fields as _, is_blank};
 use crate::wire::frames::EventMessage;
+use crate::wire::message::Call;
 
 /// The members that servers repeat in each piece, instead of continuing them.
 const REPEATED: [&str; 7] = [
@@ -108,16 +110,17 @@ impl Assembly {
         {
             return self.add_chat_chunk(event);
         }
-        if let Some(block) = event.first_non_null(&["contentBlockStart", "contentBlockDelta"]) {
-            let piece = block.get("start").unwrap_or(block.at("delta"));
-            return merge(self.item(block.count("contentBlockIndex")), piece);
+        if let Some(ItemEvent { index, change }) = ItemEvent::detect(event) {
+            let item = self.item(Some(index));
+            return match change {
+                Change::Set(value) => item.clone_from(value),
+                Change::Append(delta) => merge(item, &delta.to_patch()),
+            };
         }
 
-        if let Some(kind) = event
-            .text("event_type")
-            .filter(|kind| kind.starts_with("step.") || kind.starts_with("interaction."))
-        {
-            return self.add_interaction_event(kind, event);
+        let event_type = event.text("event_type").unwrap_or_default();
+        if event_type.starts_with("step.") || event_type.starts_with("interaction.") {
+            return self.add_error(event.at("interaction"));
         }
 
         let index = event.count("index");
@@ -125,15 +128,10 @@ impl Assembly {
             "message_start" => self
                 .items
                 .extend((0..).zip(event.at("message").list("content").to_vec())),
-            "content_block_start" => *self.item(index) = event.at("content_block").clone(),
-            "content_block_delta" => match event.at("delta").get("citation") {
-                Some(citation) => merge(self.item(index), &json!({ "citations": [citation] })),
-                None => merge(self.item(index), event.at("delta")),
-            },
             "speech.audio.delta" => merge(self.item(index), &json!({ "audio": event.at("audio") })),
             "transcript.text.delta" => merge(self.item(index), event.at("delta")),
             "transcript.text.done" => *self.item(index) = event.at("text").clone(),
-            kind if kind.starts_with("response.") => self.add_responses_event(event),
+            kind if kind.starts_with("response.") => self.add_response(event.at("response")),
             _ if is_silent(event) => {}
             _ => self.others.push(event.clone()),
         }
@@ -170,43 +168,11 @@ impl Assembly {
         }
     }
 
-    fn add_interaction_event(&mut self, kind: &str, event: &Value) {
-        let index = event.count("index");
-        let delta = event.at("delta");
-        match (kind, delta.kind()) {
-            ("step.start", _) => *self.item(index) = event.at("step").clone(),
-            ("step.delta", "thought_summary") => merge(
-                self.item(index),
-                &json!({ "summary": [delta.at("content")] }),
-            ),
-            ("step.delta", "audio" | "document" | "image" | "text" | "video") => {
-                merge(
-                    self.item(index),
-                    &json!({ "type": "model_output", "content": [delta] }),
-                );
-            }
-            ("step.delta", _) => merge(self.item(index), delta),
-            _ => self.add_error(event.at("interaction")),
-        }
-    }
-
-    /// A finished item or response repeats its deltas, so these count only if the stream broke off.
-    fn add_responses_event(&mut self, event: &Value) {
-        let index = event.count("output_index");
-        let response = event.at("response");
+    /// A finished response repeats its deltas, so these count only if the stream broke off.
+    fn add_response(&mut self, response: &Value) {
         self.add_error(response);
-
         if response.has("output") {
             self.items = (0..).zip(response.list("output").to_vec()).collect();
-        } else if event.has("item") {
-            *self.item(index) = event.at("item").clone();
-        } else if let Some(delta) = event.text("delta") {
-            let member = if event.kind().contains("_call") {
-                "arguments"
-            } else {
-                "text"
-            };
-            merge(self.item(index), &json!({ member: delta }));
         }
     }
 }
@@ -218,9 +184,9 @@ impl Choice {
             .latest
             .get(&index)
             .and_then(|position| self.calls.get_mut(*position));
-        let has_name = piece.at("function").has("name");
+        let Call { id, name, .. } = Call::read(piece);
         match latest {
-            Some(call) if events::continues_call(call.text("id"), piece.text("id"), has_name) => {
+            Some(call) if events::continues_call(call.text("id"), id, name.is_some()) => {
                 merge(call, piece);
             }
             _ => {

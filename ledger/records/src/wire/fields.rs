@@ -57,6 +57,15 @@ impl Fields for Value {
     }
 }
 
+/// Returns the items of an array, nothing for null, and any other value by itself.
+pub fn items(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(items) => items,
+        single => std::slice::from_ref(single),
+    }
+}
+
 /// Checks whether `value` is null, false, empty, or made only of such values.
 pub fn is_blank(value: &Value) -> bool {
     match value {

@@ -1,7 +1,9 @@
-//! The encodings in which providers' messages travel. The gateway reads them while it relays a
-//! call, and a transcript reads them again from the stored contents.
+//! Providers' messages, and the encodings in which they travel. The gateway decodes them while it
+//! relays a call, and a transcript decodes them again from the stored contents. Unstable.
 
+pub mod deltas;
 pub mod events;
 pub mod fields;
 pub mod frames;
+pub mod message;
 pub mod multipart;

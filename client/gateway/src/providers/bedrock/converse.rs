@@ -1,33 +1,13 @@
 //! The format of Converse, which Amazon's own models also use with `InvokeModel`.
 
+use candor_records::wire::deltas::{Format, ItemEvent};
+use candor_records::wire::message::ToolPart;
 use serde_json::Value;
 
 use crate::price::TokenUsage;
 use crate::providers::fields::{Fields as _, sum};
-use crate::providers::history::History;
 use crate::providers::response::ParsedResponse;
-use crate::providers::tools::{ToolCall, ToolResult};
-
-pub(super) fn history(messages: &[Value]) -> History {
-    let mut history = History::default();
-    for message in messages {
-        let blocks = message.list("content");
-        if message.text("role") == Some("assistant") {
-            history.add_answer(message.at("content"));
-            let calls = blocks.iter().filter_map(|block| block.get("toolUse"));
-            for call in calls.filter(|call| call.kind() != "server_tool_use") {
-                let id = call.text("toolUseId");
-                history.add_call(id, ToolCall::new(id, call.text("name"), call.at("input")));
-            }
-        } else {
-            for reply in blocks.iter().filter_map(|block| block.get("toolResult")) {
-                history.add_result(reply.text("toolUseId"), None, tool_result(reply));
-            }
-            history.add_input(message.at("content"));
-        }
-    }
-    history
-}
+use crate::providers::tools::ToolCall;
 
 pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
     for (index, block) in (0..).zip(body.at("output").at("message").list("content")) {
@@ -39,16 +19,8 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
 }
 
 pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
-    let index = |payload: &Value| payload.count("contentBlockIndex").unwrap_or(0);
-    if let Some(payload) = event.get("contentBlockStart") {
-        read_block(index(payload), payload.at("start"), response);
-    }
-    if let Some(payload) = event.get("contentBlockDelta") {
-        let delta = payload.at("delta");
-        match delta.at("toolUse").text("input") {
-            Some(piece) => response.add_arguments((0, index(payload)), piece),
-            None => response.add_text(0, delta.text("text")),
-        }
+    if let Some(event) = ItemEvent::read(Format::Converse, event) {
+        response.add_item_event(event, read_block);
     }
 
     if let Some(payload) = event.get("messageStop") {
@@ -65,23 +37,14 @@ pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
 
 fn read_block(index: u64, block: &Value, response: &mut ParsedResponse) {
     response.add_text(0, block.text("text"));
-    if let Some(call) = block.get("toolUse") {
-        let call = ToolCall::new(call.text("toolUseId"), call.text("name"), call.at("input"));
-        response.add_tool_call(call.at_position((0, index)));
-    }
-    if let Some(reply) = block.get("toolResult") {
-        response.add_tool_result(reply.text("toolUseId"), tool_result(reply));
-    }
-}
-
-fn tool_result(reply: &Value) -> ToolResult {
-    // The status is optional, and some clients omit it for a failure too.
-    let status = reply.text("status");
-    let result = ToolResult::new(reply.at("content"), status == Some("error"));
-    if status == Some("success") {
-        result.or_ok()
-    } else {
-        result
+    for (name, value) in block.as_object().into_iter().flatten() {
+        match ToolPart::from_member(name, value) {
+            Some(ToolPart::Call(call)) => {
+                response.add_tool_call(ToolCall::from(call).at_position((0, index)));
+            }
+            Some(ToolPart::Reply(reply)) => response.add_tool_result(reply.id, reply.into()),
+            None => {}
+        }
     }
 }
 

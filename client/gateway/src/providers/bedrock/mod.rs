@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::anthropic::Anthropic;
 use super::endpoint::{Endpoint, Operation};
 use super::fields::{Fields as _, sum};
+use super::history::History;
 use super::openai::OpenAi;
 use super::provider::{Provider, RequestFacts};
 use super::repeatable::NOT_UNDERSTOOD;
@@ -73,7 +74,7 @@ impl Provider for Bedrock {
             let facts = Anthropic.read_request(Operation::Messages, endpoint, body);
             facts.history
         } else {
-            converse::history(body.list("messages"))
+            History::from_messages(body.list("messages"))
         };
         RequestFacts {
             bypass_reason: Some(NOT_UNDERSTOOD),

@@ -1,6 +1,7 @@
 //! Chat completions and text completions, and the requests for embeddings.
 
 use candor_records::wire::events::continues_call;
+use candor_records::wire::message::{Call, listed_calls};
 use serde_json::Value;
 
 use super::read_common;
@@ -12,7 +13,7 @@ use crate::providers::repeatable::{
     STORED, check_parts, check_settings, is_greedy, is_seeded, require,
 };
 use crate::providers::response::ParsedResponse;
-use crate::providers::tools::{ToolCall, ToolResult};
+use crate::providers::tools::ToolCall;
 
 /// The types of message parts that a cacheable request may have.
 const INPUT_PARTS: [&str; 6] = [
@@ -65,35 +66,8 @@ pub(super) fn read_request(operation: Operation, body: &Value) -> RequestFacts {
             && body.at("stream_options").get("include_usage").is_none(),
         is_deterministic: is_greedy(body) || is_seeded(body),
         bypass_reason: cacheable.err(),
-        history: history(body.list("messages")),
+        history: History::from_messages(body.list("messages")),
     }
-}
-
-fn history(messages: &[Value]) -> History {
-    let mut history = History::default();
-    for message in messages {
-        match message.text("role") {
-            Some("system" | "developer") => continue,
-            Some("assistant") => {
-                history.add_answer(
-                    message
-                        .first_non_null(&["content", "refusal"])
-                        .unwrap_or(&Value::Null),
-                );
-                for tool in tool_calls(message) {
-                    history.add_call(tool.text("id"), tool_call(tool));
-                }
-                continue;
-            }
-            Some("tool" | "function") => {
-                let result = ToolResult::new(message.at("content"), message.enables("is_error"));
-                history.add_result(message.text("tool_call_id"), message.text("name"), result);
-            }
-            _ => {}
-        }
-        history.add_input(message.at("content"));
-    }
-    history
 }
 
 /// Reads a completion, or one chunk of it.
@@ -112,13 +86,13 @@ pub(super) fn read(body: &Value, response: &mut ParsedResponse) {
         response.add_text(index, choice.text("text"));
         if choice.has("delta") {
             read_message(index, choice.at("delta"), response);
-            for tool in tool_calls(choice.at("delta")) {
+            for tool in listed_calls(choice.at("delta")) {
                 read_tool_delta(index, tool, response);
             }
         } else {
             read_message(index, choice.at("message"), response);
-            for tool in tool_calls(choice.at("message")) {
-                response.add_tool_call(tool_call(tool));
+            for tool in listed_calls(choice.at("message")) {
+                response.add_tool_call(tool.into());
             }
         }
         response.update_choice(index, choice.text("finish_reason"));
@@ -139,33 +113,10 @@ fn read_message(index: u64, message: &Value, response: &mut ParsedResponse) {
     }
 }
 
-/// Returns the entries of `tool_calls`, and the legacy `function_call`.
-fn tool_calls(message: &Value) -> impl Iterator<Item = &Value> {
-    let legacy = message
-        .has("function_call")
-        .then(|| message.at("function_call"));
-    message.list("tool_calls").iter().chain(legacy)
-}
-
-/// Reads a call, whose details are in the member that its type names, such as `function` or
-/// `custom`.
-fn tool_call(tool: &Value) -> ToolCall {
-    let details = tool
-        .first_non_null(&[tool.kind(), "function", "custom"])
-        .unwrap_or(tool);
-    let name = details.text("name").or_else(|| {
-        // A tool of an unknown type may have no name.
-        tool.text("type")
-            .filter(|kind| !matches!(*kind, "function" | "custom"))
-    });
-    let arguments = details.first_non_null(&["arguments", "input"]);
-    ToolCall::new(tool.text("id"), name, arguments.unwrap_or(&Value::Null))
-}
-
 /// Merges a piece of a streamed call.
-fn read_tool_delta(choice: u64, tool: &Value, response: &mut ParsedResponse) {
-    let position = (choice, tool.count("index").unwrap_or(0));
-    let piece = tool_call(tool).at_position(position);
+fn read_tool_delta(choice: u64, tool: Call<'_>, response: &mut ParsedResponse) {
+    let position = (choice, tool.source.count("index").unwrap_or(0));
+    let piece = ToolCall::from(tool).at_position(position);
 
     let is_continued = |call: &&mut ToolCall| {
         let call_id = call.has_own_id.then_some(call.id.as_str());

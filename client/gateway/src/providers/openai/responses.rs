@@ -1,6 +1,8 @@
 //! The Responses API.
 
 use candor_records::schema::Status;
+use candor_records::wire::deltas::{Format, ItemEvent};
+use candor_records::wire::message::{Call, Reply};
 use serde_json::Value;
 
 use super::read_common;
@@ -122,17 +124,12 @@ pub(super) fn read_body(body: &Value, response: &mut ParsedResponse) {
 }
 
 pub(super) fn read_event(event: &Value, response: &mut ParsedResponse) {
-    let index = event.count("output_index").unwrap_or(0);
+    // A client may act on an item at once, so it counts even if the stream breaks off later.
+    if let Some(event) = ItemEvent::read(Format::Responses, event) {
+        return response.add_item_event(event, read_item);
+    }
+
     match event.kind() {
-        "response.output_text.delta" => response.add_text(0, event.text("delta")),
-        "response.refusal.delta" => response.add_refusal(0, event.text("delta")),
-        "response.function_call_arguments.delta" | "response.custom_tool_call_input.delta" => {
-            response.add_arguments((0, index), event.text("delta").unwrap_or_default());
-        }
-        // A client may act on an item at once, so it counts even if the stream breaks off later.
-        "response.output_item.added" | "response.output_item.done" => {
-            read_item(index, event.at("item"), response);
-        }
         kind @ ("response.completed" | "response.failed" | "response.incomplete") => {
             read_body(event.at("response"), response);
             if kind == "response.failed" {
@@ -186,15 +183,10 @@ fn is_result(item: &Value) -> bool {
 
 /// Returns the ID that a call and its result have in common.
 fn call_id(item: &Value) -> Option<&str> {
-    if let Some(id) = item.text("call_id") {
-        return Some(id);
+    match item.text("approval_request_id") {
+        Some(id) if is_result(item) && !item.has("call_id") => Some(id),
+        _ => Call::read(item).id,
     }
-    if is_result(item)
-        && let Some(id) = item.text("approval_request_id")
-    {
-        return Some(id);
-    }
-    item.text("id")
 }
 
 fn tool_call(item: &Value) -> ToolCall {
@@ -219,15 +211,10 @@ fn tool_call(item: &Value) -> ToolCall {
 }
 
 fn tool_result(item: &Value) -> ToolResult {
-    let has_failed = |command: &Value| {
-        command.has("outcome") && command.at("outcome").count("exit_code") != Some(0)
-    };
-    let is_error = item.has("error")
-        || item.text("status") == Some("failed")
-        || item.list("output").iter().any(has_failed);
-
-    let content = item.first_non_null(&RESULTS).unwrap_or(&Value::Null);
-    let mut result = ToolResult::new(content, is_error);
+    let mut result = ToolResult::from(Reply {
+        content: item.first_non_null(&RESULTS).unwrap_or(&Value::Null),
+        ..Reply::read(item)
+    });
     if item.at("approve") == false {
         result.status = Status::Refused;
     }
