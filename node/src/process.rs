@@ -31,7 +31,12 @@ use crate::node::NodeError;
 ///
 /// A node often frees memory on a different thread than it was allocated on. With the C library's
 /// arenas, that permanently costs about 50% more memory.
+#[cfg(not(debug_assertions))]
 pub use tikv_jemallocator::Jemalloc as Allocator;
+
+/// The allocator of a debug build, which does not compile jemalloc.
+#[cfg(debug_assertions)]
+pub use std::alloc::System as Allocator;
 
 // Old names, kept for compatibility.
 #[doc(hidden)]

@@ -68,6 +68,7 @@ use sql::{Engine, Limits, saved};
 use web::{Provider, ServerOptions};
 
 /// With the system allocator, queries over millions of records take up to a third longer.
+#[cfg(not(debug_assertions))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
