@@ -12,11 +12,11 @@ import tempfile
 from pathlib import Path
 
 
-def add_program(wheel: Path, program: Path) -> None:
+def add_programs(wheel: Path, programs: list[Path]) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         _run_wheel("unpack", "--dest", scratch, wheel)
         (tree,) = Path(scratch).iterdir()
-        shutil.copy(_pack(tree, program), wheel)
+        shutil.copy(pack(tree, programs), wheel)
 
 
 def write_console_wheel(wheel: Path, program: Path) -> None:
@@ -38,14 +38,16 @@ def write_console_wheel(wheel: Path, program: Path) -> None:
             "Summary: Web pages, SQL and reports for a Candor ledger\n"
             "License-Expression: Apache-2.0 OR MIT\n"
         )
-        shutil.copy(_pack(tree, program), wheel.parent)
+        shutil.copy(pack(tree, [program]), wheel.parent)
 
 
-def _pack(tree: Path, program: Path) -> Path:
-    """Adds a script to an unpacked wheel, and returns the wheel that it writes beside it."""
-    scripts = tree / f"{tree.name}.data/scripts"
+def pack(tree: Path, programs: list[Path]) -> Path:
+    """Adds scripts to an unpacked wheel, and returns the wheel that it writes beside it."""
+    (metadata,) = tree.glob("*.dist-info")
+    scripts = metadata.with_suffix(".data") / "scripts"
     scripts.mkdir(parents=True, exist_ok=True)
-    shutil.copy(program, scripts)
+    for program in programs:
+        shutil.copy(program, scripts)
 
     _run_wheel("pack", "--dest-dir", tree.parent, tree)
     (wheel,) = tree.parent.glob("*.whl")
@@ -58,5 +60,5 @@ def _run_wheel(*arguments: str | Path) -> None:
 
 if __name__ == "__main__":
     package, programs = map(Path, sys.argv[1:])
-    add_program(package, programs / "candor")
+    add_programs(package, [programs / "candor"])
     write_console_wheel(package, programs / "candor-console")
