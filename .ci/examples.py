@@ -1,7 +1,7 @@
 """Runs the shell and Python examples of the manual, and compares what they print with the page.
 
 Each page gets an empty directory with a new `candor dev --no-demo --gateway` cluster in it,
-unless it says that it needs none.
+unless it says that it needs none. The cluster has one node, unless the page asks for three.
 docs/CONTRIBUTING.md describes the markup. The Python that runs this file also runs the examples.
 """
 
@@ -20,9 +20,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
 TIMEOUT_SECONDS = 300
 NO_CLUSTER = "<!-- no cluster -->"
+THREE_NODES = "<!-- three nodes -->"
 BLOCK = re.compile(
     r"^(?:<!-- (?P<key>file|exit|not run|varies): (?P<value>[^\n]*) -->\n)?"
     r"```(?P<language>\w*)\n(?P<code>.*?)^```\n"
@@ -90,10 +90,10 @@ class Example:
         )
 
 
-def pages_below(root: Path) -> list[Path]:
-    return sorted(
-        [root / "README.md", *root.glob("docs/start/*.md"), *root.glob("docs/guides/*.md")]
-    )
+def nodes_for(text: str) -> int:
+    if NO_CLUSTER in text:
+        return 0
+    return 3 if THREE_NODES in text else 1
 
 
 def examples_of(page: Path, text: str) -> Iterator[Example]:
@@ -137,8 +137,8 @@ def process_group(command: list[str], **options: object) -> Iterator[subprocess.
 
 
 @contextlib.contextmanager
-def cluster(directory: Path, log: Path, environment: dict[str, str]) -> Iterator[None]:
-    command = ["candor", "dev", "--no-demo", "--gateway"]
+def cluster(nodes: int, directory: Path, log: Path, environment: dict[str, str]) -> Iterator[None]:
+    command = ["candor", "dev", "--no-demo", "--gateway", f"--nodes={nodes}"]
     with (
         log.open("w") as file,
         process_group(command, cwd=directory, env=environment, stdout=file, stderr=file) as dev,
@@ -151,7 +151,7 @@ def cluster(directory: Path, log: Path, environment: dict[str, str]) -> Iterator
         yield
 
 
-def run(examples: list[Example], programs: Path, needs_cluster: bool = True) -> list[str]:
+def run(examples: list[Example], programs: Path, nodes: int) -> list[str]:
     """Runs the examples of one page in one shell, and returns the output of each."""
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as name:
         scratch = Path(name)
@@ -163,9 +163,11 @@ def run(examples: list[Example], programs: Path, needs_cluster: bool = True) -> 
         script = "".join(map(Example.script, examples, stems))
         shell = ["bash", "-e", "-o", "pipefail", "-c", script]
         with contextlib.ExitStack() as running:
-            if needs_cluster:
+            if nodes:
                 environment["CANDOR_CONFIG"] = ".candor-dev/client.toml"
-                running.enter_context(cluster(directory, scratch / "cluster.log", environment))
+                running.enter_context(
+                    cluster(nodes, directory, scratch / "cluster.log", environment)
+                )
             process = running.enter_context(process_group(shell, cwd=directory, env=environment))
             process.wait(TIMEOUT_SECONDS)
         outputs = map(output_of, examples, stems)
@@ -185,7 +187,7 @@ def check(page: Path, programs: Path, update: bool) -> None:
     examples = list(examples_of(page, text))
     if not any(example.block["output"] is not None for example in examples):
         raise ExampleError("the page has no example with its output")
-    outputs = run(examples, programs, needs_cluster=NO_CLUSTER not in text)
+    outputs = run(examples, programs, nodes_for(text))
     differences = []
     for example, actual in reversed(list(zip(examples, outputs, strict=True))):
         expected = example.block["output"]
@@ -213,10 +215,10 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--update", action="store_true", help="rewrite outputs that differ")
     parser.add_argument("programs", type=Path, help="the directory with `candor` and the others")
-    parser.add_argument("pages", type=Path, nargs="*", help="default: all pages with examples")
+    parser.add_argument("pages", type=Path, nargs="+")
     arguments = parser.parse_intermixed_args()
     failed = False
-    for page in arguments.pages or pages_below(ROOT):
+    for page in arguments.pages:
         started = time.monotonic()
         try:
             check(page, arguments.programs.resolve(), arguments.update)

@@ -1,6 +1,6 @@
 """Compares what the released manual printed and stored under two sets of programs.
 
-usage: compare EXPECTED ACTUAL     two files from `observe`
+usage: compare EXPECTED ACTUAL     two directories with files from `observe`
 
 What is stored must be equal. Printed JSON may gain keys. Text for people is not compared.
 """
@@ -125,10 +125,19 @@ def unexcused(lines: list[str], excuses: list[Excuse]) -> list[str]:
     return lines + unused
 
 
+def read_observations(directory: str) -> dict[str, Any]:
+    return {file.stem: json.loads(file.read_text()) for file in sorted(Path(directory).iterdir())}
+
+
 def main() -> int:
-    expected, actual = (json.loads(Path(file).read_text()) for file in sys.argv[1:])
+    expected, actual = map(read_observations, sys.argv[1:])
     lines = [line for page in expected for line in differences(page, expected[page], actual[page])]
     failures = unexcused(lines, load_excuses("difference"))
+    for excuse in load_excuses("example"):
+        if any(excuse.name in page["outputs"] for page in expected.values()):
+            print(f"EXCUSED {excuse.name}: {excuse.reason}")
+        else:
+            failures.append(f"the excused example {excuse.name} does not exist")
     for failure in failures:
         print(f"FAILED {failure}")
 

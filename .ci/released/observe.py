@@ -1,4 +1,4 @@
-"""Runs the examples of the released manual, and saves what they print and what they store."""
+"""Runs one page of the released manual, and saves what its examples print and store."""
 
 import argparse
 import json
@@ -30,10 +30,12 @@ def observe(page: Path, programs: Path, statuses: dict[str, int | None]) -> dict
     *released, last = examples.examples_of(page, page.read_text() + LAST_EXAMPLE)
     names = [f"{page.name}:{example.line}" for example in released]
     for name, example in zip(names, released, strict=True):
-        example.excused_status = statuses.pop(name, None)
+        example.excused_status = statuses.get(name)
 
+    # The release has no cluster of one node.
+    nodes = 3 if examples.nodes_for(page.read_text()) else 0
     try:
-        _, *outputs, stored = examples.run([first, *released, last], programs)
+        _, *outputs, stored = examples.run([first, *released, last], programs, nodes)
     except (examples.ExampleError, subprocess.TimeoutExpired) as error:
         return {"error": str(error)}
 
@@ -60,28 +62,17 @@ def observe_baseline(page: Path, programs: Path) -> dict[str, Any]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--baseline", action="store_true", help="these are the release's programs")
-    parser.add_argument("sources", type=Path, help="the unpacked release")
+    parser.add_argument("page", type=Path, help="a page of the unpacked release")
     parser.add_argument("programs", type=Path, help="the directory with `candor` and the others")
     parser.add_argument("out", type=Path, help="the file to write")
     arguments = parser.parse_args()
 
-    statuses = {}
-    if not arguments.baseline:
-        for excuse in load_excuses("example"):
-            print(f"EXCUSED {excuse.name}: {excuse.reason}")
-            statuses[excuse.name] = excuse.status
+    if arguments.baseline:
+        arguments.out.write_text(json.dumps(observe_baseline(arguments.page, arguments.programs)))
+        return
 
-    observations = {}
-    for page in examples.pages_below(arguments.sources):
-        print(f"running {page.name}", flush=True)
-        if arguments.baseline:
-            observations[page.name] = observe_baseline(page, arguments.programs)
-        else:
-            observations[page.name] = observe(page, arguments.programs, statuses)
-
-    if statuses:
-        sys.exit(f"these excused examples do not exist: {', '.join(statuses)}")
-    arguments.out.write_text(json.dumps(observations))
+    statuses = {excuse.name: excuse.status for excuse in load_excuses("example")}
+    arguments.out.write_text(json.dumps(observe(arguments.page, arguments.programs, statuses)))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Prints the tenant's entries, with the contents of its records, as one JSON list.
+"""Prints the entries of a page's ledgers, with the contents of their records, as one JSON list.
 
 It runs as the last example of each page, and uses only what the release had.
 """
@@ -12,7 +12,6 @@ from typing import Any
 
 import candor
 
-CONFIG = ".candor-dev/client.toml"
 CONTENTS_MAX = 300
 """Each read is itself recorded, so a page that imports thousands of rows would take minutes."""
 
@@ -21,11 +20,11 @@ def run(*arguments: str) -> str:
     return subprocess.run(["candor", *arguments], capture_output=True, text=True, check=True).stdout
 
 
-def export(client: candor.Client) -> list[Any]:
+def export(client: candor.Client, config: str) -> list[Any]:
     # Once this record is sealed, so is everything before it.
     barrier = client.add("barrier", {"model": "barrier"})
     with tempfile.TemporaryDirectory() as directory:
-        run("export", "--config", CONFIG, "--to", str(barrier.seq), "--out", f"{directory}/export")
+        run("export", "--config", config, "--to", str(barrier.seq), "--out", f"{directory}/export")
         lines = Path(directory, "export/entries.jsonl").read_bytes().splitlines()
 
     return [
@@ -35,12 +34,12 @@ def export(client: candor.Client) -> list[Any]:
     ]
 
 
-def settled_entries(client: candor.Client) -> list[Any]:
+def settled_entries(client: candor.Client, config: str) -> list[Any]:
     """Waits until the page's gateways, which record in the background, add nothing more."""
-    entries = export(client)
+    entries = export(client, config)
     while True:
         time.sleep(1)
-        later = export(client)
+        later = export(client, config)
         if len(later) == len(entries):
             return entries
         entries = later
@@ -59,17 +58,22 @@ def read_content(client: candor.Client, seq: int, role: str) -> Any:
         return text
 
 
-def main() -> None:
-    client = candor.Client(config=CONFIG)
-    entries = settled_entries(client)
+def stored_entries(config: str) -> list[Any]:
+    client = candor.Client(config=config)
+    entries = settled_entries(client, config)
 
     with_contents = [entry for entry in entries if "content" in entry["body"]]
     with_contents.sort(key=lambda entry: entry["subject"])
     for entry in with_contents[:CONTENTS_MAX]:
         for role, content in entry["body"]["content"].items():
             content["value"] = read_content(client, entry["seq"], role)
+    return entries
 
-    print(json.dumps(entries))
+
+def main() -> None:
+    # A page without the development cluster makes ledgers of its own.
+    configs = list(Path().glob(".candor-dev/client.toml")) or sorted(Path().glob("*/client.toml"))
+    print(json.dumps([entry for config in configs for entry in stored_entries(str(config))]))
 
 
 if __name__ == "__main__":

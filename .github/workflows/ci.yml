@@ -55,9 +55,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-      - run: .ci/install
-      - run: cargo build --locked --workspace --lib --bins
-      - run: .ci/python "$PWD/target/debug"
+      - run: .ci/run python manual gateway
 
   macos:
     runs-on: macos-15

@@ -42,8 +42,8 @@ pub(crate) struct Arguments {
     /// Directory for the cluster's files.
     #[arg(long, value_name = "DIR", default_value = ".candor-dev")]
     dir: PathBuf,
-    /// Number of nodes in a new cluster, from 3 to 7. Default: 3.
-    #[arg(long, value_parser = clap::value_parser!(u16).range(3..=7), value_name = "N")]
+    /// Number of nodes in a new cluster, from 3 to 7, or 1 with --no-demo. Default: 3.
+    #[arg(long, value_parser = parse_node_count, value_name = "N")]
     nodes: Option<u16>,
     /// Base port of a new cluster. Each node uses three of the ports above it. Default: 7400.
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
@@ -118,6 +118,13 @@ impl Arguments {
         options.cache = self.cache.map(Into::into);
         options.store_content = self.store_content;
         options
+    }
+}
+
+fn parse_node_count(text: &str) -> Result<u16, &'static str> {
+    match text.parse() {
+        Ok(count @ (1 | 3..=7)) => Ok(count),
+        _ => Err("expected 1, or 3 to 7"),
     }
 }
 

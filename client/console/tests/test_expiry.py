@@ -25,7 +25,7 @@ from pathlib import Path
 import duckdb
 from support import CANDOR, CONSOLE, free_port, serve, wait_for
 
-BASE_PORT = int(os.environ.get("EXPIRY_BASE_PORT", "27500"))
+BASE_PORT = int(os.environ.get("SPARE_BASE_PORT", "27500"))
 STEP_TIMEOUT_S = 240
 
 ANN = "ann-61f0@example.com"

@@ -3,6 +3,8 @@
 Besides the variables of `support.py`, it needs `$MINIO`, the S3 server.
 """
 
+# candor dev: --nodes=3 --no-demo
+
 from __future__ import annotations
 
 import contextlib

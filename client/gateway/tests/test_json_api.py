@@ -38,7 +38,8 @@ class JsonApi(unittest.TestCase):
         cls.upstream, cls.http = Scripted(), httpx.Client(timeout=TIMEOUT_S)
         auth = '[auth]\napi_callers = ["api-*"]\ncallers = ["*"]\ningesters = ["*"]\n'
         # A client takes a node's word that a token is unknown, and each node loads it in its time.
-        for node in range(3):
+        endpoints = tomllib.loads(Path(os.environ["CANDOR_CONFIG"]).read_text())["endpoints"]
+        for node in range(len(endpoints)):
             wait_for(lambda node=node: cls.node_knows_tokens(node), lambda: "no token was loaded")
         cls.gateway = Gateway(auth + route("main", cls.upstream.url + "/v1"))
         cls.root = cls.gateway.url.removesuffix("/v1")

@@ -1,5 +1,7 @@
 """Tests what is recorded, and what callers see, when the gateway, nodes or provider fail."""
 
+# candor dev: --nodes=3 --no-demo
+
 from __future__ import annotations
 
 import json

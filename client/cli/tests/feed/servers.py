@@ -45,7 +45,7 @@ class Cluster:
 
     def start(self) -> None:
         log = self.folder / "dev.log"
-        port = os.environ.get("FEED_BASE_PORT", "27600")
+        port = os.environ.get("SPARE_BASE_PORT", "27600")
         command = [PROGRAM, "dev", "--no-demo", "--no-anchor", "--base-port", port]
         with log.open("w") as out:
             self.process = subprocess.Popen(command, cwd=self.folder, stdout=out, stderr=out)

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::pin::pin;
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use candor_gateway::{CacheMode, Price};
 use tokio::sync::oneshot;
 
@@ -33,6 +33,7 @@ use supervisor::{supervise_all, with_log_tail};
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 /// Enough clients to fill commit groups, and few enough for two cores.
 const WORKERS: NonZeroUsize = NonZeroUsize::new(16).expect("invariant: 16 is not zero");
+const DEMO_NEEDS_THREE_NODES: &str = "the demo kills a node, so it needs three: pass --no-demo";
 
 /// The options of a local cluster.
 #[derive(Clone, Debug, Default)]
@@ -132,12 +133,23 @@ impl<'a> Dev<'a> {
             None
         };
 
+        // Before `--fresh` deletes anything.
+        ensure!(
+            !options.demo || options.nodes != Some(1),
+            DEMO_NEEDS_THREE_NODES
+        );
+
         let requested = RequestedLayout {
             nodes: options.nodes,
             base_port: options.base_port,
         };
         let folder = DevDirectory::open(&options.dir, requested, options.fresh)?;
         let cluster = folder.cluster()?;
+        ensure!(
+            !options.demo || cluster.nodes().count() > 1,
+            DEMO_NEEDS_THREE_NODES
+        );
+
         anchoring::add_tokens(&folder)?;
         if options.console {
             console::add_token(&folder, &cluster)?;
@@ -186,8 +198,10 @@ impl<'a> Dev<'a> {
         if !self.folder.is_initialized() {
             let id = self.cluster.bootstrap().await?;
             let nodes = self.cluster.nodes().count();
-            self.reporter
-                .notice(&format!("initialized cluster {id} with {nodes} nodes"));
+            let plural = if nodes == 1 { "" } else { "s" };
+            self.reporter.notice(&format!(
+                "initialized cluster {id} with {nodes} node{plural}"
+            ));
             self.folder.add_privacy_settings()?;
             self.folder.register_key().await?;
             self.folder.mark_initialized()?;
