@@ -16,4 +16,5 @@ pub mod indexed;
 pub mod mock;
 pub mod pack;
 pub mod sample;
+mod signatures;
 pub mod witnessed;

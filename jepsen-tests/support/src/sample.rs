@@ -227,10 +227,7 @@ impl Sample {
     /// A note over any checkpoint.
     pub fn sign(&self, checkpoint: &Checkpoint, nodes: &[u64]) -> String {
         let text = checkpoint.text();
-        let log_lines = self
-            .keys
-            .sign(text.as_bytes(), &mut bytes_from("hedge"))
-            .unwrap();
+        let log_lines = crate::signatures::sign_once(&self.keys, &text, "hedge");
 
         let time = checkpoint.sealed.as_seconds();
         let signing = self

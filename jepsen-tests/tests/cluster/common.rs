@@ -15,6 +15,11 @@ pub(crate) async fn new_cluster() -> Cluster {
     Setup::new(PROGRAM).bootstrap().await.unwrap()
 }
 
+/// Starts and initializes one node, for tests to which replication adds nothing.
+pub(crate) async fn single_node() -> Cluster {
+    Setup::new(PROGRAM).nodes(1).bootstrap().await.unwrap()
+}
+
 /// Starts and initializes three nodes with additional configuration.
 pub(crate) async fn new_cluster_with(sections: &str) -> Cluster {
     let setup = Setup::new(PROGRAM).sections(sections);

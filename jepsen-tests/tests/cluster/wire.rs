@@ -474,7 +474,7 @@ async fn a_call_forwarded_to_a_paused_leader_fails_once_another_leads() {
 #[cfg(feature = "outside-tools")]
 #[tokio::test(flavor = "multi_thread")]
 async fn reflection_tells_buf_curl_all_it_needs_to_call() {
-    let cluster = new_cluster().await;
+    let cluster = super::common::single_node().await;
     let url = format!("http://{}", cluster.client_address(1));
     let token = &cluster.principal("service-a").unwrap().token;
     let buf = |more: &[&str], path: &str| {

@@ -77,6 +77,7 @@ impl Caller {
             let address = address.clone();
             async move {
                 let stream = TcpStream::connect(address).await?;
+                stream.set_nodelay(true)?;
                 tls.connect(HOST, stream).await.map(TokioIo::new)
             }
         }));
@@ -98,6 +99,7 @@ impl Caller {
             path
         };
         let stream = TcpStream::connect(&self.http).await.unwrap();
+        stream.set_nodelay(true).unwrap();
         let mut stream = self.tls.connect(HOST, stream).await.unwrap();
         let header = header.map_or(String::new(), |header| {
             format!("authorization: {header}\r\n")

@@ -139,10 +139,7 @@ impl Keys {
 
     /// Signs a checkpoint with all log keys and the first `nodes` cosigners.
     pub fn sign(&self, text: &str, nodes: usize) -> String {
-        let log_lines = self
-            .log
-            .sign(text.as_bytes(), &mut bytes_from(text))
-            .unwrap();
+        let log_lines = crate::signatures::sign_once(&self.log, text, text);
 
         let seconds = Checkpoint::parse(text).unwrap().sealed.as_seconds();
         let cosign = |node: &CosignerKey| {

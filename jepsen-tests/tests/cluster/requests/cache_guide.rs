@@ -6,7 +6,7 @@ use std::time::Duration;
 use candor_client::{Client, Error, FieldsWithParameters, HARDWARE_UNDISCLOSED};
 use serde_json::{Value, json};
 
-use super::super::common::new_cluster;
+use super::super::common::single_node;
 
 /// A mock model that stops at `max_tokens` and counts its calls.
 fn response(request: &str, model_calls: &AtomicU32) -> String {
@@ -45,7 +45,7 @@ async fn the_guides_example_never_serves_a_response_made_with_another_max_tokens
         "the SDK's first example must take the whole request too"
     );
 
-    let cluster = new_cluster().await;
+    let cluster = single_node().await;
     let client = cluster.client("service-a").unwrap();
     let model_calls = AtomicU32::new(0);
     for round in ["the model answers", "the ledger answers"] {

@@ -12,7 +12,7 @@ use candor_ledger::digest::{sha3_256, sha256_parts};
 use candor_ledger::entry::{Body, SemanticMatch};
 use candor_proto::cache_v1;
 
-use super::super::common::new_cluster;
+use super::super::common::{new_cluster, single_node};
 use super::raw::{Raw, code, new_id};
 
 /// Inputs that must leave no trace in any file of any node.
@@ -122,7 +122,7 @@ async fn a_hidden_input_leaves_no_trace_that_could_confirm_a_guess() {
 /// those, the request is rejected before it becomes an entry.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_semantic_hit_records_both_prompts_and_their_similarity_or_is_rejected() {
-    let cluster = new_cluster().await;
+    let cluster = single_node().await;
     let client = cluster.client("service-a").unwrap();
     let similar = |original: &str, similarity: &str| -> SemanticFields {
         fields("Capital of France?")
@@ -135,7 +135,7 @@ async fn a_semantic_hit_records_both_prompts_and_their_similarity_or_is_rejected
     let read: Option<String> = client.get_verified(&second).await.unwrap();
     assert_eq!(read.as_deref(), Some("Paris"));
 
-    let raw = Raw::new(&cluster, "service-a", 2);
+    let raw = Raw::new(&cluster, "service-a", 1);
     let wire = |original: &str, similarity: &str| {
         Some(cache_v1::SemanticMatch {
             original_prompt_hash: original.to_owned(),

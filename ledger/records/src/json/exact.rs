@@ -112,12 +112,12 @@ impl Exact {
         self.has_number(&is_respelled)
     }
 
-    fn has_number(&self, test: &dyn Fn(&str) -> bool) -> bool {
+    fn has_number(&self, is_wanted: &dyn Fn(&str) -> bool) -> bool {
         match self {
             Self::Null | Self::Bool(_) | Self::Text(_) => false,
-            Self::Number(text) => test(text),
-            Self::Array(items) => items.iter().any(|item| item.has_number(test)),
-            Self::Object(members) => members.values().any(|member| member.has_number(test)),
+            Self::Number(text) => is_wanted(text),
+            Self::Array(items) => items.iter().any(|item| item.has_number(is_wanted)),
+            Self::Object(members) => members.values().any(|member| member.has_number(is_wanted)),
         }
     }
 

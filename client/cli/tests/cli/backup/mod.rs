@@ -118,7 +118,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_is_complete() {
-    let cluster = cluster().await;
+    let cluster = start(1, "").await;
     let root = cluster.root();
     let client = Arc::new(cluster.client("service-a").unwrap());
     write(&client, 0..20).await;

@@ -122,7 +122,9 @@ impl Store {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_in_a_bucket_is_created_restored_and_checked_for_corruption() {
     let program = env!("CARGO_BIN_EXE_candor");
-    let setup = Setup::new(program).principal("ops", "backup", &[Right::Backup]);
+    let setup = Setup::new(program)
+        .nodes(1)
+        .principal("ops", "backup", &[Right::Backup]);
     let cluster = setup.bootstrap().await.unwrap();
     let root = cluster.root();
     let client = fs::read_to_string(root.join("client.toml")).unwrap();

@@ -10,7 +10,7 @@ use candor_ledger::time::Micros;
 use candor_local::{Setup, WAIT_TIMEOUT};
 use rustix::process::Signal;
 
-use super::{assert_contains, cluster, cluster_with_nodes, run};
+use super::{assert_contains, cluster, run};
 use crate::common::{KillOnDrop, candor, log};
 
 const LOG: &str = "import.log";
@@ -113,7 +113,7 @@ async fn an_import_that_is_suspended_beyond_its_lease_repeats_nothing_that_anoth
 
 /// Checks that each row is added once. Returns whether the second import waited, then added rows.
 async fn suspend_import_and_run_another(case_count: usize) -> bool {
-    let cluster = cluster_with_nodes(3).await;
+    let cluster = cluster().await;
     let root = cluster.root();
     let client = cluster.client("service-a").unwrap();
     let cases = write_rows(root, case_count);

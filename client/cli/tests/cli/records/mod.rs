@@ -304,9 +304,7 @@ fn find_text(folder: &Path, text: &str) -> Option<String> {
     let found = list_files(folder).unwrap().into_iter().find(|file| {
         // A file may be deleted during the search.
         let bytes = fs::read(folder.join(file)).unwrap_or_default();
-        bytes
-            .windows(text.len())
-            .any(|part| part == text.as_bytes())
+        memchr::memmem::find(&bytes, text.as_bytes()).is_some()
     });
     found.map(|file| file.display().to_string())
 }

@@ -31,7 +31,7 @@ fn restart_with(cluster: &mut Cluster, id: usize, from: &str, to: &str) {
 
 #[test]
 fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
-    let mut cluster = start_cluster(3);
+    let mut cluster = start_cluster(3, 3);
     cluster.run("keys token --file tokens --tenant _cluster --actor officer --rights read --out officer.token");
     configure_client(
         &cluster,
@@ -92,7 +92,7 @@ fn a_token_is_revoked_on_every_node_and_access_leaves_a_trail() {
 
 #[test]
 fn with_a_client_ca_only_its_certificates_identify_clients() {
-    let mut cluster = start_cluster(4);
+    let mut cluster = start_cluster(4, 1);
     cluster.run("certs client before");
     cluster.run("certs client-ca");
     cluster.run("certs client after");
@@ -122,7 +122,7 @@ fn with_a_client_ca_only_its_certificates_identify_clients() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_certificate_has_expired_is_not_ready() {
-    let cluster = start_cluster(6);
+    let cluster = start_cluster(6, 1);
     let host = cluster.host(1);
     let at = |name: &str| cluster.folder().join(name);
     let read = |name: &str| fs::read_to_string(at(name)).unwrap();
@@ -175,7 +175,7 @@ async fn a_node_whose_certificate_has_expired_is_not_ready() {
 
 #[test]
 fn a_node_signs_with_encrypted_keys_and_leaves_no_plain_copy() {
-    let mut cluster = start_cluster(5);
+    let mut cluster = start_cluster(5, 3);
     for (name, text) in [("passphrase", "correct horse\r\n"), ("wrong", "horse\n")] {
         let path = cluster.folder().join(name);
         fs::write(&path, text).unwrap();

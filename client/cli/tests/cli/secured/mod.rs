@@ -112,7 +112,7 @@ impl Cluster {
 }
 
 /// Starts an initialized cluster, with a client configuration that can read and write.
-fn start_cluster(network: u8) -> Cluster {
+fn start_cluster(network: u8, nodes: usize) -> Cluster {
     let mut cluster = Cluster {
         folder: tempfile::tempdir().unwrap(),
         network,
@@ -136,10 +136,10 @@ fn start_cluster(network: u8) -> Cluster {
     let client = format!(
         "endpoints = [{}]\ntenant = \"acme\"\ntoken_file = \"service.token\"\n\
          policy_file = \"policy\"\nca_file = \"certs/ca.crt\"\n",
-        endpoints.join(", ")
+        endpoints[..nodes].join(", ")
     );
     fs::write(cluster.folder().join("client.toml"), client).unwrap();
-    for id in 1..=3 {
+    for id in 1..=nodes {
         cluster.run(&format!(
             "keys install --log-key log.key --folder node-{id}"
         ));
@@ -155,7 +155,7 @@ const KEY: &str =
 
 #[test]
 fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
-    let mut cluster = start_cluster(0);
+    let mut cluster = start_cluster(0, 3);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
     cluster.run(&format!("set --config client.toml --ttl 1h {KEY} four"));
     assert!(
@@ -209,7 +209,7 @@ fn a_tls_cluster_serves_moves_a_member_and_rejects_untrusted_connections() {
     ignore = "slow: enable the feature slow-tests"
 )]
 fn certificates_and_their_authority_are_rotated_while_every_request_succeeds() {
-    let mut cluster = start_cluster(1);
+    let mut cluster = start_cluster(1, 3);
     fs::write(cluster.folder().join("four"), "4\n").unwrap();
     cluster.run(&format!("set --config client.toml {KEY} four"));
     let hosts = [1, 2, 3].map(|host| cluster.host(host));

@@ -123,7 +123,7 @@ fn hello(cluster: &Cluster, folder: u64, node_id: u64) -> Hello {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_peer_port_rejects_every_request_from_a_non_member() {
-    let cluster = start_cluster(2);
+    let cluster = start_cluster(2, 3);
     cluster.run("cluster --config client.toml transfer 1");
     cluster.run("cluster --config client.toml remove 3");
     cluster.run(&format!("certs issue {}", cluster.host(9)));

@@ -31,6 +31,26 @@ fn results(path: &str, body: Value) -> Vec<(String, ToolResult)> {
 }
 
 #[test]
+fn a_result_that_is_marked_as_failed_is_an_error_on_any_route() {
+    let call = json!({"id": "call_1", "function": {"name": "f", "arguments": "{}"}});
+    for path in [CHAT, OLLAMA, "/model/openai.gpt-oss-20b-1:0/invoke"] {
+        for (mark, value, status) in [
+            ("is_error", json!(true), Status::Error),
+            ("status", json!("error"), Status::Error),
+            // This format has no mark of success, so none is believed.
+            ("status", json!("success"), Status::Unknown),
+        ] {
+            let messages = json!([
+                {"role": "assistant", "tool_calls": [call]},
+                {"role": "tool", "tool_call_id": "call_1", "content": "text", mark: value},
+            ]);
+            let expected = ("call_1".to_owned(), result("text", status));
+            assert_eq!(results(path, json!({"messages": messages})), [expected]);
+        }
+    }
+}
+
+#[test]
 fn every_call_of_the_responses_api_is_recorded_and_finds_its_result() {
     for (kind, more, name, arguments) in [
         (
