@@ -17,7 +17,8 @@ use crate::dead_letter::{DeadLetter, DeadLetters};
 use crate::disk::has_room;
 use crate::file::byte_count;
 use crate::journal::{Journal, preserve_damaged_lines};
-use crate::record::{Origin, PendingBatch, StandIn};
+use crate::journaled::{Origin, PendingBatch};
+use crate::record::StandIn;
 use crate::sender::Sender;
 use crate::{held, segment};
 

@@ -1,13 +1,39 @@
-//! A record that was read from the journal. The steps before the ledger share one parse of its fields.
+//! Records that were read from the journal. The steps before the ledger share one parse of their fields.
 
 use std::sync::OnceLock;
 
 use candor_client::{GivenRecord, ParsedRecord, PrivacyPolicy};
 use candor_ledger::fingerprint::FieldError;
+use candor_ledger::time::Micros;
 use candor_records::json::Exact;
 use serde_json::{Map, Value};
 
 use crate::record::{PendingRecord, checked_subject, decode_contents};
+
+/// The records that are pending under one sequence number.
+#[derive(Clone, Debug)]
+pub(crate) struct PendingBatch {
+    pub(crate) number: u64,
+    pub(crate) origin: Origin,
+    /// The time at which the batch was written.
+    pub(crate) since: Micros,
+    /// The schema of the records, or `None` for the default of each kind.
+    pub(crate) schema: Option<String>,
+    pub(crate) records: Vec<JournaledRecord>,
+}
+
+/// The way in which a batch arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A proxied call.
+    Call,
+    /// A program, which hands over each record once.
+    Program,
+    /// A source that may have delivered the records before.
+    Redelivered,
+    /// A dead letter that the operator has queued again.
+    Retry,
+}
 
 /// A record between the journal and the ledger. Unstable.
 #[derive(Clone, Debug)]

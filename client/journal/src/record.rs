@@ -15,8 +15,6 @@ use candor_records::{Verdict, persons, typed};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, json};
 
-use crate::journaled::JournaledRecord;
-
 /// The maximum size of a spooled record's contents in base64. Nodes accept messages of up to 10 MiB.
 const MAX_CONTENT_BYTES: usize = 8 << 20;
 
@@ -49,31 +47,6 @@ pub struct SpoolRecord {
     /// Skips the record if the ledger already has one with the same subject, kind and fields. Such a
     /// record gets no number, because skipping it would leave a gap.
     pub deduplicate: bool,
-}
-
-/// The records that are pending under one sequence number.
-#[derive(Clone, Debug)]
-pub(crate) struct PendingBatch {
-    pub(crate) number: u64,
-    pub(crate) origin: Origin,
-    /// The time at which the batch was written.
-    pub(crate) since: Micros,
-    /// The schema of the records, or `None` for the default of each kind.
-    pub(crate) schema: Option<String>,
-    pub(crate) records: Vec<JournaledRecord>,
-}
-
-/// The way in which a batch arrived.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A proxied call.
-    Call,
-    /// A program, which hands over each record once.
-    Program,
-    /// A source that may have delivered the records before.
-    Redelivered,
-    /// A dead letter that the operator has queued again.
-    Retry,
 }
 
 /// The versions of the record that stands in the ledger for a rejected one. They are tried in order,
@@ -157,11 +130,6 @@ impl SpoolRecord {
 
         *record = Exact::Object(fields).to_string();
         Ok(())
-    }
-
-    /// Runs the intake.
-    pub(crate) fn parse(&self, client: &Client) -> Result<ParsedRecord, FieldError> {
-        JournaledRecord::from(self.record.clone()).parse(&self.schema, client.privacy_policy())
     }
 
     /// Runs the checks that need neither the cluster nor encryption, on the result of its intake.

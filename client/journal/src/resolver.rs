@@ -8,8 +8,7 @@ use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::turn::TurnId;
 
-use crate::journaled::JournaledRecord;
-use crate::record::PendingBatch;
+use crate::journaled::{JournaledRecord, PendingBatch};
 
 /// Completes records with what only the ledger knows.
 pub trait Resolver: Send {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::dead_letter::DeadLetter;
 use crate::file::{Event, Lines, decode};
-use crate::record::{Origin, PendingBatch};
+use crate::journaled::{Origin, PendingBatch};
 use crate::resolver::resolve;
 use crate::sender::{ROUND_RECORDS, Sender};
 

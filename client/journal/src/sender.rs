@@ -19,9 +19,9 @@ use candor_records::schema::field;
 use crate::dead_letter::DeadLetter;
 use crate::derived::DerivedSubjects;
 use crate::health::Problem;
-use crate::journaled::JournaledRecord;
+use crate::journaled::{JournaledRecord, Origin, PendingBatch};
 use crate::oversized::{CONTENTS_BYTES_MAX, REQUEST_ROLE, shorten};
-use crate::record::{DEAD_LETTER_KIND, Origin, PendingBatch, PendingRecord, StandIn};
+use crate::record::{DEAD_LETTER_KIND, PendingRecord, StandIn};
 use crate::resolver::Resolver;
 
 /// A round ends once it has this many records.

@@ -20,12 +20,12 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::call::{self, Call};
-use crate::draft::{Draft, RawRecord};
+use crate::draft::{Draft, RawRecord, parse_subject};
 use crate::errors::{field_error, to_exception};
 use crate::fields::Fields;
 use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
-use crate::records::{self, parse_subject};
+use crate::records;
 use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
 use crate::{cases, rows};
 

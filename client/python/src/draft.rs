@@ -2,9 +2,10 @@
 
 use candor_client::{Error, GivenRecord, NewContent, ParsedRecord, PrivacyPolicy};
 use candor_journal::SpoolRecord;
+use candor_ledger::entry::Subject;
 use pyo3::prelude::*;
 
-use crate::records::parse_subject;
+use crate::errors::field_error;
 
 /// A record as Python passes it: subject, kind, schema, fields as JSON, and the role, media type
 /// and bytes of each content.
@@ -115,4 +116,14 @@ impl Draft {
         }
         record
     }
+}
+
+/// Parses a subject. A bare ID means a decision.
+pub(crate) fn parse_subject(text: &str) -> Result<Subject, Error> {
+    let subject = if text.starts_with("fingerprint:") {
+        Subject::parse(text).map_err(|error| error.to_string())
+    } else {
+        candor_records::parse_subject(text)
+    };
+    subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
 }

@@ -162,16 +162,6 @@ fn still_unknown(item: &Item, error: Error) -> Error {
     }
 }
 
-/// Parses a subject. A bare ID means a decision.
-pub(crate) fn parse_subject(text: &str) -> Result<Subject, Error> {
-    let subject = if text.starts_with("fingerprint:") {
-        Subject::parse(text).map_err(|error| error.to_string())
-    } else {
-        candor_records::parse_subject(text)
-    };
-    subject.map_err(|error| field_error("subject", format!("is invalid: {error}")))
-}
-
 /// Parses the inclusive bounds of a search by time.
 pub(crate) fn parse_period(
     since: Option<&str>,

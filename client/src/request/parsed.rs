@@ -100,6 +100,15 @@ impl ParsedRecord {
     }
 }
 
+impl NewRecord {
+    /// Returns what a client with this policy would warn of: a field of the schema that becomes
+    /// erasable, a time without a zone, or a permanent field that an earlier release kept erasable.
+    pub fn warnings(&self, policy: &PrivacyPolicy) -> Vec<String> {
+        let warnings = ParsedRecord::from_public(self, policy).warnings;
+        warnings.into_iter().map(|warning| warning.text).collect()
+    }
+}
+
 impl Borrow<NewRecord> for ParsedRecord {
     fn borrow(&self) -> &NewRecord {
         &self.record

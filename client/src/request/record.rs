@@ -8,20 +8,18 @@ use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::fingerprint::FieldError;
 use candor_ledger::rules::{Index, model_name, names};
 use candor_records::intake::Intake;
-use candor_records::json::{Exact, ExactMembers};
+use candor_records::json::{Exact, ExactMembers, parse_fields};
 pub(crate) use candor_records::packing::KEY_ROLE;
 use candor_records::privacy::{ERASABLE_FIELDS_ROLE, PrivacyPolicy};
 use candor_records::schema::RecordFields;
 use candor_records::{MappedRecord, schema_of};
 use serde::de::IgnoredAny;
 
-use super::parsed::{GivenRecord, ParsedRecord};
-
 const JSON: &str = "application/json";
 
 /// The role under which the public constructors pass [`Intake::originals`] to a client, whose policy
 /// they cannot know. Released programs build a [`NewRecord`] from its fields, so it cannot gain one
-/// for this. A [`ParsedRecord`] has no such content, and no valid role has spaces.
+/// for this. A `ParsedRecord` has no such content, and no valid role has spaces.
 const ORIGINALS_ROLE: &str = "fields as given";
 
 /// A record to add to the ledger.
@@ -92,7 +90,12 @@ impl NewRecord {
         schema: &str,
         record: &str,
     ) -> Result<Self, FieldError> {
-        Self::from_fields(subject, kind, schema, GivenRecord::parse_fields(record)?)
+        Self::from_fields(
+            subject,
+            kind,
+            schema,
+            parse_fields(record).map_err(invalid)?,
+        )
     }
 
     fn from_fields(
@@ -184,13 +187,6 @@ impl NewRecord {
         self.contents.push(content);
         self.contents.extend(originals);
         self
-    }
-
-    /// Returns what a client with this policy would warn of: a field of the schema that becomes
-    /// erasable, a time without a zone, or a permanent field that an earlier release kept erasable.
-    pub fn warnings(&self, policy: &PrivacyPolicy) -> Vec<String> {
-        let warnings = ParsedRecord::from_public(self, policy).warnings;
-        warnings.into_iter().map(|warning| warning.text).collect()
     }
 
     /// Returns the record as release 0.2.0 built it from the same call, to recognise a repeat.

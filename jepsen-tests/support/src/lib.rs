@@ -16,5 +16,4 @@ pub mod indexed;
 pub mod mock;
 pub mod pack;
 pub mod sample;
-mod signatures;
 pub mod witnessed;

@@ -4,6 +4,7 @@
 //! Deterministic, so that failures are reproducible.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use candor_ledger::canonical;
 use candor_ledger::checkpoint::{Checkpoint, CosignerPublic, assemble_note};
@@ -16,6 +17,7 @@ use candor_ledger::evidence::{Evidence, EvidenceBuilder};
 use candor_ledger::expiry::leaf_of;
 use candor_ledger::fingerprint::{ExactFields, Fingerprint, FingerprintFields};
 use candor_ledger::ids::{NodeId, RequestId, Seq, TreeSize};
+use candor_ledger::note::NoteSignature;
 use candor_ledger::policy::Policy;
 use candor_ledger::rules::{AddRecord, EraseValue, Operation, RULES_V2, Request, Revoke, Set};
 use candor_ledger::signature::{AttestKey, CosignerKey, SigningKeys};
@@ -227,7 +229,7 @@ impl Sample {
     /// A note over any checkpoint.
     pub fn sign(&self, checkpoint: &Checkpoint, nodes: &[u64]) -> String {
         let text = checkpoint.text();
-        let log_lines = crate::signatures::sign_once(&self.keys, &text, "hedge");
+        let log_lines = sign_once(&self.keys, &text, "hedge");
 
         let time = checkpoint.sealed.as_seconds();
         let signing = self
@@ -554,4 +556,24 @@ fn first_16(bytes: [u8; 32]) -> [u8; 16] {
 /// Finishes evidence that is expected to be well-formed.
 pub fn finished(builder: EvidenceBuilder) -> Evidence {
     builder.finish().unwrap()
+}
+
+/// By key set, checkpoint and seed, which together decide every byte.
+static SIGNED: Mutex<BTreeMap<[String; 3], [NoteSignature; 3]>> = Mutex::new(BTreeMap::new());
+
+/// Signs a checkpoint with the log's keys, and with randomness from `seed`. It remembers the result,
+/// because many tests build the same ledger, and SLH-DSA is slow.
+pub(crate) fn sign_once(keys: &SigningKeys, text: &str, seed: &str) -> [NoteSignature; 3] {
+    let input = [
+        format!("{:?}", keys.key_set().id()),
+        text.into(),
+        seed.into(),
+    ];
+    if let Some(signatures) = SIGNED.lock().unwrap().get(&input) {
+        return signatures.clone();
+    }
+
+    let signatures = keys.sign(text.as_bytes(), &mut bytes_from(seed)).unwrap();
+    SIGNED.lock().unwrap().insert(input, signatures.clone());
+    signatures
 }

@@ -31,6 +31,7 @@ use self::queue::{Queue, Segment};
 pub use self::survey::{SpoolBacklog, SpoolSurvey};
 use self::turns::TurnResolver;
 use crate::file::{Event, FIRST_INGEST_NUMBER};
+use crate::journaled::JournaledRecord;
 use crate::record::SpoolRecord;
 use crate::sender::Sender;
 
@@ -168,7 +169,9 @@ impl Spool {
     /// even if there is no room for them.
     pub fn append(&self, records: Vec<SpoolRecord>) -> Result<(), SpoolError> {
         for record in &records {
-            record.validate(&record.parse(&self.client)?, &self.client)?;
+            let journaled = JournaledRecord::from(record.record.clone());
+            let parsed = journaled.parse(&record.schema, self.client.privacy_policy())?;
+            record.validate(&parsed, &self.client)?;
         }
         self.append_valid(records)
     }

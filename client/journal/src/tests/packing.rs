@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::content;
 use super::ledger::Ledger;
 use crate::PendingRecord;
+use crate::journaled::{Origin, PendingBatch};
 use crate::oversized::CONTENTS_BYTES_MAX;
-use crate::record::{Origin, PendingBatch};
 use crate::sender::Sender;
 
 const CASE: &str = "chat";

@@ -139,7 +139,7 @@ impl Keys {
 
     /// Signs a checkpoint with all log keys and the first `nodes` cosigners.
     pub fn sign(&self, text: &str, nodes: usize) -> String {
-        let log_lines = crate::signatures::sign_once(&self.log, text, text);
+        let log_lines = crate::sample::sign_once(&self.log, text, text);
 
         let seconds = Checkpoint::parse(text).unwrap().sealed.as_seconds();
         let cosign = |node: &CosignerKey| {
