@@ -358,6 +358,16 @@ fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
         twice.is_empty(),
         "the tests add features to {twice:#?}: add them in jepsen-tests/Cargo.toml"
     );
+
+    // Cargo compiles a crate of build scripts or macros with other flags once a program links it too.
+    let built = features(&["--edges", "normal,build"]);
+    let linked = features(&["--edges", "normal,no-proc-macro"]);
+    let tested = features(&["--workspace", "--edges", "normal,dev,no-proc-macro"]);
+    let twice = &(&built - &linked) & &tested;
+    assert!(
+        twice.is_empty(),
+        "only the tests link {twice:#?}: add them to jepsen-tests/Cargo.toml"
+    );
 }
 
 /// Needs `git`, which applies the patches.
