@@ -94,7 +94,7 @@ class Semantic(unittest.TestCase):
         self.addCleanup(folder.cleanup)
         cluster, log = Path(folder.name, "dev"), Path(folder.name, "log")
         port = os.environ.get("SPARE_BASE_PORT", "27800")
-        command = [PROGRAM, "dev", "--nodes=1", "--no-demo", "--no-anchor", "--dir", cluster]
+        command = [PROGRAM, "dev", "--no-demo", "--no-anchor", "--dir", cluster]
         with log.open("w") as file:
             process = subprocess.Popen([*command, "--base-port", port], stdout=file, stderr=file)
         self.addCleanup(process.wait)
