@@ -3,7 +3,8 @@
 Besides the variables of `support.py`, it needs `$MINIO`, the S3 server.
 """
 
-# candor dev: --nodes=3 --no-demo
+# The demo gives the replica enough entries for many segments.
+# candor dev: --nodes=3
 
 from __future__ import annotations
 
