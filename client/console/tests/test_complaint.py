@@ -3,6 +3,8 @@
 `support.py` describes the set-up, and `shop.py` has the agent. All data is synthetic.
 """
 
+# Runs alone: a gateway waits only seconds for the other observers of a call.
+
 import collections
 import http.client
 import itertools

@@ -4,6 +4,8 @@ It needs the same cluster, programs and browser as `test_pages.py`. `$PROVIDER` 
 whose `node_modules` has `oidc-provider`.
 """
 
+# Runs alone: on an overloaded machine, a webhook can get a finding twice.
+
 from __future__ import annotations
 
 import json
