@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use candor_client::{
-    ChangeOptions, Client, Error, FingerprintFields, GetOptions, Moment, PastTrail,
+    ChangeOptions, Client, Error, FingerprintFields, GetOptions, Moment, PastTrail, SetOptions,
+    WaitFor,
 };
 use candor_jepsen::harness::{Cluster, Setup, WAIT_TIMEOUT};
 use candor_jepsen::workload::{TTL, fields};
@@ -59,7 +60,12 @@ async fn run_lifecycle(client: &Client, about: &FingerprintFields) -> Entry {
     let subject = Subject::Fingerprint(fingerprint);
     client.get(about, GetOptions::default()).await.unwrap();
     let short = Duration::from_millis(SHORT_MS);
-    client.set_attested(about, "x", short).await.unwrap();
+    // Waiting for a seal could take longer than the TTL.
+    let unsealed = SetOptions {
+        wait_for: Some(WaitFor::Committed),
+        ..SetOptions::default()
+    };
+    client.set(about, "x", short, unsealed).await.unwrap();
     client.get(about, GetOptions::default()).await.unwrap();
     tokio::time::sleep(short).await;
     client.set_attested(about, "y", TTL).await.unwrap();
