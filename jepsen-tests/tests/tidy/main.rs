@@ -360,13 +360,14 @@ fn both_commands_of_the_readme_build_dependencies_with_the_same_features() {
     );
 
     // Cargo compiles a crate of build scripts or macros with other flags once a program links it too.
-    let built = features(&["--edges", "normal,build"]);
-    let linked = features(&["--edges", "normal,no-proc-macro"]);
+    // `cargo run` takes the features of all default members, but links only `candor`.
+    let built = features(&["-p", "candor", "--edges", "normal,build"]);
+    let linked = features(&["-p", "candor", "--edges", "normal,no-proc-macro"]);
     let tested = features(&["--workspace", "--edges", "normal,dev,no-proc-macro"]);
     let twice = &(&built - &linked) & &tested;
     assert!(
         twice.is_empty(),
-        "only the tests link {twice:#?}: add them to jepsen-tests/Cargo.toml"
+        "only the tests link {twice:#?}: add them to client/cli/Cargo.toml"
     );
 }
 
