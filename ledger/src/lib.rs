@@ -24,6 +24,8 @@ pub mod expiry;
 mod fast;
 pub mod index;
 #[doc(hidden)]
+pub mod owned;
+#[doc(hidden)]
 pub mod recovery;
 pub mod replay;
 pub mod rules;

@@ -4,11 +4,12 @@
 //! that those name. Apply then keeps them current. Nothing is stored, and memory grows only with the
 //! subjects that were put on hold and their values.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::expiry::Positions;
 use candor_ledger::ids::Seq;
+use candor_ledger::owned::provisional_id;
 use candor_ledger::rules::{
     self, HOLD_KIND, HoldFact, Holds, Index, Key, LegalHold, Prefix, RULES_V2, ViewError,
 };
@@ -28,6 +29,16 @@ pub(crate) struct HoldIndex {
     holds: Holds,
     /// The tracked tenants, each with the entries that remain to be read.
     unread: BTreeMap<String, Vec<EntryScan>>,
+    /// By tenant and provisional ID, the calls of held cases that had it.
+    provisional: BTreeMap<(String, String), BTreeMap<Subject, Seq>>,
+}
+
+/// A call that may have cached its answer under another ID than that of its case.
+pub(super) struct MovedCall {
+    tenant: String,
+    provisional_id: String,
+    case: Subject,
+    seq: Seq,
 }
 
 /// Whether a value is under a legal hold.
@@ -56,12 +67,35 @@ enum EntryScan {
     Lifecycle(Subject, Option<Seq>),
 }
 
+impl MovedCall {
+    pub(super) fn of(entry: &Entry) -> Option<Self> {
+        Some(Self {
+            provisional_id: provisional_id(entry)?.to_owned(),
+            tenant: entry.tenant.clone(),
+            case: entry.subject.clone(),
+            seq: entry.seq,
+        })
+    }
+}
+
 impl HoldIndex {
     /// Tracks an entry that is already in the state.
     pub(super) fn observe(&mut self, fact: &HoldFact) {
         let Some(unread) = self.unread.get_mut(&fact.tenant) else {
             return;
         };
+
+        if let Subject::Decision(id) = &fact.subject
+            && !self.provisional.is_empty()
+            && let Some(calls) = self.provisional.get(&(fact.tenant.clone(), id.clone()))
+        {
+            for case in calls.keys() {
+                let mut owned = fact.clone();
+                owned.subject = case.clone();
+                owned.action = None;
+                self.holds.add(&owned);
+            }
+        }
 
         let was_held = self.holds.is_held(&fact.tenant, &fact.subject);
         if was_held || fact.action.is_some() {
@@ -78,9 +112,38 @@ impl HoldIndex {
         }
     }
 
+    /// Extends the hold on a call's case to what is stored under its provisional ID.
+    pub(super) fn observe_call(&mut self, call: MovedCall) {
+        let Some(unread) = self.unread.get_mut(&call.tenant) else {
+            return;
+        };
+        if !self.holds.is_held(&call.tenant, &call.case) {
+            return;
+        }
+
+        let key = (call.tenant, call.provisional_id.clone());
+        let calls = self.provisional.entry(key).or_default();
+        if calls.insert(call.case, call.seq).is_none() {
+            unread.push(EntryScan::Indexed(
+                Index::Decision,
+                call.provisional_id,
+                None,
+            ));
+        }
+    }
+
+    /// Returns the values that a tenant's holds protect, as far as lookups have loaded them.
+    pub(super) fn protected(&self, tenant: &str) -> BTreeSet<[u8; 32]> {
+        self.holds.protected(tenant)
+    }
+
     /// Forgets the entries that a removal has ended.
     pub(super) fn forget(&mut self, positions: &Positions) {
         self.holds.forget(positions);
+        self.provisional.retain(|_, calls| {
+            calls.retain(|_, seq| !positions.contains(*seq));
+            !calls.is_empty()
+        });
     }
 
     /// Looks a value up, after a bounded amount of loading.
@@ -115,6 +178,9 @@ impl HoldIndex {
                 .filter_map(|entry| HoldFact::of(entry, RULES_V2))
             {
                 self.observe(&fact);
+            }
+            for call in entries.iter().filter_map(MovedCall::of) {
+                self.observe_call(call);
             }
         }
         Ok(Protection::Loading)

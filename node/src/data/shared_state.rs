@@ -9,7 +9,7 @@ use candor_ledger::rules::{Changes, ViewError};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use crate::data::holds::{HoldError, HoldIndex, Protection};
+use crate::data::holds::{HoldError, HoldIndex, MovedCall, Protection};
 use crate::data::state::{
     Engine, FlushBatch, LiveState, Rebuild, StateError, StateStoreError, StoreRewrite,
     UnindexedEntries,
@@ -81,11 +81,15 @@ impl SharedState {
         changes: &Changes,
         entries: UnindexedEntries,
     ) -> Result<(), ViewError> {
+        let calls: Vec<_> = entries.iter().filter_map(MovedCall::of).collect();
         self.write().apply_entries(changes, entries)?;
 
         let mut holds = self.0.holds.lock();
         for fact in changes.hold_facts() {
             holds.observe(fact);
+        }
+        for call in calls {
+            holds.observe_call(call);
         }
         for positions in changes.expired() {
             holds.forget(positions);
@@ -132,6 +136,11 @@ impl SharedState {
     ) -> Result<Protection, HoldError> {
         let mut holds = self.0.holds.lock();
         holds.lookup(&self.read(), ledger, tenant, digest)
+    }
+
+    /// Returns a tenant's values under a legal hold, once [`Self::protection`] has loaded them.
+    pub(crate) fn protected(&self, tenant: &str) -> Vec<[u8; 32]> {
+        Vec::from_iter(self.0.holds.lock().protected(tenant))
     }
 
     /// Takes the changes since the last batch, for the marker thread to flush.

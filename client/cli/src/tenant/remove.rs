@@ -16,6 +16,7 @@ use candor_client::{
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
+use candor_ledger::owned;
 use clap::Args;
 use futures::{StreamExt as _, stream};
 use serde_json::json;
@@ -222,22 +223,12 @@ async fn stored_values(client: &Client, last: Seq) -> anyhow::Result<BTreeMap<[u
                 continue;
             };
 
-            let Entry { subject, body, .. } = Entry::parse(&line)?;
-            match body {
-                Body::RecordAdd(add) => {
-                    values.extend(
-                        add.content
-                            .values()
-                            .map(|content| (content.digest, subject.clone())),
-                    );
-                }
-                Body::Write(write) => {
-                    values.insert(write.output_hash, subject);
-                }
-                Body::Erase(erase) => {
-                    values.remove(&erase.digest);
-                }
-                _ => {}
+            let entry = Entry::parse(&line)?;
+            for digest in owned::stored_values(&entry) {
+                values.insert(digest, entry.subject.clone());
+            }
+            if let Body::Erase(erase) = &entry.body {
+                values.remove(&erase.digest);
             }
         }
     }

@@ -277,3 +277,71 @@ async fn a_restore_does_not_repeat_an_erasure_under_a_hold_that_it_does_not_see_
     assert!(is_stored(&cluster, node, "first output"));
     assert!(!is_stored(&cluster, node, "second output"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn held_outputs_that_are_no_longer_served_survive_the_replacement_of_all_nodes() {
+    let mut cluster = setup()
+        .raft("purge_bytes = 65536")
+        .bootstrap()
+        .await
+        .unwrap();
+    let client = cluster.client("service-a").unwrap();
+    let chat = decision("chat");
+    let held = hold(&client, &chat, "set").await.unwrap();
+    let expired = cache(&client, "chat", "expired output", Duration::from_millis(1)).await;
+    assert_held(&client, expired, &held).await;
+
+    // A later turn caches its answer under an ID of its own, and then joins the case.
+    let revoked = cache(&client, "turn-2", "revoked output", HOUR).await;
+    let call = r#"{"model": "m", "capture": "gateway", "trace_id": "turn-2"}"#;
+    let call = NewRecord::new(
+        chat,
+        "inference",
+        &candor_records::schema_of("inference"),
+        call,
+    );
+    client.add_record(call.unwrap(), committed()).await.unwrap();
+    let fingerprint = client.fingerprint(&fields("revoked output")).unwrap();
+    client
+        .revoke(fingerprint, revoked, "wrong", committed())
+        .await
+        .unwrap();
+    assert_held(&client, revoked, &held).await;
+
+    // Otherwise the new nodes would get the outputs with the Raft log.
+    let leader = cluster.leader().await.unwrap();
+    let last = cluster.status(leader).await.unwrap().last_log_index;
+    let filler = decision("filler");
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    for node in 1..=3 {
+        while cluster.status(node).await.unwrap().purged_index <= last {
+            assert!(Instant::now() < deadline, "node {node} keeps its log");
+            join_all((0..10).map(|_| add_content(&client, &filler))).await;
+        }
+    }
+
+    for old in 1..=3 {
+        let new = cluster.create_node().unwrap();
+        cluster.start(new).await.unwrap();
+        cluster.add(new).await.unwrap();
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while !cluster.log_text(new).contains("fetched the values") {
+            assert!(Instant::now() < deadline, "{}", cluster.log_text(new));
+            sleep(Duration::from_millis(100)).await;
+        }
+        for text in ["expired output", "revoked output"] {
+            assert!(
+                is_stored(&cluster, new, text),
+                "node {new} lacks the {text}"
+            );
+        }
+
+        if cluster.leader().await.unwrap() == old {
+            let leader = cluster.operator(old).unwrap();
+            leader.transfer_leadership(Some(new)).await.unwrap();
+        }
+        let leader = cluster.operator(cluster.leader().await.unwrap()).unwrap();
+        leader.remove_node(old).await.unwrap();
+        cluster.stop(old).await.unwrap();
+    }
+}

@@ -12,6 +12,8 @@ use candor_verify::entry::expiry::Positions;
 use candor_verify::entry::{Body, Entry, Op, Subject};
 use candor_verify::ids::Seq;
 
+use crate::owned::stored_values;
+
 /// The kind of the records that set and lift legal holds.
 pub const HOLD_KIND: &str = "hold";
 
@@ -86,19 +88,18 @@ impl HoldAction {
 impl HoldFact {
     /// Returns the fact of an entry that was appended under this rules version, if it has one.
     pub fn of(entry: &Entry, rules: u32) -> Option<Self> {
-        let (subject, action, digests) = match &entry.body {
+        let (subject, action) = match &entry.body {
             Body::RecordAdd(add) => {
                 let action = HoldAction::of(&add.kind, add.record.get("action"));
                 if action.is_none() && add.content.is_empty() {
                     return None;
                 }
-                let digests = add.content.values().map(|content| content.digest);
-                (entry.subject.clone(), action, digests.collect())
+                (entry.subject.clone(), action)
             }
             // Before records existed, nodes did not index writes by decision, so they could not find them.
             Body::Write(write) if rules >= Op::RecordAdd.rules() => {
                 let decision = Subject::Decision(write.told.decision.clone()?);
-                (decision, None, vec![write.output_hash])
+                (decision, None)
             }
             _ => return None,
         };
@@ -108,7 +109,7 @@ impl HoldFact {
             subject,
             seq: entry.seq,
             action,
-            digests,
+            digests: stored_values(entry),
         })
     }
 }
@@ -153,6 +154,16 @@ impl Holds {
     /// Returns a hold that protects the value: of several, the one whose subject sorts first.
     pub fn protecting(&self, tenant: &str, digest: &[u8; 32]) -> Option<LegalHold> {
         Self::protecting_in(&[self], &[], tenant, digest)
+    }
+
+    /// Returns all values of a tenant that a hold protects.
+    #[doc(hidden)]
+    pub fn protected(&self, tenant: &str) -> BTreeSet<[u8; 32]> {
+        let holds = self.tenants.get(tenant).into_iter();
+        let references = holds.flat_map(|holds| &holds.references);
+        let is_held = |subject| matches!(self.latest(tenant, subject), Some((_, HoldAction::Set)));
+        let held = references.filter(|(_, subject, _)| is_held(subject));
+        held.map(|(digest, _, _)| *digest).collect()
     }
 
     /// Like [`Holds::protecting`], for the union of several collections without expired entries.

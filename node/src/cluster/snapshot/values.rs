@@ -3,6 +3,7 @@
 //! Until a value has arrived, this node withholds it, as it does a lost value, and another node
 //! serves the lookup.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::cluster::members::Cluster;
 use crate::cluster::peers::ValueKey;
 use crate::data::store::{Repairer, StoreError};
 use crate::env::{Disk, Env};
+use crate::error::ApiError;
 
 /// The marker file that an installation writes. A start that finds every value deletes it.
 pub(super) const WANTED: &str = "values-wanted";
@@ -29,7 +31,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const QUICK_ROUNDS: u32 = 150;
 const SLOW_RETRY_DELAY: Duration = Duration::from_mins(10);
 
-/// The background task that fetches the values of ACTIVE results and of records.
+/// The background task that fetches the values of ACTIVE results, of records and of held cases.
 pub struct ValueFetcher<E: Env> {
     /// Provides the members and the local ledger.
     pub cluster: Arc<Cluster<E>>,
@@ -106,8 +108,8 @@ impl<E: Env> ValueFetcher<E> {
         }
     }
 
-    /// Makes one pass over all ACTIVE results and record contents. Returns the number of values
-    /// that are still missing.
+    /// Makes one pass over all ACTIVE results, record contents and held outputs. Returns the number
+    /// of values that are still missing.
     async fn round(&self, fetched: &mut u64) -> Result<usize, StoreError> {
         let mut missing = 0;
         for prefix in [Prefix::deadlines(), Prefix::contents()] {
@@ -128,7 +130,53 @@ impl<E: Env> ValueFetcher<E> {
                 }
             }
         }
+
+        let held = self.missing_held_values().await;
+        let held = held.map_err(|error| std::io::Error::other(error.to_string()))?;
+        for names in held.chunks(PAGE) {
+            missing += self.fetch(names.to_vec(), fetched).await?;
+        }
         Ok(missing)
+    }
+
+    /// A legal hold also keeps the outputs that were revoked, were replaced or have expired.
+    async fn missing_held_values(&self) -> Result<Vec<ValueKey>, ApiError> {
+        let ledger = &self.cluster.ledger;
+        let mut names = Vec::new();
+        for tenant in self.tenants_with_results().await? {
+            // A lookup of any value loads all of the tenant's holds.
+            self.cluster.legal_hold(&tenant, &[0; 32]).await?;
+            for digest in ledger.state.protected(&tenant) {
+                if !ledger.reader.has_value(&tenant, &digest)
+                    && !ledger.state.read().is_erased(&tenant, &digest)?
+                {
+                    names.push((tenant.clone(), digest));
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    async fn tenants_with_results(&self) -> Result<BTreeSet<String>, ViewError> {
+        let state = &self.cluster.ledger.state;
+        let mut tenants = BTreeSet::new();
+        let mut after = None;
+        loop {
+            let mut keys = state
+                .read()
+                .keys(&Prefix::all_results(), after.as_ref(), PAGE)?;
+            for key in &keys {
+                if let Key::Result { tenant, .. } = key {
+                    tenants.insert(tenant.clone());
+                }
+            }
+
+            after = keys.pop();
+            if after.is_none() {
+                return Ok(tenants);
+            }
+            tokio::task::yield_now().await;
+        }
     }
 
     /// Scans one page after `after`. Returns the missing values and the last key scanned, which is

@@ -68,6 +68,10 @@ impl UnindexedEntries {
         }
     }
 
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter()
+    }
+
     pub(super) fn count(&self) -> usize {
         self.entries.len()
     }
