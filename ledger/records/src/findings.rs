@@ -43,7 +43,7 @@ pub enum Kind {
     Fairness,
     /// Numbered records are missing.
     Gap,
-    /// A retention run failed.
+    /// A retention run failed, or contents were erased within a minimum period.
     RetentionFailed,
     /// A review, or another record that a mandate requires, is nearly due.
     ReviewDue,
@@ -293,7 +293,7 @@ impl fmt::Display for Kind {
             Self::Violation => "Violation",
             Self::Fairness => "Failed fairness",
             Self::Gap => "Gap in the records",
-            Self::RetentionFailed => "Failed retention run",
+            Self::RetentionFailed => "Retention failure",
             Self::ReviewDue => "Review nearly due",
             Self::Drift => "Drift",
         })

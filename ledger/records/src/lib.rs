@@ -21,11 +21,15 @@ pub mod file;
 pub mod findings;
 #[doc(hidden)]
 pub mod intake;
+#[doc(hidden)]
+pub mod inventory;
 pub mod json;
 pub mod label;
 #[doc(hidden)]
 pub mod legacy;
 mod lifecycle;
+#[doc(hidden)]
+pub mod lineage;
 mod list;
 pub mod lookup;
 pub mod mandate;

@@ -115,6 +115,17 @@ impl Location {
     }
 }
 
+/// Returns a text without its escapes, and without the differences that a search ignores.
+pub(crate) fn comparable(text: &str) -> String {
+    let mut text = Cow::Borrowed(text);
+    for _ in 0..ESCAPE_LEVELS_MAX {
+        if text.contains('\\') {
+            text = unescape(&text).into();
+        }
+    }
+    folded(text.trim())
+}
+
 fn folded(text: &str) -> String {
     let mut folded = String::with_capacity(text.len());
     fold(text, |char, _| folded.push(char));

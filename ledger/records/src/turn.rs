@@ -10,9 +10,11 @@ use std::fmt;
 use std::time::Duration;
 
 use candor_ledger::time::Micros;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::schema::{RecordKind, field};
+use crate::view::Record;
 
 /// The start of a lookup key.
 pub const KEY_PREFIX: &str = "link-";
@@ -24,7 +26,13 @@ pub const KEY_DIGITS: usize = 32;
 pub const MARK_DIGITS: usize = 16;
 
 /// The members of `candor_turn`.
-const MARKS: [&str; 6] = ["answer", "calls", "context", "follows", "item", "seal"];
+const MARKS: [&str; 9] = [
+    "answer", "calls", "context", "follows", "guessed", "item", "reply", "seal", "stated",
+];
+
+/// The `operation` of the step that links a call to an answer in another case. Its `call_id` is the
+/// [`branch_key`] of the answering call or, if that is not known, its [`TurnMarks::answer_key`].
+pub const BRANCH: &str = "branch";
 
 /// The start of a [`TurnId`]. A random ID has it once in four billion times, and is then looked up
 /// in vain.
@@ -38,6 +46,65 @@ const TURN_ID_DIGITS: usize = 32;
 const CALL_DURATION_MAX: Duration = Duration::from_mins(15);
 
 const MICROS_PER_SECOND: u64 = 1_000_000;
+
+/// The value of a record's `candor_turn`.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub struct TurnMarks {
+    /// The model's output.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub answer: Option<String>,
+    /// The IDs of the `requested_tools`, in their order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub calls: Vec<String>,
+    /// The request's history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub context: Option<String>,
+    /// The span of the previous turn, if that is in the same case.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub follows: Option<String>,
+    /// The span of the previous turn, in any case, if only equal text links the two.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guessed: Option<String>,
+    /// The ID of the response's message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub item: Option<String>,
+    /// The history up to the reply to the previous turn, if later turns were not found.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reply: Option<String>,
+    /// Binds the call and its case to the caller, so that marks cannot be copied to another record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seal: Option<String>,
+    /// Like `guessed`, if an ID links the two. Gateways up to 0.3.0 wrote neither.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stated: Option<String>,
+}
+
+impl TurnMarks {
+    /// Returns the marks of a record, which may be none.
+    pub fn of(record: Record<'_>) -> Self {
+        let value = record.get(field::CANDOR_TURN);
+        let marks = value.and_then(|value| serde_json::from_str(&value.to_text()).ok());
+        marks.unwrap_or_default()
+    }
+
+    /// Stands for the way in which the call continues the previous turn. A retry has the same.
+    pub fn continuation(&self) -> Option<&String> {
+        self.reply.as_ref().or(self.context.as_ref())
+    }
+
+    /// Returns the key that the call shares with all that gave the same answer to the same history.
+    pub fn answer_key(&self) -> Option<String> {
+        let context = self.context.as_ref()?;
+        let answer = self.answer.as_ref()?;
+        Some(format!("{KEY_PREFIX}{context}{answer}"))
+    }
+}
+
+/// Returns the key of the [`BRANCH`] steps that lead to the call with this span.
+pub fn branch_key(span_id: &str) -> String {
+    format!("{KEY_PREFIX}{span_id:0>KEY_DIGITS$}")
+}
 
 /// The decision ID in the response to a call that may continue a conversation.
 ///
