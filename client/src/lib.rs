@@ -127,6 +127,7 @@ pub use record::PreparedRecords;
 pub use record::barrier::Retries;
 pub use record::deduplicate::Deduplicator;
 pub use record::erase::ErasureTarget;
+pub use record::erase::candidate::{Candidate, CandidateReason, CandidateReview};
 pub use record::erase::outcome::{
     ErasedValue, Erasure, ErasurePreview, ErasureStatus, Remaining, RemainingReason,
 };

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use candor_client::{
-    AnchorOptions, ChangeOptions, Client, ClientBuilder, Config, Environment, ErasureTarget, Error,
-    FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup, NewRecord, Search,
-    TlsFiles, WaitFor,
+    AnchorOptions, CandidateReview, ChangeOptions, Client, ClientBuilder, Config, Environment,
+    ErasureTarget, Error, FieldsWithParameters, GetOptions, LedgerDirectory, LocalLedger, Lookup,
+    NewRecord, Search, TlsFiles, WaitFor,
 };
 use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::Subject;
@@ -26,7 +26,7 @@ use crate::fields::Fields;
 use crate::local::LedgerShare;
 use crate::process::{self, PerProcess};
 use crate::records;
-use crate::results::{AuditTrail, RawErasure, Recorded, SearchPage, Value, raw_hold};
+use crate::results::{AuditTrail, RawErasure, RawPreview, Recorded, SearchPage, Value, raw_hold};
 use crate::{cases, rows};
 
 const CONFIG_NAME: &str = "client.toml";
@@ -377,10 +377,13 @@ impl Connection {
         reason: String,
         approver: String,
         lost_keys: Vec<String>,
+        review: RawReview,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let client = client.with_lost_keys(&lost_keys);
-            let erasure = client.run_erasure(ErasureTarget::Person(&person), &reason, &approver);
+            let review = to_review(review)?;
+            let target = ErasureTarget::Person(&person);
+            let erasure = client.run_reviewed_erasure(target, &review, &reason, &approver);
             Ok(RawErasure(erasure.await?))
         })
     }
@@ -392,14 +395,35 @@ impl Connection {
         roles: Vec<String>,
         reason: String,
         approver: String,
+        review: RawReview,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let subject @ Subject::Decision(_) = parse_subject(&decision)? else {
                 return Err(field_error("decision", "is not a decision ID".to_owned()));
             };
             let target = ErasureTarget::Subject(&subject, &roles);
-            let erasure = client.run_erasure(target, &reason, &approver);
+            let review = to_review(review)?;
+            let erasure = client.run_reviewed_erasure(target, &review, &reason, &approver);
             Ok(RawErasure(erasure.await?))
+        })
+    }
+
+    fn preview_erasure<'py>(
+        &self,
+        py: Python<'py>,
+        name: String,
+        is_person: bool,
+    ) -> PyResult<Bound<'py, PyAny>> {
+        self.run(py, async move |client: Client| {
+            let subject;
+            let target = if is_person {
+                ErasureTarget::Person(&name)
+            } else {
+                subject = parse_subject(&name)?;
+                ErasureTarget::Subject(&subject, &[])
+            };
+            let review = CandidateReview::default();
+            Ok(RawPreview(client.preview_erasure(target, &review).await?))
         })
     }
 
@@ -462,7 +486,7 @@ impl Connection {
     ) -> PyResult<Bound<'py, PyAny>> {
         let recorded = recorded.get().to_sdk();
         self.run(py, async move |client: Client| {
-            Ok(raw_hold(client.describe_hold(recorded).await))
+            Ok(raw_hold(client.finish_hold(recorded).await))
         })
     }
 }
@@ -551,4 +575,11 @@ impl<'py> IntoPyObject<'py> for Outcome {
                 .into_any()),
         }
     }
+}
+
+/// The entries of the included candidates, and of the excluded ones.
+type RawReview = (Vec<u64>, Vec<u64>);
+
+fn to_review((include, exclude): RawReview) -> Result<CandidateReview, FieldError> {
+    CandidateReview::new(include.into_iter().map(Seq), exclude.into_iter().map(Seq))
 }

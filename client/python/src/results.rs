@@ -251,17 +251,7 @@ impl<'py> IntoPyObject<'py> for RawErasure {
             .into_iter()
             .map(|value| value.recorded.into())
             .collect();
-        let remaining: Vec<_> = erasure
-            .remaining
-            .into_iter()
-            .map(|item| {
-                (
-                    item.subject.to_string(),
-                    item.reason.as_str(),
-                    item.description,
-                )
-            })
-            .collect();
+        let remaining = raw_remaining(erasure.remaining);
         let gaps: Vec<_> = erasure
             .not_covered
             .iter()
@@ -274,10 +264,72 @@ impl<'py> IntoPyObject<'py> for RawErasure {
             status,
             summary,
             erasure.unattributed_contents,
+            raw_candidates(&erasure.candidates),
             error,
         )
             .into_pyobject(py)
     }
+}
+
+/// Becomes the members of `candor.ErasurePreview`, in order.
+pub(crate) struct RawPreview(pub(crate) sdk::ErasurePreview);
+
+impl<'py> IntoPyObject<'py> for RawPreview {
+    type Target = PyTuple;
+    type Output = Bound<'py, PyTuple>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let Self(preview) = self;
+        let summary = preview.summary();
+        let erasable = preview.erasable.into_iter();
+        let erasable: Vec<_> = erasable
+            .map(|(subject, what)| (subject.to_string(), what))
+            .collect();
+        let remaining = raw_remaining(preview.remaining);
+        let candidates = raw_candidates(&preview.candidates);
+        let gaps: Vec<_> = preview
+            .not_covered
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        (
+            summary,
+            erasable,
+            remaining,
+            candidates,
+            gaps,
+            preview.branches,
+        )
+            .into_pyobject(py)
+    }
+}
+
+fn raw_remaining(remaining: Vec<sdk::Remaining>) -> Vec<(String, &'static str, String)> {
+    let to_raw = |item: sdk::Remaining| {
+        (
+            item.subject.to_string(),
+            item.reason.as_str(),
+            item.description,
+        )
+    };
+    remaining.into_iter().map(to_raw).collect()
+}
+
+/// The members of `candor.Candidate`, in order.
+type RawCandidate = (u64, String, Vec<u64>, &'static str, String);
+
+fn raw_candidates(candidates: &[sdk::Candidate]) -> Vec<RawCandidate> {
+    let to_raw = |candidate: &sdk::Candidate| {
+        (
+            candidate.entry.0,
+            candidate.subject.to_string(),
+            candidate.entries.iter().map(|seq| seq.0).collect(),
+            candidate.reason.as_str(),
+            candidate.description(),
+        )
+    };
+    candidates.iter().map(to_raw).collect()
 }
 
 /// The members of `candor.WaitingErasure`, in order.

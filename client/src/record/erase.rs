@@ -3,31 +3,40 @@
 use std::collections::BTreeSet;
 
 use candor_ledger::digest::TaggedDigest;
-use candor_ledger::entry::Subject;
+use candor_ledger::entry::{Body, Subject, tenant};
 use candor_ledger::fingerprint::{FieldError, name_problem};
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::lineage::{Follow, Lineage};
 use candor_records::schema::{CaptureMethod, RecordKind, field};
 use candor_records::{names, privacy};
 
-use self::aliases::{Names, persons};
-use self::eraser::{Eraser, records_of};
+use self::branches::Branches;
+use self::candidate::{Candidate, CandidateReview};
+use self::eraser::Eraser;
+use self::notes::CandidateNotes;
 use self::outcome::{Erasure, ErasurePreview};
+use self::survey::{Start, Survey, records_of};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::conceal::normalize_subject;
 use crate::record::erasure_request::{ErasureRequest, decision_target, keyed_decision_targets};
 use crate::record::person::{Coverage, Gap, is_keyed};
 use crate::request::options::WaitFor;
+use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
 
 mod aliases;
+mod branches;
+pub(crate) mod candidate;
 mod copies;
 mod eraser;
+mod nearby;
 mod nested;
+mod notes;
 pub(crate) mod outcome;
 mod roles;
-mod unattributed;
+pub(super) mod survey;
 pub(crate) mod values;
 
 /// The scope of an erasure.
@@ -36,11 +45,19 @@ pub(crate) mod values;
 pub enum ErasureTarget<'t> {
     /// The contents of every decision about a person, under all of [`Client::pseudonyms`], those of
     /// the decisions inside them that name nobody, and the cached outputs and copies of their calls.
-    /// A record about several persons is erased for any of them.
+    /// A record about several persons is erased for any of them. What only may be theirs is listed
+    /// as [`Erasure::candidates`].
     Person(&'t str),
     /// A decision's or model's contents with these roles. Without roles, all its contents and the
-    /// cached outputs of its calls, or the latest output of a fingerprint.
+    /// cached outputs of its calls, or the latest output of a fingerprint. The ID of a session or of
+    /// a later turn stands for its conversation, as far as that has no fork.
     Subject(&'t Subject, &'t [String]),
+}
+
+/// The part of a case that the ID of a session or a turn stands for.
+struct Conversation {
+    case: Subject,
+    survey: Survey,
 }
 
 impl ErasureTarget<'_> {
@@ -80,18 +97,32 @@ impl Client {
         reason: &str,
         approver: &str,
     ) -> Result<Erasure, Error> {
+        let review = CandidateReview::default();
+        self.run_reviewed_erasure(target, &review, reason, approver)
+            .await
+    }
+
+    /// Like [`Client::run_erasure`], and also erases the candidates that a review includes. It
+    /// records the excluded ones, so that a later erasure does not list them again.
+    ///
+    /// # Errors
+    /// See [`Client::run_erasure`].
+    pub async fn run_reviewed_erasure(
+        &self,
+        target: ErasureTarget<'_>,
+        review: &CandidateReview,
+        reason: &str,
+        approver: &str,
+    ) -> Result<Erasure, Error> {
         for (field, text) in [("reason", reason), ("approver", approver)] {
             names::check(text).map_err(|problem| FieldError::new(field, problem))?;
         }
         target.check_privacy(reason, approver)?;
 
-        let case = Box::pin(self.case_behind(target)).await?;
-        let target = match (target, &case) {
-            (ErasureTarget::Subject(_, roles), Some(case)) => ErasureTarget::Subject(case, roles),
-            _ => target,
-        };
-
-        let requests = self.prepare_erasure(target, reason, approver).await?;
+        let conversation = Box::pin(self.conversation_behind(target)).await?;
+        let requests = self
+            .prepare_erasure(target, conversation.as_ref(), reason, approver)
+            .await?;
         let outcomes = ErasureRequest::record(&requests, self).await?;
         let is_refused = outcomes
             .iter()
@@ -102,7 +133,10 @@ impl Client {
             Some(error) if is_refused => return Err(error),
             // Journals act on a request, so one that may be recorded may erase something.
             Some(error) => erasure.interruption = Some(error),
-            None => erasure = Box::pin(self.erase_values(target, reason, approver)).await,
+            None => {
+                let work = self.erase_values(target, conversation, review, reason, approver);
+                erasure = Box::pin(work).await;
+            }
         }
 
         let is_untouched = requests.is_empty() && erasure.erased.is_empty();
@@ -144,22 +178,80 @@ impl Client {
             .into_finished()
     }
 
-    /// Lists what [`Client::erase_person`] would erase now. It changes and records nothing. A value
-    /// that a held subject of someone else shares is listed, although the nodes would keep it.
+    /// Lists what [`Client::run_reviewed_erasure`] would erase now. It changes nothing, but the
+    /// ledger records the reads of its search for quotations. A value that a held subject of
+    /// someone else shares is listed, although the nodes would keep it.
     ///
     /// # Errors
-    /// [`Error::Key`] names the registered keys that the client lacks. See [`Error`] for the rest.
-    pub async fn preview_person_erasure(&self, person: &str) -> Result<ErasurePreview, Error> {
+    /// See [`Error`].
+    pub async fn preview_erasure(
+        &self,
+        target: ErasureTarget<'_>,
+        review: &CandidateReview,
+    ) -> Result<ErasurePreview, Error> {
+        let conversation = Box::pin(self.conversation_behind(target)).await?;
+        let mut branches = 0;
+        if let (ErasureTarget::Subject(subject, roles), None) = (target, &conversation) {
+            Box::pin(roles::check(self, &spellings(subject), roles)).await?;
+            let trail = self.trail_or_empty(&normalize_subject(subject)).await?;
+            let records = records_of(&trail);
+            let forks = Box::pin(Branches::find(self, &records)).await?.forks;
+            branches = Lineage::new(&records, &forks).branch_count();
+        }
+
         let mut eraser = Eraser::new(self, "", "", WaitFor::Committed);
         eraser.dry_run = Some(Vec::new());
-        eraser.erase_person(person).await?;
-        Gap::ensure_no_missing_key(&eraser.result.not_covered)?;
-
+        Box::pin(self.erase_target(&mut eraser, target, conversation, review)).await?;
         Ok(ErasurePreview {
             erasable: eraser.dry_run.unwrap_or_default(),
             remaining: eraser.result.remaining,
             not_covered: eraser.result.not_covered,
+            candidates: eraser.result.candidates,
+            unattributed_contents: eraser.result.unattributed_contents,
+            branches,
         })
+    }
+
+    /// Like [`Client::preview_erasure`], for [`Client::erase_person`].
+    ///
+    /// # Errors
+    /// [`Error::Key`] names the registered keys that the client lacks. See [`Error`] for the rest.
+    pub async fn preview_person_erasure(&self, person: &str) -> Result<ErasurePreview, Error> {
+        let review = CandidateReview::default();
+        let preview = self
+            .preview_erasure(ErasureTarget::Person(person), &review)
+            .await?;
+        Gap::ensure_no_missing_key(&preview.not_covered)?;
+        Ok(preview)
+    }
+
+    /// Lists what a report on a person leaves out, because no ID ties it to them.
+    #[doc(hidden)]
+    pub async fn report_candidates(
+        &self,
+        person: &str,
+        may_read_contents: bool,
+    ) -> Result<(Vec<Candidate>, Vec<Gap>), Error> {
+        let coverage = self.coverage(person).await?;
+        let names = coverage.names();
+        let cases = cases_of(&self.find_pseudonyms(&names).await?);
+        let notes = CandidateNotes::load(self, &request_targets(coverage)).await?;
+
+        let mut survey = Box::pin(Survey::new(
+            self,
+            cases,
+            Start::Person(&names),
+            Follow::Stated,
+        ))
+        .await?;
+        if may_read_contents {
+            Box::pin(survey.add_quotations(self, &notes.listed)).await?;
+        }
+        survey
+            .candidates
+            .retain(|candidate| !notes.excluded.contains(&candidate.entry));
+        survey.candidates.sort_by_key(|candidate| candidate.entry);
+        Ok((survey.candidates, survey.gaps))
     }
 
     /// Like [`Client::run_erasure`] for [`ErasureTarget::Subject`], but fails with [`Erasure::error`].
@@ -179,8 +271,11 @@ impl Client {
             .into_finished()
     }
 
-    /// Returns the case that an ID from a gateway's response stands for, if it is no case itself.
-    async fn case_behind(&self, target: ErasureTarget<'_>) -> Result<Option<Subject>, Error> {
+    /// Returns what an ID from a gateway's response stands for, if it is no case itself.
+    async fn conversation_behind(
+        &self,
+        target: ErasureTarget<'_>,
+    ) -> Result<Option<Conversation>, Error> {
         let ErasureTarget::Subject(subject @ Subject::Decision(id), _) = target else {
             return Ok(None);
         };
@@ -192,13 +287,20 @@ impl Client {
         {
             return Ok(None);
         }
-        Ok(self.case_of(id).await?.map(Subject::Decision))
+        let Some(case) = self.case_of(id).await?.map(Subject::Decision) else {
+            return Ok(None);
+        };
+
+        let cases = BTreeSet::from([case.clone()]);
+        let survey = Survey::new(self, cases, Start::Calls(id), Follow::Line).await?;
+        Ok(Some(Conversation { case, survey }))
     }
 
     /// Makes the checks that need the ledger, and returns the requests to record.
     async fn prepare_erasure(
         &self,
         target: ErasureTarget<'_>,
+        conversation: Option<&Conversation>,
         reason: &str,
         approver: &str,
     ) -> Result<Vec<ErasureRequest>, Error> {
@@ -213,8 +315,19 @@ impl Client {
                 }
                 (names, [].as_slice())
             }
-            ErasureTarget::Subject(subject, roles) => {
-                Box::pin(roles::check(self, &spellings(subject), roles)).await?;
+            ErasureTarget::Subject(typed, roles) => {
+                let case = conversation.map_or(typed, |conversation| &conversation.case);
+                Box::pin(roles::check(self, &spellings(case), roles)).await?;
+
+                // A request for the case would also reach the waiting turns of its other branches.
+                let is_partial = conversation.is_some_and(|conversation| {
+                    conversation
+                        .survey
+                        .candidates
+                        .iter()
+                        .any(|candidate| candidate.subject == *case)
+                });
+                let subject = if is_partial { typed } else { case };
                 (
                     self.subject_targets(&normalize_subject(subject)).await?,
                     roles,
@@ -245,6 +358,8 @@ impl Client {
     async fn erase_values(
         &self,
         target: ErasureTarget<'_>,
+        conversation: Option<Conversation>,
+        review: &CandidateReview,
         reason: &str,
         approver: &str,
     ) -> Erasure {
@@ -255,19 +370,7 @@ impl Client {
         };
         let mut eraser = Eraser::new(self, reason, approver, wait_for);
 
-        let work = async {
-            match target {
-                ErasureTarget::Person(person) => eraser.erase_person(person).await?,
-                ErasureTarget::Subject(subject, roles) => {
-                    for subject in spellings(subject) {
-                        eraser.erase_subject(&subject, roles).await?;
-                    }
-                    eraser.count_unattributed(BTreeSet::new()).await?;
-                }
-            }
-            Ok::<_, Error>(())
-        };
-        let found = work.await;
+        let found = Box::pin(self.erase_target(&mut eraser, target, conversation, review)).await;
 
         // What was found before a failure is still erased.
         let flushed = eraser.flush().await;
@@ -284,6 +387,62 @@ impl Client {
             result.interruption = self.inner.wait_for_seal(last, None, deadline).await.err();
         }
         result
+    }
+
+    async fn erase_target(
+        &self,
+        eraser: &mut Eraser<'_>,
+        target: ErasureTarget<'_>,
+        conversation: Option<Conversation>,
+        review: &CandidateReview,
+    ) -> Result<(), Error> {
+        let notes;
+        match (target, conversation) {
+            (ErasureTarget::Person(person), _) => {
+                let coverage = self.coverage(person).await?;
+                let names = coverage.names();
+                let found = self.find_pseudonyms(&names).await?;
+                eraser.result.not_covered.clone_from(&coverage.gaps);
+                notes = CandidateNotes::load(self, &request_targets(coverage)).await?;
+
+                let start = Start::Person(&names);
+                let mut survey = Survey::new(self, cases_of(&found), start, Follow::Line).await?;
+                survey.add_quotations(self, &notes.listed).await?;
+                if eraser.dry_run.is_none() {
+                    notes
+                        .add_listed(&survey.quoting, self, eraser.approver)
+                        .await?;
+                }
+
+                eraser.limit_to(survey, review.after(&notes.excluded));
+                eraser.erase_person(&names, &found).await?;
+            }
+            (ErasureTarget::Subject(typed, roles), Some(Conversation { case, survey })) => {
+                notes = CandidateNotes::load(self, &self.subject_targets(typed).await?).await?;
+                eraser.limit_to(survey, review.after(&notes.excluded));
+                eraser.erase_subject(&case, roles).await?;
+            }
+            (ErasureTarget::Subject(subject, roles), None) => {
+                for subject in spellings(subject) {
+                    eraser.erase_subject(&subject, roles).await?;
+                }
+
+                // All of the case is meant, and nothing else: the rest of its trace is only named.
+                eraser.settle_candidates(roles).await?;
+                eraser.result.candidates.clear();
+                return Ok(());
+            }
+        }
+
+        let roles = match target {
+            ErasureTarget::Person(_) => &[],
+            ErasureTarget::Subject(_, roles) => roles,
+        };
+        let excluded = eraser.settle_candidates(roles).await?;
+        if eraser.dry_run.is_none() {
+            notes.add_excluded(&excluded, self, eraser.approver).await?;
+        }
+        Ok(())
     }
 
     /// Applies an earlier request to one record that reached the ledger after it.
@@ -306,11 +465,13 @@ impl Client {
         let is_link = late.is_a(RecordKind::PersonLink)
             || (late.get(field::CAPTURE) == Some(CaptureMethod::Telemetry)
                 && late.has(field::PERSON));
-        let names = Names::new(persons(*late), &records);
+        let names = tenant::persons(late.entry);
+        let division = Start::Person(&names).divide(self, &records, &BTreeSet::new(), Follow::Line);
+        let own: BTreeSet<_> = division.own.iter().map(|record| record.entry.seq).collect();
         records.retain(|record| {
             let is_earlier = record.occurred() <= request.time
                 || (record.entry.seq < seq && !record.has(field::PERSON));
-            let is_linked = is_link && is_earlier && !names.is_about_another(*record);
+            let is_linked = is_link && is_earlier && own.contains(&record.entry.seq);
             record.entry.seq == seq || is_linked
         });
 
@@ -340,6 +501,13 @@ impl Client {
             trail => trail,
         }
     }
+}
+
+fn cases_of(entries: &[Recorded]) -> BTreeSet<Subject> {
+    let records = entries
+        .iter()
+        .filter(|item| matches!(item.entry.body, Body::RecordAdd(_)));
+    records.map(|item| item.entry.subject.clone()).collect()
 }
 
 /// Returns the pseudonyms that an erasure's requests name: one for each key and spelling, because a

@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
+use candor_proto::ErrorCode;
 use candor_records::names;
 use candor_records::schema::{HoldAction, RecordFields, RecordKind, field};
 
@@ -17,6 +18,8 @@ use crate::error::Error;
 use crate::request::options::ChangeOptions;
 use crate::request::record::NewRecord;
 use crate::response::recorded::{Recorded, occurred};
+
+mod candidates;
 
 /// A legal hold that was set or lifted.
 #[derive(Clone, Debug)]
@@ -67,7 +70,8 @@ impl fmt::Display for WaitingErasure {
 }
 
 impl Client {
-    /// Puts a decision or a model under a legal hold, and waits until that is sealed.
+    /// Puts a decision or a model under a legal hold, and waits until that is sealed. The other
+    /// cases that may be part of its conversation are held too, and a warning names them.
     ///
     /// # Errors
     /// See [`Client::add_record`].
@@ -113,6 +117,24 @@ impl Client {
         change
     }
 
+    /// Like [`Client::describe_hold`], and repeats the change for the candidates of its case.
+    #[doc(hidden)]
+    pub async fn finish_hold(&self, recorded: Recorded) -> HoldChange {
+        let mut change = self.describe_hold(recorded).await;
+        match Box::pin(candidates::repeat(self, &change.recorded.entry)).await {
+            Ok(warnings) => change.warnings.extend(warnings),
+            // The description has warned of a token that may not read.
+            Err(error)
+                if error.error_code() == Some(ErrorCode::PermissionDenied)
+                    && !change.warnings.is_empty() => {}
+            Err(error) => change.warnings.push(format!(
+                "the change of the hold is recorded, but not for the other branches and copies \
+                 that its conversation may have, so repeat it: {error}"
+            )),
+        }
+        change
+    }
+
     async fn add_hold(
         &self,
         subject: &Subject,
@@ -126,7 +148,7 @@ impl Client {
             .with_optional(field::REASON_CODE, reason_code);
         let record = NewRecord::typed(subject.clone(), fields)?;
         let recorded = self.add_record(record, ChangeOptions::default()).await?;
-        Ok(self.describe_hold(recorded).await)
+        Ok(self.finish_hold(recorded).await)
     }
 
     async fn examine_hold(&self, change: &mut HoldChange) -> Result<(), Error> {

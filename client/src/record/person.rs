@@ -33,6 +33,10 @@ pub enum Gap {
     OtherCase,
     /// A keyed pseudonym was given, from which those under the other keys cannot be computed.
     OtherKeys,
+    /// This many calls near the person's name nobody, and were too many to compare with theirs.
+    UnreadCalls(usize),
+    /// More conversations begin like the person's than can be listed.
+    FurtherBranches,
 }
 
 impl Gap {
@@ -45,6 +49,8 @@ impl Gap {
             Self::UnnamedKeys => "unnamed_keys",
             Self::OtherCase => "other_case",
             Self::OtherKeys => "other_keys",
+            Self::UnreadCalls(_) => "unread_calls",
+            Self::FurtherBranches => "further_branches",
         }
     }
 
@@ -72,6 +78,13 @@ impl fmt::Display for Gap {
         match self {
             Self::MissingKey(id) => write!(f, "entries under tenant key `{id}`, which is missing"),
             Self::LostKey(id) => write!(f, "entries under tenant key `{id}`, which is lost"),
+            Self::UnreadCalls(count) => write!(
+                f,
+                "{count} further calls of the same hours that name nobody: search them for a phrase"
+            ),
+            Self::FurtherBranches => f.write_str(
+                "further conversations with the same beginning, which are too many to list",
+            ),
             Self::NoRegister => f.write_str(
                 "entries under any other tenant key, because this ledger's keys are not registered",
             ),

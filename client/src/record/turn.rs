@@ -33,6 +33,13 @@ impl Client {
         format!("{KEY_PREFIX}{:.KEY_DIGITS$}", self.link_digest(parts))
     }
 
+    /// Whether the ledger is known to be too old for a record with several persons.
+    #[doc(hidden)]
+    pub fn is_limited_to_one_person(&self) -> bool {
+        let state = self.inner.register.fetched();
+        state.is_some_and(|state| !state.can_register())
+    }
+
     /// Returns the `call_id` of the proxied calls that were sent with this session ID.
     #[doc(hidden)]
     pub fn session_key(&self, session: &str) -> String {

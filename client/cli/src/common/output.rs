@@ -145,6 +145,16 @@ pub(crate) fn progress_bar(length: u64, label: &'static str) -> ProgressBar {
         .with_message(label)
 }
 
+/// Asks on the terminal, and fails unless the answer is yes.
+pub(crate) fn confirm(question: &str) -> anyhow::Result<()> {
+    eprint!("{question} [y/N] ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+    anyhow::ensure!(is_confirmed, "cancelled: nothing has changed");
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,15 +1,21 @@
 //! `candor erase`.
 
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail, ensure};
-use candor_client::{Erasure, ErasureStatus, ErasureTarget, Error};
+use candor_client::{
+    Candidate, CandidateReview, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Error, Gap,
+    Remaining, RemainingReason,
+};
 use candor_ledger::digest::TaggedDigest;
+use candor_ledger::escape::escaped;
 use clap::Args;
 use serde_json::{Value, json};
 
 use crate::common::entry_status::{recorded_json, recorded_text};
-use crate::common::output::{Lines, Output};
+use crate::common::output::{self, Lines, Output};
 use crate::common::session::{self, Connection, LostKeys};
 
 /// Permanently erase the contents of a decision or a person, or a cached output, from all nodes.
@@ -20,10 +26,14 @@ use crate::common::session::{self, Connection, LostKeys};
 /// bytes in its next run. The exit status is 0 only if the erasure is complete, also when it is repeated. If
 /// a legal hold or a missing tenant key prevents a part, the rest is still erased. After a failure
 /// halfway, it lists what is erased for certain.
+///
+/// Calls that only may be the person's are listed as candidates, and kept. Read them, and repeat the
+/// command with `--include` or `--exclude`. In a terminal, it shows a preview and asks first.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   candor erase loan-17 --reason gdpr-17 --approver dpo
+  candor erase --person customer-58213 --dry-run
   candor erase --person customer-58213 --reason gdpr-17 --approver dpo")]
 pub(crate) struct Arguments {
     /// Decision ID, or a subject. For a fingerprint, the most recent output is erased.
@@ -36,11 +46,23 @@ pub(crate) struct Arguments {
     #[arg(long)]
     role: Vec<String>,
     /// Reason, such as `gdpr-17`. It stays in the ledger permanently.
-    #[arg(long)]
-    reason: String,
+    #[arg(long, required_unless_present = "dry_run")]
+    reason: Option<String>,
     /// Approver. It stays in the ledger permanently.
+    #[arg(long, required_unless_present = "dry_run")]
+    approver: Option<String>,
+    /// Also erase these candidates: their entry numbers with commas, or `all`.
+    #[arg(long, value_name = "ENTRIES", value_delimiter = ',')]
+    include: Vec<String>,
+    /// Record that these candidates are somebody else's: their entry numbers, or `all` that are not included.
+    #[arg(long, value_name = "ENTRIES", value_delimiter = ',')]
+    exclude: Vec<String>,
+    /// Show what would be erased, and erase nothing.
     #[arg(long)]
-    approver: String,
+    dry_run: bool,
+    /// Do not ask in a terminal.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     lost: LostKeys,
     #[command(flatten)]
@@ -48,7 +70,9 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> {
-    let erasure = session::block_on(erase(args))?;
+    let Some(erasure) = session::block_on(erase(args, output))? else {
+        return Ok(ExitCode::SUCCESS);
+    };
     output.print(to_json(&erasure), || to_text(&erasure, args))?;
 
     if let Some(error) = erasure.error() {
@@ -61,7 +85,9 @@ pub(crate) fn run(args: &Arguments, output: Output) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-async fn erase(args: &Arguments) -> anyhow::Result<Erasure> {
+/// Returns `None` after a dry run.
+async fn erase(args: &Arguments, output: Output) -> anyhow::Result<Option<Erasure>> {
+    let review = CandidateReview::parse(&args.include, &args.exclude).map_err(Error::from)?;
     let client = args.connection.client()?.with_lost_keys(&args.lost.ids);
 
     let subject;
@@ -77,10 +103,32 @@ async fn erase(args: &Arguments) -> anyhow::Result<Erasure> {
         ErasureTarget::Subject(&subject, &args.role)
     };
 
-    match client
-        .run_erasure(target, &args.reason, &args.approver)
-        .await
-    {
+    let asks = !args.yes
+        && io::stdin().is_terminal()
+        && io::stdout().is_terminal()
+        && io::stderr().is_terminal();
+    if args.dry_run || asks {
+        let preview = explain_roles(client.preview_erasure(target, &review).await)?;
+        if args.dry_run {
+            output.print(preview_json(&preview), || preview_text(&preview))?;
+            return Ok(None);
+        }
+        eprintln!("{}", preview_text(&preview).trim_end());
+        output::confirm("Erase this for good?")?;
+    }
+
+    let reason = args.reason.as_deref().unwrap_or_default();
+    let approver = args.approver.as_deref().unwrap_or_default();
+    explain_roles(
+        client
+            .run_reviewed_erasure(target, &review, reason, approver)
+            .await,
+    )
+    .map(Some)
+}
+
+fn explain_roles<T>(result: Result<T, Error>) -> anyhow::Result<T> {
+    match result {
         // It depends on the ledger, so it does not get the exit status of a usage error.
         Err(Error::Field(error)) if error.field == "roles" => bail!("--role {}", error.problem),
         result => Ok(result?),
@@ -95,27 +143,58 @@ fn to_json(erasure: &Erasure) -> Value {
             "entry": recorded_json(&value.recorded),
         })
     });
-    let remaining = erasure.remaining.iter().map(|item| {
+    json!({
+        "status": erasure.status().as_str(),
+        "summary": erasure.summary(),
+        "erased": erased.collect::<Vec<_>>(),
+        "remaining": remaining_json(&erasure.remaining),
+        "candidates": candidates_json(&erasure.candidates),
+        "not_covered": gaps_json(&erasure.not_covered),
+        "unattributed_contents": erasure.unattributed_contents,
+    })
+}
+
+fn preview_json(preview: &ErasurePreview) -> Value {
+    let erasable = preview.erasable.iter();
+    let erasable =
+        erasable.map(|(subject, what)| json!({ "subject": subject.to_string(), "what": what }));
+    json!({
+        "summary": preview.summary(),
+        "erasable": erasable.collect::<Vec<_>>(),
+        "branches": preview.branches,
+        "remaining": remaining_json(&preview.remaining),
+        "candidates": candidates_json(&preview.candidates),
+        "not_covered": gaps_json(&preview.not_covered),
+    })
+}
+
+fn remaining_json(remaining: &[Remaining]) -> Value {
+    let to_json = |item: &Remaining| {
         json!({
             "subject": item.subject.to_string(),
             "reason": item.reason.as_str(),
             "description": item.description,
         })
-    });
-    let gaps = erasure.not_covered.iter().map(|gap| {
+    };
+    remaining.iter().map(to_json).collect()
+}
+
+fn candidates_json(candidates: &[Candidate]) -> Value {
+    let to_json = |candidate: &Candidate| {
         json!({
-            "reason": gap.as_str(),
-            "description": gap.to_string(),
+            "entry": candidate.entry.0,
+            "subject": candidate.subject.to_string(),
+            "entries": candidate.entries.iter().map(|seq| seq.0).collect::<Vec<_>>(),
+            "reason": candidate.reason.as_str(),
+            "description": candidate.description(),
         })
-    });
-    json!({
-        "status": erasure.status().as_str(),
-        "summary": erasure.summary(),
-        "erased": erased.collect::<Vec<_>>(),
-        "remaining": remaining.collect::<Vec<_>>(),
-        "not_covered": gaps.collect::<Vec<_>>(),
-        "unattributed_contents": erasure.unattributed_contents,
-    })
+    };
+    candidates.iter().map(to_json).collect()
+}
+
+fn gaps_json(gaps: &[Gap]) -> Value {
+    let to_json = |gap: &Gap| json!({ "reason": gap.as_str(), "description": gap.to_string() });
+    gaps.iter().map(to_json).collect()
 }
 
 fn to_text(erasure: &Erasure, args: &Arguments) -> String {
@@ -132,15 +211,48 @@ fn to_text(erasure: &Erasure, args: &Arguments) -> String {
         text.push(recorded_text(&last.recorded));
     }
 
-    for item in &erasure.remaining {
-        text.push(format_args!("remains    {item}"));
-    }
-    if let Some(notice) = erasure.unattributed_notice() {
-        text.push(format_args!("remains    {notice}"));
-    }
+    push_remaining(&mut text, &erasure.remaining, &erasure.candidates);
     text.push("remains    anything in a backup, until its next run");
-    for gap in &erasure.not_covered {
+    push_open_points(&mut text, &erasure.not_covered, &erasure.candidates);
+    text.into_text()
+}
+
+fn preview_text(preview: &ErasurePreview) -> String {
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (subject, _) in &preview.erasable {
+        *counts.entry(subject.to_string()).or_default() += 1;
+    }
+
+    let mut text = Lines::default();
+    text.push(preview.summary());
+    for (subject, count) in counts {
+        text.push(format_args!("to erase   {count} of {}", escaped(&subject)));
+    }
+    let mut remaining = preview.remaining.clone();
+    remaining.retain(|item| item.reason != RemainingReason::Permanent);
+    push_remaining(&mut text, &remaining, &preview.candidates);
+    push_open_points(&mut text, &preview.not_covered, &preview.candidates);
+    text.into_text()
+}
+
+/// Candidates remain too, but have lines of their own.
+fn push_remaining(text: &mut Lines, remaining: &[Remaining], candidates: &[Candidate]) {
+    for item in remaining {
+        if candidates.is_empty() || item.reason != RemainingReason::Unattributed {
+            text.push(format_args!("remains    {item}"));
+        }
+    }
+}
+
+fn push_open_points(text: &mut Lines, gaps: &[Gap], candidates: &[Candidate]) {
+    for gap in gaps {
         text.push(format_args!("not covered: {gap}"));
     }
-    text.into_text()
+    for candidate in candidates {
+        text.push(format_args!("candidate  {candidate}"));
+    }
+    if let Some(Candidate { entry, .. }) = candidates.first() {
+        text.push("Read each candidate with `candor record show CASE --contents`.");
+        text.push(format_args!("Then add `--include {entry}` to erase one, or `--exclude {entry}` if it is somebody else's."));
+    }
 }

@@ -157,7 +157,7 @@ fn add(args: &AddArgs, output: Output) -> anyhow::Result<ExitCode> {
             eprintln!("warning: {warning}");
         }
         let hold = match args.kind.as_str() {
-            "hold" => Some(client.describe_hold(recorded.clone()).await),
+            "hold" => Some(client.finish_hold(recorded.clone()).await),
             _ => None,
         };
         Ok((recorded, hold))

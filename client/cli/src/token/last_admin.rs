@@ -2,10 +2,11 @@
 
 use std::io::{self, IsTerminal as _};
 
-use anyhow::ensure;
 use candor_client::Caller;
 use candor_client::access::messages::{Token, TokenStatus};
 use clap::Args;
+
+use crate::common::output;
 
 #[derive(Args)]
 pub(crate) struct Confirmation {
@@ -37,11 +38,6 @@ impl Confirmation {
             return Ok(());
         }
 
-        eprint!("Go on? [y/N] ");
-        let mut answer = String::new();
-        io::stdin().read_line(&mut answer)?;
-        let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
-        ensure!(is_confirmed, "cancelled: nothing has changed");
-        Ok(())
+        output::confirm("Go on?")
     }
 }

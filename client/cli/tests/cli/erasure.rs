@@ -1,8 +1,8 @@
 //! What an erasure reaches, refuses and reports, with an officer's rights.
 
 use candor_client::{
-    ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus, ErasureTarget, Error, NewRecord,
-    Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
+    CandidateReview, ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus, ErasureTarget,
+    Error, NewRecord, Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
@@ -171,8 +171,26 @@ async fn unlinked_inner_decisions_are_erased_unless_held_doubtful_or_about_anoth
     let repeated = erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
     assert_eq!(
         (repeated.status(), repeated.erased.len()),
-        (ErasureStatus::Complete, 3)
+        (ErasureStatus::Incomplete, 3)
     );
+
+    let [stranger, own] = repeated.candidates.try_into().unwrap();
+    let review = CandidateReview::new([own.entry], [stranger.entry]).unwrap();
+    let reviewed =
+        officer.run_reviewed_erasure(ErasureTarget::Person("c-7"), &review, "request", "dpo");
+    assert_eq!(reviewed.await.unwrap().erased.len(), 3);
+    officer.read_content(stranger.entry, "input").await.unwrap();
+    assert!(
+        officer
+            .read_content(own.entry, "input")
+            .await
+            .unwrap_err()
+            .is_erased()
+    );
+
+    // The ledger remembers the exclusion.
+    let last = erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    assert_eq!(last.status(), ErasureStatus::Complete);
 }
 
 #[tokio::test(flavor = "multi_thread")]

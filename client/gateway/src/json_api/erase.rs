@@ -1,8 +1,9 @@
 //! Legal holds and erasures.
 
 use axum::http::Method;
-use candor_client::{ErasureStatus, ErasureTarget, RemainingReason};
+use candor_client::{CandidateReview, ErasureStatus, ErasureTarget, RemainingReason};
 use candor_ledger::entry::CONTENTS_MAX;
+use candor_ledger::ids::Seq;
 use candor_records::names;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,7 +18,10 @@ use super::text::{Name, RawName};
 use super::write;
 use crate::validation::validated;
 
-const ERASURE_STATUSES: &[(u16, &str)] = &[(200, "Everything that can be erased is erased.")];
+const ERASURE_STATUSES: &[(u16, &str)] = &[(
+    200,
+    "Everything that can be erased is erased, or this is a preview.",
+)];
 
 pub(super) fn hold_operation() -> ApiOperation {
     let declaration = Declaration {
@@ -50,7 +54,7 @@ pub(super) fn case_operation() -> ApiOperation {
         example: r#"{"reason": "gdpr-17", "approver": "dpo"}"#,
         takes_key: false,
         statuses: ERASURE_STATUSES,
-        problems: &[Code::NotFound, Code::LegalHold],
+        problems: &[Code::NotFound, Code::LegalHold, Code::NeedsReview],
     };
     declaration.handled_by(erase_case)
 }
@@ -61,13 +65,19 @@ pub(super) fn person_operation() -> ApiOperation {
         method: Method::POST,
         path: "/persons/erasures",
         summary: "Erase the contents about a person",
-        description: "Erases every case of a person. Status 409 means that a hold or a missing key \
-            has kept something, and that the rest is erased. Repeating it is safe. Needs the \
+        description: "Erases every case of a person. Status 409 means that candidates need a \
+            review, or that a hold or a missing key has kept something. The rest is erased. \
+            Repeating it is safe. Needs the \
             right `write`, with `read` or `audit`.",
         example: r#"{"person": "customer-58213", "reason": "gdpr-17", "approver": "dpo"}"#,
         takes_key: false,
         statuses: ERASURE_STATUSES,
-        problems: &[Code::NotFound, Code::LegalHold, Code::PersonalData],
+        problems: &[
+            Code::NotFound,
+            Code::LegalHold,
+            Code::NeedsReview,
+            Code::PersonalData,
+        ],
     };
     declaration.handled_by(erase_person)
 }
@@ -116,7 +126,7 @@ async fn change_hold(call: ApiCall, request: HoldRequest) -> Result<HoldResponse
     let recorded = outcome.ok_or_else(Problem::internal)??;
 
     // Use the caller's own client, because the description discloses other records.
-    let change = call.client.describe_hold(recorded).await;
+    let change = call.client.finish_hold(recorded).await;
     let waiting = change.waiting.iter().take(MAX_ITEMS);
     Ok(HoldResponse {
         record: Record::from_recorded(&change.recorded).ok_or_else(Problem::internal)?,
@@ -137,6 +147,12 @@ struct CaseErasureRequest {
     /// that the case never had is refused.
     #[schemars(length(min = 1, max = 16))]
     roles: Option<Vec<Name>>,
+    /// The `entry` of each candidate to erase too.
+    include: Option<Vec<u64>>,
+    /// The `entry` of each candidate that is somebody else's. This is permanent.
+    exclude: Option<Vec<u64>>,
+    /// Whether to erase nothing, and return a preview.
+    dry_run: Option<bool>,
 }
 
 /// An order to erase a person.
@@ -149,6 +165,12 @@ struct PersonErasureRequest {
     reason: RawName,
     /// The person who approved it. The same applies.
     approver: RawName,
+    /// The `entry` of each candidate to erase too.
+    include: Option<Vec<u64>>,
+    /// The `entry` of each candidate that is somebody else's. This is permanent.
+    exclude: Option<Vec<u64>>,
+    /// Whether to erase nothing, and return a preview.
+    dry_run: Option<bool>,
 }
 
 impl ResponseBody for Erasure {}
@@ -173,7 +195,14 @@ async fn erase_case(call: ApiCall, request: CaseErasureRequest) -> Result<Erasur
     let approver = &request.approver.0;
 
     let target = ErasureTarget::Subject(&subject, &roles);
-    erasure_response(&call.client.run_erasure(target, reason, approver).await?)
+    let review = to_review(request.include, request.exclude)?;
+    if request.dry_run == Some(true) {
+        return Ok(call.client.preview_erasure(target, &review).await?.into());
+    }
+    let erasure = call
+        .client
+        .run_reviewed_erasure(target, &review, reason, approver);
+    erasure_response(&erasure.await?)
 }
 
 async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Erasure, Problem> {
@@ -194,7 +223,23 @@ async fn erase_person(call: ApiCall, request: PersonErasureRequest) -> Result<Er
         return Err(problem);
     }
 
-    erasure_response(&call.client.run_erasure(target, reason, approver).await?)
+    let review = to_review(request.include, request.exclude)?;
+    if request.dry_run == Some(true) {
+        return Ok(call.client.preview_erasure(target, &review).await?.into());
+    }
+    let erasure = call
+        .client
+        .run_reviewed_erasure(target, &review, reason, approver);
+    erasure_response(&erasure.await?)
+}
+
+fn to_review(
+    include: Option<Vec<u64>>,
+    exclude: Option<Vec<u64>>,
+) -> Result<CandidateReview, Problem> {
+    let entries = |list: Option<Vec<u64>>| list.into_iter().flatten().map(Seq);
+    CandidateReview::new(entries(include), entries(exclude))
+        .map_err(|error| Problem::field(error.field, error.problem))
 }
 
 /// Gives each status its HTTP form. A problem carries the result too.
@@ -203,7 +248,8 @@ fn erasure_response(erasure: &candor_client::Erasure) -> Result<Erasure, Problem
     let code = match (erasure.status(), cause.as_ref().map(|cause| cause.code)) {
         (ErasureStatus::Complete, _) => return Ok(erasure.into()),
         (ErasureStatus::NotFound, _) => Code::NotFound,
-        (ErasureStatus::Incomplete, code) => code.unwrap_or(Code::LegalHold),
+        (ErasureStatus::Incomplete, None) if erasure.is_blocked() => Code::LegalHold,
+        (ErasureStatus::Incomplete, code) => code.unwrap_or(Code::NeedsReview),
         (_, Some(Code::Unproven)) => Code::Unproven,
         // The cause's own code, such as `forbidden`, would say that the request had no effect.
         _ => Code::OutcomeUnknown,

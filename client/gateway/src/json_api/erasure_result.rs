@@ -9,7 +9,7 @@ pub(super) const MAX_ITEMS: usize = 1_000;
 /// The outcome of an erasure. Backups keep the contents until their next run.
 #[derive(Debug, JsonSchema, Serialize)]
 pub(super) struct Erasure {
-    /// `complete`. In a problem, `incomplete`, `not_found` or `unknown`.
+    /// `complete` or `preview`. In a problem, `incomplete`, `not_found` or `unknown`.
     status: &'static str,
     /// How it ended and what to do next, for people.
     summary: String,
@@ -19,9 +19,14 @@ pub(super) struct Erasure {
     erased: Vec<Erased>,
     /// The first 1,000 things that still exist.
     remaining: Vec<Remaining>,
+    /// In a preview, the first 1,000 things that would be erased.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    erasable: Option<Vec<String>>,
+    /// The first 1,000 groups of records that may belong to the person too, and need a review.
+    candidates: Vec<Candidate>,
     /// The parts of the ledger in which the person could not be looked for.
     not_covered: Vec<String>,
-    /// The number of contents that it came across and kept, because they name nobody.
+    /// The number of contents that may belong to the person, and were kept because they name nobody.
     unattributed_contents: usize,
 }
 
@@ -41,7 +46,22 @@ struct Erased {
 struct Remaining {
     /// The case or cached result.
     subject: String,
-    /// `permanent`, `other_person`, `other_role`, `unattributed` or `legal_hold`.
+    /// `permanent`, `other_person`, `other_role`, `unattributed`, `shared_piece` or `legal_hold`.
+    reason: &'static str,
+    /// The details, for people.
+    description: String,
+}
+
+/// Records of one case that may belong to the person.
+#[derive(Debug, JsonSchema, Serialize)]
+struct Candidate {
+    /// The entry by which `include` and `exclude` name them.
+    entry: u64,
+    /// The case.
+    subject: String,
+    /// All of their entries.
+    entries: Vec<u64>,
+    /// `same_case`, `branch`, `same_session`, `same_trace`, `quotation`, `unreadable` or `listed_before`.
     reason: &'static str,
     /// The details, for people.
     description: String,
@@ -54,20 +74,59 @@ impl From<&candor_client::Erasure> for Erasure {
             subject: value.recorded.entry.subject.to_string(),
             description: value.description.clone(),
         });
-        let remaining = erasure.remaining.iter().map(|item| Remaining {
-            subject: item.subject.to_string(),
-            reason: item.reason.as_str(),
-            description: item.description.clone(),
-        });
         let gaps = erasure.not_covered.iter();
         Self {
             status: erasure.status().as_str(),
             summary: erasure.summary(),
             erased_count: erasure.erased.len(),
             erased: erased.take(MAX_ITEMS).collect(),
-            remaining: remaining.take(MAX_ITEMS).collect(),
+            erasable: None,
+            remaining: list_remaining(&erasure.remaining),
+            candidates: list_candidates(&erasure.candidates),
             not_covered: gaps.map(ToString::to_string).collect(),
             unattributed_contents: erasure.unattributed_contents,
         }
     }
+}
+
+impl From<candor_client::ErasurePreview> for Erasure {
+    fn from(preview: candor_client::ErasurePreview) -> Self {
+        let erasable = preview.erasable.iter().take(MAX_ITEMS);
+        let erasable = erasable.map(|(subject, what)| format!("{subject}: {what}"));
+        Self {
+            status: "preview",
+            summary: preview.summary(),
+            erased_count: 0,
+            erased: Vec::new(),
+            erasable: Some(erasable.collect()),
+            remaining: list_remaining(&preview.remaining),
+            candidates: list_candidates(&preview.candidates),
+            not_covered: preview
+                .not_covered
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            unattributed_contents: preview.unattributed_contents,
+        }
+    }
+}
+
+fn list_remaining(remaining: &[candor_client::Remaining]) -> Vec<Remaining> {
+    let items = remaining.iter().map(|item| Remaining {
+        subject: item.subject.to_string(),
+        reason: item.reason.as_str(),
+        description: item.description.clone(),
+    });
+    items.take(MAX_ITEMS).collect()
+}
+
+fn list_candidates(candidates: &[candor_client::Candidate]) -> Vec<Candidate> {
+    let items = candidates.iter().map(|candidate| Candidate {
+        entry: candidate.entry.0,
+        subject: candidate.subject.to_string(),
+        entries: candidate.entries.iter().map(|seq| seq.0).collect(),
+        reason: candidate.reason.as_str(),
+        description: candidate.description(),
+    });
+    items.take(MAX_ITEMS).collect()
 }

@@ -15,7 +15,14 @@ from candor._candor import AuditTrail, Fields, Recorded
 from candor._client import AsyncClient, Client
 from candor._decision import Decision, current_decision
 from candor._disabled import NotRecorded
-from candor._erasure import Erasure, HoldChange, Remaining, WaitingErasure
+from candor._erasure import (
+    Candidate,
+    Erasure,
+    ErasurePreview,
+    HoldChange,
+    Remaining,
+    WaitingErasure,
+)
 from candor._logger import AIAuditLogger, AuditEntry, UnrecordedEntry
 from candor._models import RecordedModel
 from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
@@ -47,6 +54,7 @@ __all__ = [
     "AuditEntry",
     "AuditTrail",
     "BufferedClient",
+    "Candidate",
     "CandorError",
     "CandorWarning",
     "Client",
@@ -54,6 +62,7 @@ __all__ = [
     "Conflict",
     "Decision",
     "Erasure",
+    "ErasurePreview",
     "FieldError",
     "Fields",
     "HoldChange",

@@ -14,7 +14,16 @@ from candor._aliases import keyword_alias
 from candor._candor import AuditTrail, Connection, Recorded, SearchPage
 from candor._decision_frame import DecisionFrame
 from candor._disabled import DisabledConnection, is_disabled
-from candor._erasure import Erasure, HoldChange, to_erasure, to_hold_change
+from candor._erasure import (
+    Candidates,
+    Erasure,
+    ErasurePreview,
+    HoldChange,
+    to_erasure,
+    to_hold_change,
+    to_preview,
+    to_review,
+)
 from candor._frames import FrameBuilder, add_content, to_roles, unless_erased
 from candor._outcomes import to_outcomes
 from candor._requests import (
@@ -288,21 +297,46 @@ class Client(_Base):
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, call)
 
+    def preview_erasure(
+        self, *, person: Identifier | None = None, decision: Identifier | None = None
+    ) -> ErasurePreview:
+        """Lists what erasing a person or a decision would remove and leave. It erases nothing."""
+        return to_preview(self._connection.preview_erasure(*_to_target(person, decision)))
+
     def erase_person(
-        self, person: Identifier, *, reason: str, approver: str, lost_keys: Sequence[str] = ()
+        self,
+        person: Identifier,
+        *,
+        reason: str,
+        approver: str,
+        lost_keys: Sequence[str] = (),
+        include: Candidates = (),
+        exclude: Candidates = (),
     ) -> Erasure:
         """Erases the contents of every decision about a person, and their calls' cached outputs.
 
         A legal hold raises no error: check `Erasure.status`. If the client lacks a key that the
         tenant has registered, this erases the rest and raises `ConfigError`, unless `lost_keys`
         has the ID of that key.
+
+        Calls that only may be the person's are kept as `Erasure.candidates`. Pass those that are
+        as `include`, and the others as `exclude`.
         """
         name = _to_required(person, "person")
-        call = self._connection.erase_person(name, reason, approver, lost_keys)
+        call = self._connection.erase_person(
+            name, reason, approver, lost_keys, to_review(include, exclude)
+        )
         return to_erasure(call)
 
     def erase_decision(
-        self, decision: Identifier, *, reason: str, approver: str, roles: Sequence[str] = ()
+        self,
+        decision: Identifier,
+        *,
+        reason: str,
+        approver: str,
+        roles: Sequence[str] = (),
+        include: Candidates = (),
+        exclude: Candidates = (),
     ) -> Erasure:
         """Erases all contents of a decision, and the cached outputs of its calls.
 
@@ -310,7 +344,11 @@ class Client(_Base):
         had one of them. A legal hold raises no error: check `Erasure.status`.
         """
         name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
-        return to_erasure(self._connection.erase_decision(name, selected, reason, approver))
+        return to_erasure(
+            self._connection.erase_decision(
+                name, selected, reason, approver, to_review(include, exclude)
+            )
+        )
 
     def set_hold(
         self, subject: Identifier, *, approver: str, reason: str | None = None
@@ -534,20 +572,46 @@ class AsyncClient(_Base):
         call = self._connection.erase(subject, digest, reason, approver)
         return cast(Recorded, await call)
 
+    async def preview_erasure(
+        self, *, person: Identifier | None = None, decision: Identifier | None = None
+    ) -> ErasurePreview:
+        """See `Client.preview_erasure`."""
+        return to_preview(await self._connection.preview_erasure(*_to_target(person, decision)))
+
     async def erase_person(
-        self, person: Identifier, *, reason: str, approver: str, lost_keys: Sequence[str] = ()
+        self,
+        person: Identifier,
+        *,
+        reason: str,
+        approver: str,
+        lost_keys: Sequence[str] = (),
+        include: Candidates = (),
+        exclude: Candidates = (),
     ) -> Erasure:
         """See `Client.erase_person`."""
         name = _to_required(person, "person")
-        call = self._connection.erase_person(name, reason, approver, lost_keys)
+        call = self._connection.erase_person(
+            name, reason, approver, lost_keys, to_review(include, exclude)
+        )
         return to_erasure(await call)
 
     async def erase_decision(
-        self, decision: Identifier, *, reason: str, approver: str, roles: Sequence[str] = ()
+        self,
+        decision: Identifier,
+        *,
+        reason: str,
+        approver: str,
+        roles: Sequence[str] = (),
+        include: Candidates = (),
+        exclude: Candidates = (),
     ) -> Erasure:
         """See `Client.erase_decision`."""
         name, selected = _to_required(decision, "decision"), to_roles(roles, "roles")
-        return to_erasure(await self._connection.erase_decision(name, selected, reason, approver))
+        return to_erasure(
+            await self._connection.erase_decision(
+                name, selected, reason, approver, to_review(include, exclude)
+            )
+        )
 
     async def set_hold(
         self, subject: Identifier, *, approver: str, reason: str | None = None
@@ -631,6 +695,15 @@ class AsyncClient(_Base):
 
 def _hold_record(subject: Identifier, action: str, approver: str, reason: str | None) -> Record:
     return Record(subject, {"action": action, "approver": approver, "reason_code": reason}, "hold")
+
+
+def _to_target(person: Identifier | None, decision: Identifier | None) -> tuple[str, bool]:
+    """Returns the one name that is given, and whether it is a person's."""
+    if person is not None and decision is None:
+        return _to_required(person, "person"), True
+    if decision is not None and person is None:
+        return _to_required(decision, "decision"), False
+    raise TypeError("pass either `person` or `decision`")
 
 
 def _to_required(value: Identifier, name: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -15,8 +16,38 @@ class Remaining:
 
     subject: str
     reason: str
-    """`legal_hold`, `other_person`, `other_role`, `unattributed` or `permanent`."""
+    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece` or `permanent`."""
     description: str
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """Records of one case that may belong to a person. An erasure keeps them until a review."""
+
+    entry: int
+    """The first of their entries that has contents."""
+    subject: str
+    entries: list[int]
+    reason: str
+    """A name such as `branch` or `quotation`."""
+    description: str
+
+
+Candidates = Iterable[Candidate | int]
+
+
+@dataclass(frozen=True)
+class ErasurePreview:
+    """The effect that an erasure would have."""
+
+    summary: str
+    erasable: list[tuple[str, str]] = field(repr=False)
+    """The subject and a description of each content or cached output."""
+    remaining: list[Remaining] = field(repr=False)
+    candidates: list[Candidate]
+    not_covered: list[str]
+    branches: int
+    """For a whole case, the number of its branches. Several may be those of different people."""
 
 
 @dataclass(frozen=True)
@@ -33,7 +64,9 @@ class Erasure:
     summary: str = field(default="", compare=False)
     """How it ended and what to do next, for people."""
     unattributed_contents: int = field(default=0, compare=False)
-    """The number of contents that it came across and kept, because they name nobody."""
+    """The number of contents that may be the person's, and were kept because they name nobody."""
+    candidates: list[Candidate] = field(default_factory=list, compare=False)
+    """What may be the person's too. Read them, and erase again with `include` or `exclude`."""
 
     @property
     def is_blocked(self) -> bool:
@@ -86,12 +119,30 @@ def to_hold_change(recorded: Recorded, notes: tuple[list[str], list[Any]]) -> Ho
 
 def to_erasure(result: tuple[Any, ...]) -> Erasure:
     """Converts the result of the native module. If it has an error, raises that with the result."""
-    erased, remaining, not_covered, status, summary, unattributed, error = result
+    erased, remaining, not_covered, status, summary, unattributed, candidates, error = result
     remaining = [Remaining(*item) for item in remaining]
-    erasure = Erasure(erased, remaining, not_covered, status, summary, unattributed)
+    candidates = [Candidate(*item) for item in candidates]
+    erasure = Erasure(erased, remaining, not_covered, status, summary, unattributed, candidates)
     if error is None:
         return erasure
 
     error.args = (f"{summary} The cause: {error}",)
     error.erasure = erasure
     raise error
+
+
+def to_preview(result: tuple[Any, ...]) -> ErasurePreview:
+    """Converts the result of the native module."""
+    summary, erasable, remaining, candidates, not_covered, branches = result
+    remaining = [Remaining(*item) for item in remaining]
+    candidates = [Candidate(*item) for item in candidates]
+    return ErasurePreview(summary, erasable, remaining, candidates, not_covered, branches)
+
+
+def to_review(include: Candidates, exclude: Candidates) -> tuple[list[int], list[int]]:
+    """Returns the entries by which the native module names the candidates."""
+
+    def entries(candidates: Candidates) -> list[int]:
+        return [item.entry if isinstance(item, Candidate) else item for item in candidates]
+
+    return entries(include), entries(exclude)

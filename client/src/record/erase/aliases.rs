@@ -44,14 +44,16 @@ impl<'c> Names<'c> {
         !self.aliases.is_empty()
     }
 
+    pub(super) fn has_any(&self, persons: &BTreeSet<&str>) -> bool {
+        !persons.is_disjoint(&self.pseudonyms) || !persons.is_disjoint(&self.aliases)
+    }
+
     /// A span that names nobody is about the persons of its nearest ancestor that names any.
     pub(super) fn is_about_another(&self, record: Record<'c>) -> bool {
         let is_link = record.is_a(RecordKind::PersonLink) && !record.has(field::SPAN_ID);
         let parent =
             |child: &Record<'c>| self.by_span.get(child.get(field::PARENT_SPAN_ID)?).copied();
-        let is_foreign = |persons: BTreeSet<&str>| {
-            persons.is_disjoint(&self.pseudonyms) && persons.is_disjoint(&self.aliases)
-        };
+        let is_foreign = |persons: BTreeSet<&str>| !self.has_any(&persons);
 
         // A further name of this person is no other person.
         if is_link && parent(&record).is_some_and(|call| !is_foreign(persons(call))) {

@@ -1,6 +1,6 @@
 //! Finds the values that an erasure covers, erases them, and notes what remains.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
@@ -8,6 +8,7 @@ use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::ids::Seq;
 use candor_proto::ErrorCode;
+use candor_records::lineage::is_turn;
 use candor_records::packing::Dependencies;
 use candor_records::privacy::{PrivacyPolicy, Storage};
 use candor_records::retraction;
@@ -15,22 +16,25 @@ use candor_records::schema::field;
 use candor_records::view::Record;
 
 use super::aliases::{Names, persons};
+use super::candidate::{Candidate, CandidateReason, CandidateReview};
 use super::copies::{Copies, RelatedCase};
 use super::nested::{self, Nesting};
 use super::outcome::{ErasedValue, Erasure, Remaining, RemainingReason};
-use super::unattributed;
+use super::survey::{Survey, inventory_of, records_of};
 use super::values::{IN_FLIGHT_MAX, ValueToErase};
 use crate::client::Client;
 use crate::error::Error;
+use crate::record::case_id::by_decision;
 use crate::record::erasure_request::{ErasureRequest, decision_target};
 use crate::request::options::{ChangeOptions, WaitFor};
-use crate::request::record::{KEY_ROLE, Search};
+use crate::request::record::KEY_ROLE;
+use crate::response::recorded::Recorded;
 use crate::response::trail::AuditTrail;
 
 pub(super) struct Eraser<'e> {
     client: &'e Client,
     reason: &'e str,
-    approver: &'e str,
+    pub(super) approver: &'e str,
     options: ChangeOptions,
     /// The person's pseudonyms, if a person is being erased.
     pseudonyms: Option<Vec<String>>,
@@ -42,6 +46,10 @@ pub(super) struct Eraser<'e> {
     covered: BTreeSet<Subject>,
     /// The other cases that their calls and traces lead to.
     related: BTreeSet<Subject>,
+    /// The records that stay whole, unless they are included or turn out to be copies.
+    spared: BTreeSet<Seq>,
+    candidates: Vec<Candidate>,
+    review: CandidateReview,
     /// The values that wait for [`Self::flush`].
     queue: Vec<QueuedValue>,
     /// If set, values are listed here instead of being erased.
@@ -86,19 +94,38 @@ impl<'e> Eraser<'e> {
             seen_records: BTreeSet::new(),
             covered: BTreeSet::new(),
             related: BTreeSet::new(),
+            spared: BTreeSet::new(),
+            candidates: Vec::new(),
+            review: CandidateReview::default(),
             queue: Vec::new(),
             dry_run: None,
             result: Erasure::default(),
         }
     }
 
-    pub(super) async fn erase_person(&mut self, person: &str) -> Result<(), Error> {
-        let coverage = self.client.coverage(person).await?;
-        let names = coverage.names();
-        let found = self.client.find_pseudonyms(&names).await?;
-        self.pseudonyms = Some(names.clone());
+    /// Limits the erasure to what a survey has found to be the target's, or a review has included.
+    pub(super) fn limit_to(&mut self, survey: Survey, review: CandidateReview) {
+        self.spared = survey.spared;
+        for candidate in &survey.candidates {
+            if review.includes(candidate) == Some(true) {
+                for seq in &candidate.entries {
+                    self.spared.remove(seq);
+                }
+            }
+        }
+        self.candidates = survey.candidates;
+        self.result.not_covered.extend(survey.gaps);
+        self.review = review;
+    }
+
+    /// `found` are the entries that have any of the person's `names`.
+    pub(super) async fn erase_person(
+        &mut self,
+        names: &[String],
+        found: &[Recorded],
+    ) -> Result<(), Error> {
+        self.pseudonyms = Some(names.to_vec());
         self.result.is_found = !found.is_empty();
-        self.result.not_covered = coverage.gaps;
 
         let subjects: BTreeSet<_> = found
             .iter()
@@ -113,53 +140,102 @@ impl<'e> Eraser<'e> {
             self.erase_subject(subject, &[]).await?;
         }
 
-        for item in &found {
+        for item in found {
             self.erase_cached_output(&item.entry).await?;
         }
 
-        let mut inner = nested::find(self.client, &found, &names).await?;
+        let mut inner = nested::find(self.client, found, names).await?;
         inner.retain(|(subject, _)| !subjects.contains(subject));
-        self.erase_nested(inner).await?;
-
-        let last = found.first().map(|item| item.entry.seq);
-        let nearby = unattributed::find(self.client, last).await?;
-        self.count_unattributed(nearby).await
+        self.erase_nested(inner).await
     }
 
-    /// Counts the contents that name nobody in the related cases and in these, and lists the former.
-    pub(super) async fn count_unattributed(
+    /// Erases the included candidates, and lists the others. Returns the excluded ones.
+    pub(super) async fn settle_candidates(
         &mut self,
-        mut cases: BTreeSet<Subject>,
-    ) -> Result<(), Error> {
-        let nested = self.result.remaining_for(RemainingReason::Unattributed);
-        cases.extend(nested.map(|item| item.subject.clone()));
-        cases.extend(self.related.iter().cloned());
-        cases.retain(|subject| !self.covered.contains(subject));
-
-        for subject in cases {
+        roles: &[String],
+    ) -> Result<BTreeSet<Seq>, Error> {
+        for subject in &self.related - &self.covered {
             let trail = self.trail(&subject).await?;
-            let mut records = records_of(&trail);
-            let is_related = self.related.contains(&subject);
-            if !is_related && records.iter().any(|record| !persons(*record).is_empty()) {
-                continue;
-            }
+            self.add_trace_candidate(&trail);
+        }
 
-            records.retain(|record| {
-                persons(*record).is_empty() && !self.seen_records.contains(&record.entry.seq)
-            });
-            let count = readable_contents(&trail, &records).len();
-            self.result.unattributed_contents += count;
-            if is_related && count > 0 {
-                let description = "may belong to the same run, and has contents that name nobody: \
-                    if they should go too, erase the case by its ID";
-                self.add_remaining(
-                    &subject,
-                    RemainingReason::Unattributed,
-                    description.to_owned(),
-                );
+        let mut by_case = BTreeMap::<_, Vec<_>>::new();
+        for candidate in std::mem::take(&mut self.candidates) {
+            by_case
+                .entry(candidate.subject.clone())
+                .or_default()
+                .push(candidate);
+        }
+
+        let mut excluded = BTreeSet::new();
+        for (subject, candidates) in by_case {
+            let trail = self.trail(&subject).await?;
+            let included = self.sort_candidates(&trail, candidates, &mut excluded);
+            if !included.is_empty() && !self.note_hold(&trail) {
+                Box::pin(self.erase_records(&trail, &included, roles)).await?;
             }
         }
-        Ok(())
+        self.result
+            .candidates
+            .sort_by_key(|candidate| candidate.entry);
+        Ok(excluded)
+    }
+
+    /// Notes the candidates of one case that stay, and returns the records of the others.
+    fn sort_candidates<'t>(
+        &mut self,
+        trail: &'t AuditTrail,
+        candidates: Vec<Candidate>,
+        excluded: &mut BTreeSet<Seq>,
+    ) -> Vec<Record<'t>> {
+        let inventory = inventory_of(trail);
+        let records = records_of(trail).into_iter();
+        let mut left: BTreeMap<_, _> = records.map(|record| (record.entry.seq, record)).collect();
+        left.retain(|seq, _| !self.seen_records.contains(seq));
+
+        let mut included = Vec::new();
+        for listed in candidates {
+            // It may have been erased as a copy meanwhile, or be part of an earlier candidate.
+            let records: Vec<_> = listed
+                .entries
+                .iter()
+                .filter_map(|seq| left.remove(seq))
+                .collect();
+            let Some(candidate) = Candidate::new(&records, &inventory, listed.reason) else {
+                continue;
+            };
+
+            let entry = candidate.entry;
+            match self.review.includes(&candidate) {
+                Some(true) => included.extend(records),
+                Some(false) => {
+                    excluded.insert(entry);
+                    let description = format!("entry {entry} was reviewed, and is somebody else's");
+                    self.add_remaining(&trail.subject, RemainingReason::OtherPerson, description);
+                }
+                None => {
+                    let contents = records
+                        .iter()
+                        .flat_map(|record| inventory.readable(*record));
+                    self.result.unattributed_contents += contents.count();
+                    let description = format!("from entry {entry} on, {}", candidate.description());
+                    self.add_remaining(&trail.subject, RemainingReason::Unattributed, description);
+                    self.result.candidates.push(candidate);
+                }
+            }
+        }
+        included
+    }
+
+    /// Lists the records that name nobody in a case of the same trace.
+    fn add_trace_candidate(&mut self, trail: &AuditTrail) {
+        let mut records = records_of(trail);
+        records.retain(|record| persons(*record).is_empty());
+        self.candidates.extend(Candidate::new(
+            &records,
+            &inventory_of(trail),
+            CandidateReason::SameTrace,
+        ));
     }
 
     /// Erases the cases inside the person's decisions that name nobody, and lists the others.
@@ -180,15 +256,7 @@ impl<'e> Eraser<'e> {
                         description.to_owned(),
                     );
                 }
-                (Nesting::Possible, false) => {
-                    let description = "names nobody, and was made during a decision about this \
-                        person in the same trace: if it is about them, erase the case by its ID";
-                    self.add_remaining(
-                        &subject,
-                        RemainingReason::Unattributed,
-                        description.to_owned(),
-                    );
-                }
+                (Nesting::Possible, false) => self.add_trace_candidate(&trail),
             }
         }
 
@@ -250,21 +318,22 @@ impl<'e> Eraser<'e> {
         }
 
         let Partition {
-            own: own_records,
+            own: mut own_records,
             others,
             has_aliases,
         } = self.partition(&trail);
-        if has_aliases && others.is_empty() {
+        let count = own_records.len();
+        own_records.retain(|record| !self.spared.contains(&record.entry.seq));
+        if has_aliases && others.is_empty() && own_records.len() == count {
             self.record_requests(slice::from_ref(subject)).await?;
         }
 
         let entries = trail.entries.iter().map(|event| &event.entry);
         let retracted = retraction::retracted(&entries.collect::<Vec<_>>());
-        let erased = erased_digests(&trail);
+        let inventory = inventory_of(&trail);
         for record in others {
-            let mut contents = record.body.content.values();
-            let is_doubtful = retracted.contains_key(&record.entry.seq)
-                && contents.any(|content| !erased.contains(&content.digest));
+            let is_doubtful =
+                retracted.contains_key(&record.entry.seq) && !inventory.contents(record).is_empty();
             let description = self.describe_other(record.entry, is_doubtful);
             self.add_remaining(subject, RemainingReason::OtherPerson, description);
         }
@@ -364,9 +433,15 @@ impl<'e> Eraser<'e> {
         self.related.insert(subject.clone());
         let trail = self.trail(subject).await?;
         let mut records = records_of(&trail);
-        let is_covered = case.is_covered(&records, names);
+        let is_spared_call =
+            |record: &Record<'_>| is_turn(*record) && self.spared.contains(&record.entry.seq);
+        let is_covered = case.is_covered(&records, names) && !records.iter().any(is_spared_call);
         records.retain(|record| is_covered || case.has_copy(*record));
-        if readable_contents(&trail, &records).is_empty() {
+        let inventory = inventory_of(&trail);
+        if records
+            .iter()
+            .all(|record| inventory.readable(*record).is_empty())
+        {
             return Ok(());
         }
 
@@ -385,22 +460,33 @@ impl<'e> Eraser<'e> {
         records: &[Record<'_>],
         roles: &[String],
     ) -> Result<(), Error> {
-        let erased = erased_digests(trail);
+        for record in records {
+            self.spared.remove(&record.entry.seq);
+        }
+        let inventory = inventory_of(trail);
+        let pieces = inventory.pieces(|seq| self.spared.contains(&seq));
+
         let first_queued = self.queue.len();
         for record in records {
             if !self.seen_records.insert(record.entry.seq) {
                 continue;
             }
 
-            let mut contents: Vec<_> = record.body.content.iter().collect();
-            // Without the key, contents that an interrupted erasure leaves are unreadable already.
-            contents.sort_by_key(|(role, _)| *role != KEY_ROLE);
+            // The key comes first, so what an interrupted erasure leaves is unreadable already.
+            for (role, digest) in inventory.contents(*record) {
+                if !roles.is_empty() && !roles.contains(role) {
+                    continue;
+                }
 
-            for (role, content) in contents {
-                let is_selected = roles.is_empty() || roles.contains(role);
-                if is_selected && !erased.contains(&content.digest) {
-                    let description = format!("{} of entry {}", escaped(role), record.entry.seq);
-                    self.enqueue(&trail.subject, content.digest, description);
+                let description = format!("{} of entry {}", escaped(role), record.entry.seq);
+                if pieces.contains(&digest) {
+                    let description = format!(
+                        "{description} is needed to read other records, which may be a stranger's: \
+                         to lose those too, erase the whole case by its ID"
+                    );
+                    self.add_remaining(&trail.subject, RemainingReason::SharedPiece, description);
+                } else {
+                    self.enqueue(&trail.subject, digest, description);
                 }
             }
         }
@@ -423,12 +509,27 @@ impl<'e> Eraser<'e> {
             return Ok(());
         };
 
-        let search = Search {
-            decision: Some(id.clone()),
-            ..Search::default()
-        };
-        for item in self.client.find_all(&search).await? {
-            self.erase_cached_output(&item.entry).await?;
+        // A case can have cached answers while all its records wait in a journal.
+        let inventory = inventory_of(trail);
+        let mut ids = inventory.cache_ids();
+        ids.insert(id);
+        let searches: Vec<_> = ids
+            .into_iter()
+            .map(|id| by_decision(id.to_owned()))
+            .collect();
+        for item in self
+            .client
+            .find_each(&searches)
+            .await?
+            .into_iter()
+            .flatten()
+        {
+            if inventory
+                .owner(&item.entry)
+                .is_none_or(|owner| !self.spared.contains(&owner))
+            {
+                self.erase_cached_output(&item.entry).await?;
+            }
         }
 
         for read_seq in records
@@ -457,7 +558,7 @@ impl<'e> Eraser<'e> {
         }
 
         let trail = self.client.auditlog(&entry.subject.to_string()).await?;
-        if erased_digests(&trail).contains(&digest) {
+        if inventory_of(&trail).is_erased(&digest) {
             return Ok(());
         }
 
@@ -538,11 +639,6 @@ impl<'e> Eraser<'e> {
     }
 }
 
-pub(super) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
-    let entries = trail.entries.iter().map(|event| &event.entry);
-    entries.filter_map(Record::of).collect()
-}
-
 /// Notes with the last value the other contents that are rebuilt from these values.
 fn name_affected_turns(trail: &AuditTrail, erased: &mut [QueuedValue]) {
     let dependencies = Dependencies::new(trail.entries.iter().map(|event| &event.entry));
@@ -564,43 +660,12 @@ fn name_affected_turns(trail: &AuditTrail, erased: &mut [QueuedValue]) {
     }
 }
 
-fn erased_digests(trail: &AuditTrail) -> BTreeSet<[u8; 32]> {
-    let digests = trail
-        .entries
-        .iter()
-        .filter_map(|event| match &event.entry.body {
-            Body::Erase(erase) => Some(erase.digest),
-            _ => None,
-        });
-    digests.collect()
-}
-
 fn readable_roles(trail: &AuditTrail) -> BTreeSet<&String> {
-    readable_contents(trail, &records_of(trail))
-        .into_iter()
+    let inventory = inventory_of(trail);
+    let records = records_of(trail).into_iter();
+    records
+        .flat_map(|record| inventory.readable(record))
         .collect()
-}
-
-/// Returns the role of each content that is not erased, and whose key is not either.
-fn readable_contents<'t>(trail: &AuditTrail, records: &[Record<'t>]) -> Vec<&'t String> {
-    let erased = erased_digests(trail);
-    let mut roles = Vec::new();
-    for record in records {
-        let contents = &record.body.content;
-        if contents
-            .get(KEY_ROLE)
-            .is_some_and(|key| erased.contains(&key.digest))
-        {
-            continue;
-        }
-
-        for (role, content) in contents {
-            if role != KEY_ROLE && !erased.contains(&content.digest) {
-                roles.push(role);
-            }
-        }
-    }
-    roles
 }
 
 /// Lists the fields in the ledger, and points out those that today's policy would not put there.

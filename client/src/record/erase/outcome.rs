@@ -1,10 +1,12 @@
 //! The result of an erasure. Front ends show it, and judge nothing themselves.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use candor_ledger::entry::Subject;
 use candor_ledger::escape::escaped;
 
+use super::candidate::Candidate;
 use crate::error::Error;
 use crate::record::person::Gap;
 use crate::response::recorded::Recorded;
@@ -19,8 +21,9 @@ pub struct Erasure {
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which the erasure could not look for the person.
     pub not_covered: Vec<Gap>,
-    /// The number of contents that it came across and kept, because they name nobody. It examines
-    /// only the calls around the person's last entry, so the ledger may have more.
+    /// What may belong to the target too, and awaits a review.
+    pub candidates: Vec<Candidate>,
+    /// The number of contents that may belong to the target, and that it kept because they name nobody.
     pub unattributed_contents: usize,
     /// Whether the ledger has any entry about the target.
     pub(super) is_found: bool,
@@ -34,7 +37,8 @@ pub struct Erasure {
 pub enum ErasureStatus {
     /// Everything that it covers is gone, by this call or an earlier one.
     Complete,
-    /// A legal hold or a missing tenant key has kept something. The rest is erased.
+    /// Candidates await a review, or a legal hold, a missing tenant key or a shared piece has kept
+    /// something. The rest is erased.
     Incomplete,
     /// The ledger has nothing about the target.
     NotFound,
@@ -52,6 +56,12 @@ pub struct ErasurePreview {
     pub remaining: Vec<Remaining>,
     /// The parts of the ledger in which it could not look for the person.
     pub not_covered: Vec<Gap>,
+    /// What may belong to the target too, and would await a review.
+    pub candidates: Vec<Candidate>,
+    /// See [`Erasure::unattributed_contents`].
+    pub unattributed_contents: usize,
+    /// For a whole case, the number of its branches. Several may be those of different people.
+    pub branches: usize,
 }
 
 /// One erased content or cached output.
@@ -92,6 +102,35 @@ pub enum RemainingReason {
     OtherRole,
     /// A decision or a trace names nobody, and may or may not be part of one about the person.
     Unattributed,
+    /// Records that may be somebody else's are rebuilt from the content.
+    SharedPiece,
+}
+
+impl ErasurePreview {
+    /// Says in sentences what the erasure would do.
+    pub fn summary(&self) -> String {
+        let subjects = self.erasable.iter().map(|(subject, _)| subject);
+        let cases: BTreeSet<_> = subjects
+            .filter(|subject| matches!(subject, Subject::Decision(_)))
+            .collect();
+        let values = counted(self.erasable.len(), "value");
+        let mut sentences = vec![format!(
+            "This would erase {values} of {}.",
+            counted(cases.len(), "case")
+        )];
+
+        if self.branches > 1 {
+            let count = self.branches;
+            sentences.push(format!(
+                "The case has {count} branches, which may be those of different people."
+            ));
+        }
+        if !self.candidates.is_empty() {
+            let candidates = counted(self.candidates.len(), "candidate");
+            sentences.push(format!("It would leave {candidates} for a review."));
+        }
+        sentences.join(" ")
+    }
 }
 
 impl Erasure {
@@ -99,7 +138,7 @@ impl Erasure {
     pub fn status(&self) -> ErasureStatus {
         if self.interruption.is_some() {
             ErasureStatus::Unknown
-        } else if self.is_blocked() || self.lacks_key() {
+        } else if !self.obstacles().is_empty() {
             ErasureStatus::Incomplete
         } else if self.is_found {
             ErasureStatus::Complete
@@ -131,18 +170,16 @@ impl Erasure {
     /// Says in sentences how it ended, and what to do next. It leaves out [`Self::error`], which can
     /// name a node.
     pub fn summary(&self) -> String {
-        let erased = match self.erased.len() {
-            1 => "1 value".to_owned(),
-            count => format!("{count} values"),
-        };
-
+        let erased = counted(self.erased.len(), "value");
         let mut summary = match self.status() {
             ErasureStatus::Complete if self.erased.is_empty() => {
                 "There was nothing left to erase.".to_owned()
             }
             ErasureStatus::Complete => format!("Erased {erased} on all nodes."),
             ErasureStatus::Incomplete => {
-                let (cause, remedy) = self.obstacle();
+                let (causes, remedies): (Vec<_>, Vec<_>) = self.obstacles().into_iter().unzip();
+                let cause = causes.join(", and ");
+                let remedy = remedies.join(" and ");
                 format!(
                     "The erasure is incomplete: {cause}. Erased {erased}. Repeat it after {remedy}."
                 )
@@ -160,36 +197,47 @@ impl Erasure {
         if let Some(notice) = self.unattributed_notice() {
             summary = format!("{summary} It kept {notice}.");
         }
-        if self
-            .remaining_for(RemainingReason::Unattributed)
-            .next()
-            .is_some()
-        {
-            summary.push_str(" Check the remaining decisions that name nobody.");
-        }
         summary
     }
 
-    /// Describes [`Self::unattributed_contents`], if there are any.
+    /// Describes [`Self::unattributed_contents`], unless there are none or they are the candidates'.
     #[doc(hidden)]
     pub fn unattributed_notice(&self) -> Option<String> {
-        match self.unattributed_contents {
-            0 => None,
-            1 => Some("at least 1 content that names nobody".to_owned()),
-            count => Some(format!("at least {count} contents that name nobody")),
-        }
+        let contents = counted(self.unattributed_contents, "content");
+        let is_needed = self.unattributed_contents > 0 && self.candidates.is_empty();
+        is_needed.then(|| format!("{contents} in other cases of the same trace"))
     }
 
-    /// Returns why the erasure is incomplete, and what has to happen.
-    fn obstacle(&self) -> (&'static str, &'static str) {
-        match (self.is_blocked(), self.lacks_key()) {
-            (true, true) => (
-                "a legal hold blocks part of it, and a tenant key is missing",
-                "the hold is lifted and the key is added",
-            ),
-            (true, false) => ("a legal hold blocks part of it", "the hold is lifted"),
-            (false, _) => ("a tenant key is missing", "the key is added"),
+    /// Returns each reason why the erasure is incomplete, with what has to happen.
+    fn obstacles(&self) -> Vec<(String, &'static str)> {
+        let mut obstacles = Vec::new();
+        if self.is_blocked() {
+            obstacles.push((
+                "a legal hold blocks part of it".to_owned(),
+                "the hold is lifted",
+            ));
         }
+        if self.lacks_key() {
+            obstacles.push(("a tenant key is missing".to_owned(), "the key is added"));
+        }
+        if !self.candidates.is_empty() {
+            let cause = format!(
+                "{} may belong to it too",
+                counted(self.candidates.len(), "candidate")
+            );
+            obstacles.push((
+                cause,
+                "you have read each candidate, to include or exclude it",
+            ));
+        } else if self
+            .remaining_for(RemainingReason::SharedPiece)
+            .next()
+            .is_some()
+        {
+            let cause = "other people's records are rebuilt from some of its contents";
+            obstacles.push((cause.to_owned(), "those records are erased"));
+        }
+        obstacles
     }
 
     fn lacks_key(&self) -> bool {
@@ -226,6 +274,7 @@ impl RemainingReason {
             Self::Permanent => "permanent",
             Self::OtherRole => "other_role",
             Self::Unattributed => "unattributed",
+            Self::SharedPiece => "shared_piece",
         }
     }
 }
@@ -239,4 +288,9 @@ impl fmt::Display for Remaining {
             self.description
         )
     }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    let ending = if count == 1 { "" } else { "s" };
+    format!("{count} {noun}{ending}")
 }

@@ -8,7 +8,7 @@ use candor_ledger::fingerprint::FieldError;
 use candor_ledger::ids::Seq;
 use candor_records::schema::RecordKind;
 
-use super::eraser::records_of;
+use super::survey::records_of;
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::erasure_request::{ErasureRequest, decision_targets};

@@ -1,0 +1,244 @@
+//! Finds out which records are a person's, and which only may be, before any is erased or disclosed.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use candor_ledger::entry::{Entry, Subject};
+use candor_ledger::ids::Seq;
+use candor_proto::ErrorCode;
+use candor_records::inventory::Inventory;
+use candor_records::lineage::{Division, Follow, Lineage, is_turn};
+use candor_records::schema::{RecordKind, field};
+use candor_records::turn::TurnMarks;
+use candor_records::view::Record;
+
+use super::aliases::Names;
+use super::branches::Branches;
+use super::candidate::{Candidate, CandidateReason};
+use super::copies::is_observed;
+use super::nearby;
+use crate::client::Client;
+use crate::error::Error;
+use crate::record::person::Gap;
+use crate::response::trail::AuditTrail;
+
+/// The most cases that are examined as other branches.
+const BRANCHES_MAX: usize = 1_000;
+
+/// The records from which a survey starts.
+#[derive(Clone, Copy)]
+pub(in crate::record) enum Start<'s> {
+    /// Those that name any of these pseudonyms.
+    Person(&'s [String]),
+    /// The calls that have this ID as their trace or session.
+    Calls(&'s str),
+    WholeCase,
+}
+
+#[derive(Default)]
+pub(in crate::record) struct Survey {
+    pub(in crate::record) candidates: Vec<Candidate>,
+    /// The records of the examined cases that are not known to be the person's.
+    pub(super) spared: BTreeSet<Seq>,
+    /// The calls that only the person's words lead to.
+    pub(super) quoting: BTreeSet<Seq>,
+    pub(in crate::record) gaps: Vec<Gap>,
+    /// The person's readable calls, case by case.
+    own_calls: Vec<Entry>,
+    examined: BTreeSet<Subject>,
+    pending: VecDeque<(Subject, CandidateReason)>,
+    is_cut: bool,
+}
+
+impl Survey {
+    /// Examines these cases, and the branches that their stored links lead to. It reads no contents.
+    pub(in crate::record) async fn new(
+        client: &Client,
+        cases: BTreeSet<Subject>,
+        start: Start<'_>,
+        follow: Follow,
+    ) -> Result<Self, Error> {
+        let mut survey = Self {
+            examined: cases.clone(),
+            ..Self::default()
+        };
+        for case in &cases {
+            let trail = client.trail_or_empty(case).await?;
+            let records = records_of(&trail);
+            let branches = Box::pin(Branches::find(client, &records)).await?;
+            let division = start.divide(client, &records, &branches.forks, follow);
+            survey.add_own(&trail, &division, &branches);
+        }
+
+        let mut count = 0;
+        while count < BRANCHES_MAX
+            && let Some((case, reason)) = survey.pending.pop_front()
+        {
+            let trail = client.trail_or_empty(&case).await?;
+            let branches = Box::pin(Branches::find(client, &records_of(&trail))).await?;
+            survey.add_branch(&trail, &branches, reason);
+            count += 1;
+        }
+        if survey.is_cut || !survey.pending.is_empty() {
+            survey.gaps.push(Gap::FurtherBranches);
+        }
+        Ok(survey)
+    }
+
+    /// Adds the calls nearby that quote the person, and those that were `listed` as such before.
+    pub(in crate::record) async fn add_quotations(
+        &mut self,
+        client: &Client,
+        listed: &BTreeSet<Seq>,
+    ) -> Result<(), Error> {
+        let mut nearby = Box::pin(nearby::search(client, &self.own_calls, &self.examined)).await?;
+        if nearby.unread > 0 {
+            self.gaps.push(Gap::UnreadCalls(nearby.unread));
+        }
+
+        for seq in listed {
+            let subject = match client.entry(*seq).await {
+                // Its case has expired.
+                Err(error) if error.error_code() == Some(ErrorCode::EntryNotFound) => continue,
+                found => found?.entry.subject,
+            };
+            let calls = nearby.found.entry(subject).or_default();
+            calls.entry(*seq).or_insert(CandidateReason::ListedBefore);
+        }
+
+        for (case, calls) in nearby.found {
+            if self.examined.insert(case.clone()) {
+                let trail = client.trail_or_empty(&case).await?;
+                let branches = Box::pin(Branches::find(client, &records_of(&trail))).await?;
+                self.add_quoting(&trail, &branches, &calls);
+            }
+        }
+        Ok(())
+    }
+
+    fn add_own(&mut self, trail: &AuditTrail, division: &Division<'_>, branches: &Branches) {
+        let inventory = inventory_of(trail);
+        for record in division.own.iter().copied() {
+            if is_observed(record) && !inventory.readable(record).is_empty() {
+                self.own_calls.push(record.entry.clone());
+            }
+        }
+        self.follow_links(&division.own, branches);
+
+        for line in &division.doubtful {
+            self.spare(line);
+            self.candidates
+                .extend(Candidate::new(line, &inventory, CandidateReason::SameCase));
+            self.follow_links(line, branches);
+        }
+    }
+
+    fn add_branch(&mut self, trail: &AuditTrail, branches: &Branches, reason: CandidateReason) {
+        let inventory = inventory_of(trail);
+        let records = records_of(trail);
+        self.spare(&records);
+        for line in unnamed_lines(&records, branches) {
+            self.candidates
+                .extend(Candidate::new(&line, &inventory, reason));
+            self.follow_links(&line, branches);
+        }
+    }
+
+    fn add_quoting(
+        &mut self,
+        trail: &AuditTrail,
+        branches: &Branches,
+        calls: &BTreeMap<Seq, CandidateReason>,
+    ) {
+        let inventory = inventory_of(trail);
+        let records = records_of(trail);
+        self.spare(&records);
+
+        for mut line in unnamed_lines(&records, branches) {
+            let quoting: Vec<_> = line
+                .iter()
+                .filter_map(|record| calls.get_key_value(&record.entry.seq))
+                .collect();
+            let Some((_, reason)) = quoting.first() else {
+                continue;
+            };
+            self.quoting.extend(quoting.iter().map(|(seq, _)| **seq));
+
+            // One case can have the summaries of all users, so only a single conversation goes whole.
+            let is_start = |record: &&Record<'_>| {
+                is_turn(**record) && TurnMarks::of(**record).follows.is_none()
+            };
+            if line.iter().filter(is_start).count() != 1 {
+                line.retain(|record| calls.contains_key(&record.entry.seq));
+            }
+            self.candidates
+                .extend(Candidate::new(&line, &inventory, **reason));
+        }
+    }
+
+    fn spare(&mut self, records: &[Record<'_>]) {
+        self.spared
+            .extend(records.iter().map(|record| record.entry.seq));
+    }
+
+    fn follow_links(&mut self, records: &[Record<'_>], branches: &Branches) {
+        self.is_cut |= branches.is_cut;
+        let linked = records
+            .iter()
+            .filter_map(|record| branches.cases.get(&record.entry.seq));
+        for (case, reason) in linked.flatten() {
+            if self.examined.insert(case.clone()) {
+                self.pending.push_back((case.clone(), *reason));
+            }
+        }
+    }
+}
+
+impl Start<'_> {
+    pub(super) fn divide<'e>(
+        self,
+        client: &Client,
+        records: &[Record<'e>],
+        forks: &BTreeSet<String>,
+        follow: Follow,
+    ) -> Division<'e> {
+        let lineage = Lineage::new(records, forks);
+        match self {
+            Self::Person(pseudonyms) => {
+                let names = Names::new(pseudonyms.iter().map(String::as_str).collect(), records);
+                let is_own = |record| names.has_any(&lineage.stated_persons(record));
+                lineage.divide(is_own, |record| names.is_about_another(record), follow)
+            }
+            Self::Calls(id) => {
+                let session = client.session_key(id);
+                let is_own = |record: Record<'_>| {
+                    let has_id = record.get(field::TRACE_ID) == Some(id)
+                        || record.get(field::CALL_ID) == Some(&session);
+                    // A tool's record has the trace of the call before.
+                    has_id && !record.is_a(RecordKind::Tool)
+                };
+                lineage.divide(is_own, |_| false, follow)
+            }
+            Self::WholeCase => lineage.divide(|_| true, |_| false, follow),
+        }
+    }
+}
+
+/// A line that names somebody is theirs.
+fn unnamed_lines<'e>(records: &[Record<'e>], branches: &Branches) -> Vec<Vec<Record<'e>>> {
+    let lineage = Lineage::new(records, &branches.forks);
+    let mut lines = lineage.lines();
+    lines.retain(|line| {
+        line.iter()
+            .all(|record| lineage.stated_persons(*record).is_empty())
+    });
+    lines
+}
+
+pub(super) fn records_of(trail: &AuditTrail) -> Vec<Record<'_>> {
+    let entries = trail.entries.iter().map(|event| &event.entry);
+    entries.filter_map(Record::of).collect()
+}
+
+pub(super) fn inventory_of(trail: &AuditTrail) -> Inventory<'_> {
+    Inventory::new(trail.entries.iter().map(|event| &event.entry))
+}
