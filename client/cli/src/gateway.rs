@@ -85,7 +85,9 @@ pub(crate) fn run(args: Arguments, output: Output) -> anyhow::Result<ExitCode> {
     match args.command {
         Some(Command::DeadLetters(command)) => return crate::dead_letters::run(&command, output),
         Some(Command::Example) => {
-            write_data(EXAMPLE.as_bytes())?;
+            // The constant must stay readable as a `Config`, which cannot gain a key.
+            let example = EXAMPLE.replace("#store_embeddings = true", "store_embeddings = false");
+            write_data(example.as_bytes())?;
             return Ok(ExitCode::SUCCESS);
         }
         Some(Command::Status { folder }) => return print_status(&folder, output),

@@ -114,6 +114,14 @@ fn describe(options: &Options, started: &Started) -> String {
                 "each call needs a token, as its API key or in `x-candor-token`",
             );
         }
+        row(
+            "headers",
+            "send `x-candor-person: CUSTOMER` and `x-session-id: CHAT` with every call,",
+        );
+        row(
+            "",
+            "so that a report or an erasure finds all of a person's calls",
+        );
     } else {
         row("models", "to record model calls, add `--upstream URL`");
     }

@@ -131,11 +131,13 @@ impl TraceIndex {
     ) -> Option<TraceContext> {
         let index = self.responses.lock();
         let step = history.steps.back()?;
-        let mut ids = step
-            .tools
-            .iter()
-            .flat_map(ToolUse::ids)
-            .chain(&step.response_id);
+        // Results that a message follows may be a prompt's examples.
+        let tools = if history.ends_in_result {
+            step.tools.as_slice()
+        } else {
+            &[]
+        };
+        let mut ids = tools.iter().flat_map(ToolUse::ids).chain(&step.response_id);
         ids.find_map(|id| {
             let call = index.origins.get(&ScopedId::new(caller, id))?.as_ref()?;
             call.gave(step, id, persons).then(|| call.trace.clone())

@@ -135,7 +135,7 @@ class Copies(unittest.TestCase):
             self.assertTrue(own.is_readable())
             erasure = erase(name)
             self.assertFalse(own.is_readable(), erasure)
-            self.assertGreater(erasure["unattributed_contents"], 0)
+            self.assertEqual(erasure["unattributed_contents"], 0)
         self.assertIn(stranger.secret, run("record", "show", stranger.trace, "--contents"))
 
 

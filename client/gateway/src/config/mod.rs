@@ -52,6 +52,9 @@ pub struct Settings {
     /// Whether to store ingested prompts and responses as encrypted contents.
     #[serde(default, alias = "keep_told")]
     pub store_ingested_content: bool,
+    /// Whether a route that stores contents also stores the vectors of embeddings.
+    #[serde(default = "route::enabled")]
+    pub(crate) store_embeddings: bool,
     /// Whether to reject requests whose `Host` is not loopback, unless callers are authenticated.
     #[serde(default)]
     pub(crate) check_host: bool,

@@ -156,6 +156,7 @@ impl From<Config> for Settings {
             max_buffered_bytes: max_buffered_bytes(),
             max_journal_bytes: max_journal_bytes(),
             store_ingested_content: config.keep_told,
+            store_embeddings: true,
             check_host: false,
             tls: None,
             auth: None,

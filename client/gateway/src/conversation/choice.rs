@@ -10,6 +10,7 @@ use std::time::Duration;
 use candor_client::Error;
 use candor_records::action::is_unique_id;
 use candor_records::schema::RecordKind;
+use candor_records::turn::branch_key;
 
 use super::clues::{CaseSource, ClueMaker, Clues, StepClue};
 use super::index::{Index, Name, PAGE_LEN, Summary};
@@ -36,12 +37,24 @@ pub(super) struct Choice {
     pub(super) persons: Vec<String>,
     /// The call that gave each answer in [`Clues::steps`].
     pub(super) origins: Vec<Origin>,
+    pub(super) previous: Option<Previous>,
+    /// The key of a recorded answer that the call continues outside that answer's case.
+    pub(super) branch: Option<String>,
     /// The time for which the call waits before this choice is final.
     pub(super) timeout: Duration,
     /// True if the call that it refers to may not have arrived yet.
     pub(super) is_missing: bool,
     /// True if the call that started a background response has its result already.
     pub(super) has_result: bool,
+}
+
+/// The turn that a call continues.
+pub(super) struct Previous {
+    pub(super) call: Arc<Summary>,
+    /// True if an ID links the two, and not just equal text.
+    pub(super) is_stated: bool,
+    /// The mark of the history up to the reply to it, if later turns were not found.
+    pub(super) reply: Option<String>,
 }
 
 /// The result of the search for the call that gave an answer.
@@ -99,6 +112,44 @@ impl Origin {
 }
 
 impl Choice {
+    /// Gives a call its case, its persons and its link.
+    pub(super) fn apply(&self, call: &mut Summary, clues: &Clues, maker: &ClueMaker<'_>) {
+        call.case
+            .clone_from(self.case.as_ref().unwrap_or(&clues.own_case));
+        for person in &self.persons {
+            if !call.persons.contains(person) {
+                call.persons.push(person.clone());
+            }
+        }
+        if !call.is_a(RecordKind::Inference) || clues.fetches.is_some() {
+            return;
+        }
+
+        if let Some(previous) = &self.previous {
+            let span = &previous.call.span_id;
+            if previous.is_stated {
+                call.marks.stated = Some(span.clone());
+            } else {
+                call.marks.guessed = Some(span.clone());
+            }
+
+            if previous.call.case == call.case {
+                call.marks.follows = Some(span.clone());
+                call.marks.reply.clone_from(&previous.reply);
+                // The first call of a run is the parent of all later calls.
+                let last_step = clues.steps.first();
+                if call.parent_span_id.is_none() && last_step.is_some_and(|step| step.has_results) {
+                    let first = previous.call.parent_span_id.as_ref();
+                    call.parent_span_id = Some(first.unwrap_or(span).clone());
+                }
+            }
+        }
+        if clues.context.is_some() || call.call_id.is_some() {
+            call.marks.context.clone_from(&clues.context);
+            call.marks.seal = Some(maker.seal(&call.span_id, &call.case));
+        }
+    }
+
     fn join(&mut self, call: &Summary) {
         self.case = Some(call.case.clone());
         self.persons.clone_from(&call.persons);
@@ -147,12 +198,22 @@ impl Chooser<'_> {
             origins.push(self.find_origin(step, &calls).await?);
         }
 
-        let mut choice = self.by_history(origins);
-        match &self.clues.source {
-            CaseSource::Explicit => {
-                choice.case = None;
-                choice.persons.clear();
+        let mut choice = self.read_history(origins);
+        if matches!(self.clues.source, CaseSource::Random | CaseSource::Trace)
+            && let Some(previous) = &choice.previous
+        {
+            let call = Arc::clone(&previous.call);
+            if previous.is_stated {
+                choice.join(&call);
+            } else if self.has_same_person(&call)
+                || !(is_collected(&call, &choice.origins) || self.is_fork(previous).await?)
+            {
+                choice.case = Some(call.case.clone());
             }
+        }
+
+        match &self.clues.source {
+            CaseSource::Explicit => return Ok(choice),
             CaseSource::Session(key) => self.apply_session(&mut choice, key, &calls),
             // Another call of the trace may have joined a conversation.
             CaseSource::Trace if choice.case.is_none() => {
@@ -169,6 +230,7 @@ impl Chooser<'_> {
         if !self.call.persons.is_empty() {
             choice.persons.clear();
         }
+        choice.branch = self.find_branch(&choice, &calls);
         Ok(choice)
     }
 
@@ -209,23 +271,14 @@ impl Chooser<'_> {
         calls
     }
 
-    fn by_history(&self, mut origins: Vec<Origin>) -> Choice {
-        // An answer in an equal history says more than a later one that is equal only by itself.
+    /// Finds the previous turn, and how long to wait for a better one.
+    fn read_history(&self, origins: Vec<Origin>) -> Choice {
         let strong_index = origins.iter().position(Origin::is_strong);
         let strong = strong_index.and_then(|index| origins.get(index)?.call().cloned());
-        if let Some(strong) = &strong {
-            for origin in origins.iter_mut().take_while(|origin| !origin.is_strong()) {
-                if origin.call().is_none_or(|call| call.case != strong.case) {
-                    *origin = Origin::Missing;
-                }
-            }
-        }
-
-        let mut choice = Choice::default();
-        let mut weak = origins.iter().take_while(|origin| !origin.is_strong());
-        if let Some(previous) = weak.find_map(Origin::call).or(strong.as_ref()) {
-            choice.join(previous);
-        }
+        let mut choice = Choice {
+            previous: self.find_previous(&origins),
+            ..Choice::default()
+        };
 
         // An equal history is of this conversation once it is past the opening, or if the same person
         // has just had it. Only a tool's record then needs the very last call.
@@ -234,9 +287,12 @@ impl Chooser<'_> {
         let is_own_last_call = strong_index == Some(0)
             && !self.call.persons.is_empty()
             && strong.as_ref().is_some_and(|call| self.is_recent(call));
+        let previous = choice.previous.as_ref().map(|previous| &previous.call.case);
         let is_settled = !self.clues.has_results()
             && (is_past_opening || is_own_last_call)
-            && strong.is_some_and(|call| call.persons == self.call.persons);
+            && strong.is_some_and(|call| {
+                call.persons == self.call.persons && previous == Some(&call.case)
+            });
         if !is_settled && let Some((origin, step)) = origins.first().zip(self.clues.steps.first()) {
             choice.is_missing = origin.call().is_none() && !origin.is_strong();
             choice.timeout = origin.timeout(step.depth);
@@ -246,48 +302,59 @@ impl Chooser<'_> {
         choice
     }
 
-    /// A session has a case for each person. Calls that name nobody join it if there is only one.
+    fn find_previous(&self, origins: &[Origin]) -> Option<Previous> {
+        let is_decisive = |origin: &Origin| origin.call().is_some() || origin.is_strong();
+        let index = origins.iter().position(is_decisive)?;
+        let Origin::Found(call, evidence) = origins.get(index)? else {
+            return None;
+        };
+
+        // A prompt's examples can have the IDs of real tool calls too, but it does not end in them.
+        let step = self.clues.steps.get(index)?;
+        let is_example = index > 0 || (step.has_results && !self.clues.ends_in_result);
+        let has_id = step.response_id.is_some() || (*evidence >= Evidence::Id && !is_example);
+        let has_same_case = call.case == self.clues.own_case || call.trace_id == self.call.trace_id;
+
+        let next_step = index
+            .checked_sub(1)
+            .and_then(|next| self.clues.steps.get(next));
+        Some(Previous {
+            call: Arc::clone(call),
+            is_stated: has_id || has_same_case,
+            reply: next_step.map(|step| step.context.clone()),
+        })
+    }
+
+    /// Returns the key under which an erasure of the continued answer finds this call.
+    fn find_branch(&self, choice: &Choice, calls: &[Arc<Summary>]) -> Option<String> {
+        let case = choice.case.as_ref().unwrap_or(&self.clues.own_case);
+        if let Some(Previous { call, .. }) = &choice.previous {
+            return (call.case != *case).then(|| branch_key(&call.span_id));
+        }
+
+        // Several calls gave the answer, or it was given to another person.
+        let step = self.clues.steps.first()?;
+        let others = calls.iter().filter(|call| call.case != *case);
+        let rated = others.filter_map(|call| Some((self.evidence(step, call)?, call)));
+        let (_, call) = rated.max_by_key(|(evidence, _)| *evidence)?;
+        call.marks.answer_key()
+    }
+
+    /// The session's ID has decided the case. A call that names nobody gets its only person.
     fn apply_session(&self, choice: &mut Choice, key: &str, calls: &[Arc<Summary>]) {
-        let persons = &self.call.persons;
-        let session = calls
-            .iter()
-            .filter(|call| call.call_id.as_deref() == Some(key));
-        let (unnamed, named): (Vec<_>, Vec<_>) = session.partition(|call| call.persons.is_empty());
-
-        let alike = if !persons.is_empty() {
-            named.iter().find(|call| !call.is_about_others(persons))
-        } else if named.is_empty() {
-            unnamed.first()
-        } else {
-            None
-        };
-        if let Some(call) = alike {
-            choice.join(call);
-            if !self.clues.has_results() {
-                choice.timeout = Duration::ZERO;
-            }
-            return;
-        }
-        if choice.case.is_some() {
-            return;
+        if !self.clues.has_results() {
+            choice.timeout = Duration::ZERO;
         }
 
-        let only = match named.first() {
-            Some(first)
-                if persons.is_empty() && named.iter().all(|call| call.case == first.case) =>
-            {
-                Some(first)
-            }
-            Some(_) => None,
-            None => unnamed.first(),
-        };
-        if let Some(call) = only {
-            choice.join(call);
-        }
-
-        // Of two first calls on different gateways, only one may wait for the other.
-        if persons.is_empty() {
-            choice.timeout = choice.timeout.max(TRANSIT);
+        // Under a short ID, a further name for the person would start another case.
+        let mut named = calls.iter().filter(|call| {
+            let is_own = call.case == self.clues.own_case || self.has_same_person(call);
+            is_own && call.call_id.as_deref() == Some(key) && !call.persons.is_empty()
+        });
+        if let Some(first) = named.next()
+            && !named.any(|other| other.is_about_others(&first.persons))
+        {
+            choice.join(first);
         }
     }
 
@@ -321,12 +388,10 @@ impl Chooser<'_> {
             candidates = self.open_requests(candidates).await?;
         }
 
-        match only_case(&candidates) {
-            Some(call) if !self.may_be_strangers(step, call, evidence).await? => {
-                Ok(Origin::Found(Arc::clone(call), evidence))
-            }
-            _ => Ok(Origin::Ambiguous(evidence)),
-        }
+        Ok(match only_case(&candidates) {
+            Some(call) => Origin::Found(Arc::clone(call), evidence),
+            None => Origin::Ambiguous(evidence),
+        })
     }
 
     fn evidence(&self, step: &StepClue, call: &Summary) -> Option<Evidence> {
@@ -389,39 +454,46 @@ impl Chooser<'_> {
         Ok(calls)
     }
 
-    /// Checks whether a call that matches may still be of somebody else's conversation.
-    async fn may_be_strangers(
-        &mut self,
-        step: &StepClue,
-        call: &Summary,
-        evidence: Evidence,
-    ) -> Result<bool, Error> {
-        let persons = &self.call.persons;
-        if call.case == self.clues.own_case || (!persons.is_empty() && !call.persons.is_empty()) {
-            return Ok(false);
-        }
-
-        let is_greeting = step.depth == 1 && evidence < Evidence::Id && !step.has_results;
-        if persons.is_empty() && !is_greeting {
-            return Ok(false);
-        }
-
+    /// Checks whether the previous turn was continued in another way, or by another person.
+    async fn is_fork(&mut self, previous: &Previous) -> Result<bool, Error> {
+        let call = &previous.call;
         let turns = self.index.find(Name::Case(call.case.clone())).await?;
-        if turns.iter().any(|turn| turn.is_about_others(persons)) {
+        if turns
+            .iter()
+            .any(|turn| turn.is_about_others(&self.call.persons))
+        {
             return Ok(true);
         }
 
-        // Programs show one recorded greeting to all users, and a full page may hide an equal one.
-        let own_contexts = self.clues.steps.iter().map(|step| &step.context);
-        let own_contexts: Vec<_> = own_contexts.chain(&self.clues.context).collect();
-        let has_other_reply = turns.iter().any(|turn| {
-            let context = turn.marks.context.as_ref();
-            self.is_other_reply(turn, call)
-                && context.is_none_or(|context| !own_contexts.contains(&context))
-        });
-        let key = Name::Id(call.call_id.clone().unwrap_or_default());
-        let is_common = self.index.get(&key).len() >= PAGE_LEN.into();
-        Ok(is_greeting && (has_other_reply || is_common))
+        // A full page may hide a reply, or an equal answer to somebody else.
+        let is_full = |page: &[Arc<Summary>]| page.len() >= PAGE_LEN.into();
+        let is_listed = turns.iter().any(|turn| turn.span_id == call.span_id);
+        let alike = self
+            .index
+            .get(&Name::Id(call.call_id.clone().unwrap_or_default()));
+        let is_greeting = self.clues.steps.len() == 1 && !self.clues.has_results();
+        if (is_full(&turns) && !is_listed) || (is_full(&alike) && is_greeting) {
+            return Ok(true);
+        }
+
+        // The answers to a request and to its retries count as one.
+        let attempts = turns
+            .iter()
+            .filter(|turn| turn.marks.context == call.marks.context);
+        let own = previous.reply.as_ref().or(self.clues.context.as_ref());
+        let mut different = turns.iter().filter(|turn| turn.marks.continuation() != own);
+        Ok(different.any(|turn| {
+            attempts
+                .clone()
+                .any(|attempt| self.is_other_reply(turn, attempt))
+        }))
+    }
+
+    fn has_same_person(&self, call: &Summary) -> bool {
+        self.call
+            .persons
+            .iter()
+            .any(|person| call.persons.contains(person))
     }
 
     fn is_recent(&self, call: &Summary) -> bool {
@@ -432,6 +504,19 @@ impl Chooser<'_> {
     fn is_other_reply(&self, turn: &Summary, call: &Summary) -> bool {
         turn.span_id != self.call.span_id && turn.marks.follows.as_ref() == Some(&call.span_id)
     }
+}
+
+/// Whether the history puts a call that began a conversation after the answer of another, as a
+/// prompt does that collects earlier answers as its examples.
+fn is_collected(call: &Summary, origins: &[Origin]) -> bool {
+    let is_first = call.marks.guessed.is_none() && call.marks.stated.is_none();
+    let mut found = origins.iter().filter(|origin| origin.call().is_some());
+    let has_other_history = found.next().is_some_and(|latest| !latest.is_strong());
+    is_first
+        && has_other_history
+        && found
+            .filter_map(Origin::call)
+            .any(|other| other.case != call.case)
 }
 
 /// Returns the wait for a call that may never come, as for the examples in a prompt.

@@ -3,7 +3,7 @@
 
 use candor_client::Client;
 use candor_records::action::is_unique_id;
-use candor_records::turn::MARK_DIGITS;
+use candor_records::turn::{MARK_DIGITS, TurnMarks};
 use serde::{Deserialize, Serialize};
 
 use crate::providers::{History, ModelOutput, ParsedResponse, Position, Step, ToolUse};
@@ -18,7 +18,7 @@ const IDS_MAX: usize = 32;
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub(crate) struct Clues {
-    /// Stands for the caller and its credentials. It never reaches the ledger.
+    /// Stands for the caller's actor. It never reaches the ledger.
     pub(crate) caller: String,
     pub(crate) source: CaseSource,
     /// The case that the call is in unless it joins another.
@@ -27,6 +27,8 @@ pub(crate) struct Clues {
     pub(crate) context: Option<String>,
     /// The latest answers in that history, newest first.
     pub(crate) steps: Vec<StepClue>,
+    /// True if the request ends in a tool's result.
+    pub(crate) ends_in_result: bool,
     /// The span of the call that this gateway remembers as the previous one.
     pub(crate) remembered: Option<String>,
     /// The ID of the stored response that the call fetches.
@@ -75,27 +77,6 @@ pub(crate) struct ToolClue {
     pub(crate) is_last: bool,
 }
 
-/// The value of a record's `candor_turn`.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub(crate) struct TurnMarks {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) answer: Option<String>,
-    /// The IDs of the `requested_tools`, in their order.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) calls: Vec<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) context: Option<String>,
-    /// The span of the previous turn.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) follows: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) item: Option<String>,
-    /// Binds the call and its case to the caller, so that marks cannot be copied to another record.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) seal: Option<String>,
-}
-
 /// Makes one caller's keys and marks, which match no other caller's.
 pub(crate) struct ClueMaker<'a> {
     pub(super) client: &'a Client,
@@ -113,6 +94,7 @@ impl<'a> ClueMaker<'a> {
         Clues {
             caller: self.caller.clone(),
             context: has_messages.then(|| self.mark(&history.end.context)),
+            ends_in_result: history.ends_in_result,
             steps: history
                 .steps
                 .iter()
@@ -152,10 +134,9 @@ impl<'a> ClueMaker<'a> {
         Some((key, marks))
     }
 
-    /// Returns the case of a session's calls about these persons.
-    pub(crate) fn session_case(&self, session_key: &str, persons: &[String]) -> String {
-        let persons = persons.join(" ");
-        let parts = [self.caller.as_str(), session_key, &persons].map(str::as_bytes);
+    /// Returns the case of a session. `scope` tells apart the sessions that have the same ID.
+    pub(crate) fn session_case(&self, session_key: &str, scope: &str) -> String {
+        let parts = [self.caller.as_str(), session_key, scope].map(str::as_bytes);
         format!("{:.32}", self.client.link_digest(&parts))
     }
 

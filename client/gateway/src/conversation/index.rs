@@ -10,12 +10,11 @@ use candor_ledger::rules::id_name;
 use candor_ledger::time::Micros;
 use candor_records::json;
 use candor_records::schema::{CaptureMethod, Field, FieldType, RecordKind, field};
+use candor_records::turn::TurnMarks;
 use candor_records::view::Record;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tokio::time::Instant;
-
-use super::clues::TurnMarks;
 
 /// The most records that are read under one name, which bounds the cost of a turn.
 pub(super) const PAGE_LEN: u16 = 32;

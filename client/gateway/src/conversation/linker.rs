@@ -10,8 +10,8 @@ use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_records::action::is_unique_id;
 use candor_records::persons;
-use candor_records::schema::{RecordKind, field};
-use candor_records::turn::TurnId;
+use candor_records::schema::{CaptureMethod, RecordKind, field};
+use candor_records::turn::{BRANCH, TurnId, branch_key};
 use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
@@ -149,7 +149,7 @@ impl Linker {
             return Ok(());
         }
 
-        call.apply(&choice, &maker);
+        choice.apply(&mut call.summary, &call.clues, &maker);
         let is_known_result = choice.has_result && call.summary.is_a(RecordKind::Inference);
         let is_dropped = is_known_result || earlier.is_some_and(|earlier| earlier.is_recorded);
 
@@ -163,11 +163,17 @@ impl Linker {
         if !call.summary.span_id.is_empty() {
             self.index.insert(call.summary.clone());
         }
+
+        let journaled = std::mem::take(&mut batch.records);
         if !is_dropped {
+            // The link goes first: after a crash, a call that the ledger has is not linked again.
+            batch
+                .records
+                .extend(choice.branch.map(|key| call.branch_record(&key, &maker)));
             kept.insert(call.position, call.finish(&client));
         }
 
-        for (position, mut record) in std::mem::take(&mut batch.records).into_iter().enumerate() {
+        for (position, mut record) in journaled.into_iter().enumerate() {
             if let Some((subject, fields)) = kept.remove(&position) {
                 record.subject = subject;
                 record.set_fields(fields);
@@ -194,11 +200,13 @@ impl Linker {
         if call.fields.contains_key(field::SEMANTIC_ROLE.name()) {
             let parent = self.find_call(call.summary.parent_span_id.as_deref());
             choice.case = parent.map(|parent| parent.case.clone());
+            choice.branch = None;
         }
 
         // The caller has made a case of the ID in the response, by adding a record under it.
-        if self.index.is_used(&call.clues.own_case) {
-            choice.case = None;
+        if self.index.is_used(&call.clues.own_case) && choice.case.take().is_some() {
+            let previous = choice.previous.as_ref();
+            choice.branch = previous.map(|previous| branch_key(&previous.call.span_id));
         }
         Ok(choice)
     }
@@ -368,34 +376,23 @@ impl<C: DeserializeOwned> Draft<C> {
 }
 
 impl Draft<Clues> {
-    fn apply(&mut self, choice: &Choice, maker: &ClueMaker<'_>) {
-        let call = &mut self.summary;
-        call.case
-            .clone_from(choice.case.as_ref().unwrap_or(&self.clues.own_case));
-        for person in &choice.persons {
-            if !call.persons.contains(person) {
-                call.persons.push(person.clone());
-            }
-        }
-        if !call.is_a(RecordKind::Inference) || self.clues.fetches.is_some() {
-            return;
-        }
-
-        if let Some(previous) = choice.origins.iter().find_map(Origin::call)
-            && previous.case == call.case
-        {
-            call.marks.follows = Some(previous.span_id.clone());
-            // The first call of a run is the parent of all later calls.
-            let last_step = self.clues.steps.first();
-            if call.parent_span_id.is_none() && last_step.is_some_and(|step| step.has_results) {
-                let first = previous.parent_span_id.as_ref();
-                call.parent_span_id = Some(first.unwrap_or(&previous.span_id).clone());
-            }
-        }
-        if self.clues.context.is_some() || call.call_id.is_some() {
-            call.marks.context.clone_from(&self.clues.context);
-            call.marks.seal = Some(maker.seal(&call.span_id, &call.case));
-        }
+    /// Builds the step that links the call to the answer with this key.
+    fn branch_record(&self, key: &str, maker: &ClueMaker<'_>) -> JournaledRecord {
+        let call = &self.summary;
+        let fields = non_null_fields(record_fields! {
+            CALL_ID: key,
+            CAPTURE: CaptureMethod::Gateway.name(),
+            OCCURRED: self.fields.get(field::OCCURRED.name()),
+            OPERATION: BRANCH,
+            PARENT_SPAN_ID: call.span_id,
+            PERSON: self.fields.get(field::PERSON.name()),
+            SPAN_ID: maker.mark(format!("{BRANCH} {}", call.span_id).as_bytes()),
+        });
+        JournaledRecord::new(
+            subject_text(call.case.clone()),
+            RecordKind::AgentStep.to_string(),
+            fields,
+        )
     }
 }
 
@@ -440,6 +437,9 @@ impl Draft<ToolClue> {
                 choice.origins.get(step),
                 Some(Origin::Found(_, Evidence::Id | Evidence::Certain))
             );
+            if requester.case != tool.case && !self.clues.is_last && choice.branch.is_some() {
+                return false;
+            }
             if requester.case == tool.case || is_proven {
                 tool.case.clone_from(&requester.case);
                 tool.parent_span_id = Some(requester.span_id.clone());

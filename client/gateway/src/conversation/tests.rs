@@ -8,7 +8,7 @@ use candor_client::Client;
 use candor_ledger::time::Micros;
 use serde_json::{Value, json};
 
-use super::choice::{Chooser, Origin};
+use super::choice::Chooser;
 use super::clues::ClueMaker;
 use super::index::{Index, Summary};
 use crate::config::CacheMode;
@@ -54,14 +54,16 @@ impl Calls {
             ParsedRequest::parse(api, CHAT, None, body.as_bytes(), &headers, CacheMode::Off);
         let response = ParsedResponse::parse(api, "application/json", answer.as_bytes());
         let maker = ClueMaker::new(&self.client, &[caller; 32]);
-        let clues = maker.clues(&request.history);
+        let mut clues = maker.clues(&request.history);
         let (key, marks) = maker.describe(&request.history.end, &response).unwrap();
 
         self.count += 1;
+        clues.own_case = self.count.to_string();
         let mut call = Summary {
             kind: "inference".to_owned(),
             persons: Vec::from_iter(person.map(str::to_owned)),
             span_id: self.count.to_string(),
+            trace_id: self.count.to_string(),
             call_id: Some(key),
             occurred: Some(Micros(self.count)),
             marks,
@@ -75,12 +77,12 @@ impl Calls {
         };
         let choice = chooser.choose().await.unwrap();
 
-        let previous = choice.origins.iter().find_map(Origin::call);
-        call.marks.follows = previous.map(|previous| previous.span_id.clone());
-        call.case = choice.case.unwrap_or_else(|| call.span_id.clone());
-        call.persons.extend(choice.persons);
-        call.marks.context = clues.context;
-        call.marks.seal = Some(maker.seal(&call.span_id, &call.case));
+        choice.apply(&mut call, &clues, &maker);
+        assert_eq!(
+            call.persons,
+            Vec::from_iter(person),
+            "equal text gives no person"
+        );
         self.index.insert(call.clone());
         call.case.parse().unwrap()
     }
@@ -98,17 +100,45 @@ async fn assert_cases(script: &[(Option<&str>, &str, u64)]) {
 }
 
 #[tokio::test]
-async fn a_history_that_is_regenerated_edited_trimmed_or_partly_unrecorded_stays_in_its_case() {
+async fn a_history_that_is_regenerated_trimmed_or_recorded_out_of_order_stays_in_its_case() {
+    assert_cases(&[
+        (None, "a A", 1),
+        (None, "a A b B", 1),
+        (None, "a A b again", 1),
+        (None, "a A b B late L c C", 1),
+        (None, "a A b B late L", 1),
+        (None, "c C d D", 1),
+        (None, "other A g G", 7),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn an_answer_is_continued_once_unless_the_same_person_is_named() {
     assert_cases(&[
         (None, "a A", 1),
         (None, "a A b B", 1),
         (None, "a A b again", 1),
         (None, "a A b B c C", 1),
-        (None, "a A b B edited E", 1),
-        (None, "c C d D", 1),
-        (None, "a A b B unseen U f F", 1),
-        (None, "other A g G", 8),
-        (None, "other A g G c C h H", 8),
+        (None, "a A b B edited E", 5),
+        (None, "a A b B edited E f F", 5),
+        (None, "a A b again g G", 7),
+        (Some("ann"), "h H", 8),
+        (Some("ann"), "h H i I", 8),
+        (Some("ann"), "h H edited J", 8),
+    ])
+    .await;
+}
+
+#[tokio::test]
+async fn a_prompt_that_collects_earlier_answers_joins_none_of_them() {
+    assert_cases(&[
+        (Some("ann"), "a A", 1),
+        (None, "b B", 2),
+        (None, "a A b B first F", 3),
+        (None, "a A b B second S", 4),
+        (None, "a A b B second S t T", 4),
+        (None, "a A b B t T window W", 4),
     ])
     .await;
 }

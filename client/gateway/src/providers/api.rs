@@ -105,6 +105,10 @@ impl Api {
         !matches!(self.operation(), Operation::Auxiliary | Operation::Unknown)
     }
 
+    pub(crate) fn is_embeddings(self) -> bool {
+        self.operation() == Operation::Embeddings
+    }
+
     /// Checks whether a request may use the gateway's cloud role, which can usually do much more
     /// than call models.
     pub(crate) fn may_use_identity(self, method: &Method, path: &str) -> bool {

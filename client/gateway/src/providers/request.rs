@@ -27,8 +27,10 @@ pub(crate) struct ParsedRequest {
     /// Whether it is a model call whose body is neither a JSON object nor a form.
     pub(crate) is_unreadable: bool,
     pub(crate) model: Option<String>,
-    /// The end user whom the body names, as it was sent. Record only a pseudonym of it.
+    /// The end user whom the request names, as it was sent. Record only a pseudonym of it.
     pub(crate) user: Option<String>,
+    /// Its other names for that user.
+    pub(crate) further_names: Vec<String>,
     /// The session or conversation that the client names, as it was sent.
     pub(crate) session: Option<String>,
     pub(crate) history: History,
@@ -106,11 +108,13 @@ impl ParsedRequest {
             None => None,
         };
 
+        let mut names = end_user(headers, &body).into_iter();
         Self {
             api,
             is_unreadable: api.is_inference() && !body.is_object(),
             model: model.and_then(record_name),
-            user: end_user(&body),
+            user: names.next(),
+            further_names: names.collect(),
             session: session_id(headers, &endpoint, &body),
             history: facts.history,
             stored_response: match endpoint.resource() {

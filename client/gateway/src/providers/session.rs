@@ -1,5 +1,7 @@
 //! The session and the end user that a client names.
 
+use std::collections::BTreeSet;
+
 use axum::http::HeaderMap;
 use candor_records::names;
 use percent_encoding::percent_decode_str;
@@ -9,12 +11,20 @@ use super::endpoint::Endpoint;
 use super::fields::{Fields as _, to_text};
 use crate::headers::header_text;
 
-const SESSION_HEADERS: [&str; 5] = [
+const SESSION_HEADERS: [&str; 6] = [
     "x-claude-code-session-id",
     "x-litellm-session-id",
     "x-session-id",
     "session-id",
     "session_id",
+    "x-openwebui-chat-id",
+];
+
+/// Anthropic's SDKs send the parameter `user_profile_id` as the first of these.
+const USER_HEADERS: [&str; 3] = [
+    "anthropic-user-profile-id",
+    "x-openwebui-user-id",
+    "x-openwebui-user-email",
 ];
 
 /// The names that OpenTelemetry has for it.
@@ -72,18 +82,27 @@ pub(super) fn session_id(
         .find(|id| !PLACEHOLDERS.contains(&id.trim()))
 }
 
-/// Returns the end user whom a request body names, in the field of any provider.
-pub(super) fn end_user(body: &Value) -> Option<String> {
+/// Returns every name that a request gives its end user, in the fields of any provider.
+pub(super) fn end_user(headers: &HeaderMap, body: &Value) -> Vec<String> {
     let in_metadata = match ClaudeCodeUser::parse(body) {
         Some(user) if user.account_uuid.is_empty() => Some(user.device_id),
         Some(user) => Some(user.account_uuid),
         None => identifier(body.at("metadata").at("user_id")),
     };
+    let in_headers = USER_HEADERS
+        .iter()
+        .filter_map(|name| header_text(headers, name));
+
+    // Starting with the empty name drops the blank ones.
+    let mut seen = BTreeSet::from([String::new()]);
     [body.at("user"), body.at("safety_identifier")]
         .into_iter()
         .filter_map(identifier)
         .chain(in_metadata)
-        .find(|user| !names::normalise(user).is_empty())
+        .chain(identifier(body.at("user_profile_id")))
+        .chain(in_headers)
+        .filter(|user| seen.insert(names::normalise(user)))
+        .collect()
 }
 
 impl ClaudeCodeUser {

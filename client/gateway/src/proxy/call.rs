@@ -25,7 +25,7 @@ use crate::providers::{
 };
 use crate::proxy::body::CompressedBody;
 use crate::proxy::capture::CapturedBody;
-use crate::proxy::case::ProvisionalCase;
+use crate::proxy::case::{Caller, ProvisionalCase};
 use crate::route::ActiveRoute;
 use crate::semantic::MatchAttempt;
 use crate::trace::{CallerKey, TraceContext};
@@ -65,7 +65,7 @@ pub(super) struct Call {
     pub(super) compressed: Option<CompressedBody>,
     pub(super) parsed: ParsedRequest,
     pub(super) actor: Option<String>,
-    pub(super) caller: CallerKey,
+    pub(super) caller: Caller,
     /// The deferred pseudonyms of the persons concerned.
     pub(super) persons: Vec<String>,
     pub(super) trace: TraceContext,
@@ -199,8 +199,15 @@ impl Call {
         }
 
         let credentials = credentials(headers, &request.uri);
-        let caller = caller_key(actor.as_deref(), &credentials);
-        let persons: Vec<_> = parse_persons(headers, parsed.user.as_deref())
+        let caller = Caller {
+            actor: caller_key(actor.as_deref(), &[]),
+            credentials: caller_key(actor.as_deref(), &credentials),
+        };
+        let mut names = parse_persons(headers, parsed.user.as_deref());
+        if !gateway.client.is_limited_to_one_person() {
+            names.append(&mut parsed.further_names);
+        }
+        let persons: Vec<_> = names
             .iter()
             .map(|person| gateway.client.deferred_pseudonym(person))
             .collect();

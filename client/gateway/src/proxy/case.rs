@@ -16,6 +16,14 @@ use crate::trace::{CallerKey, TraceContext, new_span_id, new_trace_id, tracepare
 
 const UUID_LEN: usize = 36;
 
+/// The digests that tell callers apart.
+pub(super) struct Caller {
+    /// Of the Candor actor alone. A conversation goes on under another provider's key.
+    pub(super) actor: CallerKey,
+    /// Of the actor with the provider's keys.
+    pub(super) credentials: CallerKey,
+}
+
 /// What is known about a call's case without asking the ledger.
 pub(super) struct ProvisionalCase {
     /// Its decision is the likely case, or else its trace ID, by which the call is found.
@@ -28,12 +36,12 @@ impl ProvisionalCase {
     pub(super) fn new(
         gateway: &Gateway,
         route: &RouteSettings,
-        caller: &CallerKey,
+        caller: &Caller,
         persons: &[String],
         headers: &HeaderMap,
         request: &ParsedRequest,
     ) -> Self {
-        let maker = ClueMaker::new(&gateway.client, caller);
+        let maker = ClueMaker::new(&gateway.client, &caller.actor);
         let session = request.session.as_deref();
         let session_key = session.map(|id| gateway.client.session_key(id));
         let stated_parent = traceparent(headers);
@@ -43,7 +51,10 @@ impl ProvisionalCase {
             (Some(decision), ..) => (CaseSource::Explicit, decision_id(decision)),
             (None, Some(key), _) => (
                 CaseSource::Session(key.clone()),
-                maker.session_case(key, persons),
+                maker.session_case(
+                    key,
+                    &session_scope(session.unwrap_or_default(), persons, caller),
+                ),
             ),
             (None, None, Some(parent)) => (CaseSource::Trace, parent.trace_id.clone()),
             (None, None, None) => (CaseSource::Random, new_case_id(request)),
@@ -51,7 +62,7 @@ impl ProvisionalCase {
 
         let requester = gateway
             .traces
-            .find_requester(caller, persons, &request.history);
+            .find_requester(&caller.actor, persons, &request.history);
         let remembered = requester.as_ref().map(|call| call.span_id.clone());
         let mut trace = match (stated_parent, requester, &source) {
             (Some(parent), ..) => TraceContext {
@@ -94,6 +105,18 @@ impl ProvisionalCase {
         };
         fields.insert(PENDING_FIELD.to_owned(), json!(clues));
         Self { trace, fields }
+    }
+}
+
+/// Strangers may share an ID such as `1` or `default-conversation`, so their person or key counts too.
+fn session_scope(session: &str, persons: &[String], caller: &Caller) -> String {
+    let is_words = |char: char| char.is_lowercase() || !char.is_alphanumeric();
+    if is_unique_id(session.trim()) && !session.chars().all(is_words) {
+        String::new()
+    } else if persons.is_empty() {
+        hex::encode(caller.credentials)
+    } else {
+        persons.join(" ")
     }
 }
 

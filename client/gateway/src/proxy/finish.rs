@@ -49,7 +49,7 @@ impl Call {
         let mut records = self.returned_tool_records(gateway);
         outcome.parsed.link_to(&self.parsed);
         gateway.traces.remember(
-            &self.caller,
+            &self.caller.actor,
             &self.persons,
             &self.parsed.history,
             &outcome.parsed,
@@ -104,7 +104,7 @@ impl Call {
             return;
         }
 
-        let maker = ClueMaker::new(&gateway.client, &self.caller);
+        let maker = ClueMaker::new(&gateway.client, &self.caller.actor);
         if let Some((key, marks)) = maker.describe(&self.parsed.history.end, &outcome.parsed) {
             let fields = &mut self.initial_fields;
             // The turns of a session have the session's key.
@@ -261,7 +261,13 @@ impl Call {
         let mut contents = Vec::new();
 
         if self.stores_contents() {
-            let (fitted, is_complete) = fit(self.contents(outcome));
+            // The record has the digest of a vector, which is large, and which nobody reads.
+            let is_vector = self.parsed.api.is_embeddings() && outcome.status == Status::Ok;
+            let (fitted, is_complete) = if is_vector && !gateway.config.store_embeddings {
+                fit(vec![self.request_content()])
+            } else {
+                fit(self.contents(outcome))
+            };
             contents = fitted;
             if !is_complete || outcome.body.is_truncated() {
                 fields.insert(field::CONTENTS.name().to_owned(), "partial".into());

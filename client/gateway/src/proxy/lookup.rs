@@ -105,7 +105,12 @@ fn exact_key(call: &Call) -> Result<FieldsWithParameters, Error> {
         .unwrap_or(HARDWARE_UNDISCLOSED);
     let mut fields = call.parsed.cache_fields(&call.body, version, hardware)?;
 
-    let scope = scope(&call.route, &call.caller, &call.path, &call.request);
+    let scope = scope(
+        &call.route,
+        &call.caller.credentials,
+        &call.path,
+        &call.request,
+    );
     fields.parameters = fields.parameters.with_digest_of("candor_scope", &scope);
     if let Some(checksum) = &settings.model_checksum {
         fields.parameters = fields.parameters.with("candor_checksum", checksum.as_str());

@@ -33,7 +33,7 @@ impl Call {
             return Vec::new();
         }
 
-        let maker = ClueMaker::new(&gateway.client, &self.caller);
+        let maker = ClueMaker::new(&gateway.client, &self.caller.actor);
         let history = &self.parsed.history;
         let mut records = Vec::new();
         for (age, step) in history.steps.iter().rev().enumerate().rev() {
@@ -41,7 +41,7 @@ impl Call {
                 let remembered =
                     match gateway
                         .traces
-                        .return_tool(&self.caller, &self.persons, step, tool)
+                        .return_tool(&self.caller.actor, &self.persons, step, tool)
                     {
                         Some((ToolState::Returned, _)) if age > 0 => continue,
                         remembered => remembered.map(|(_, request)| request),

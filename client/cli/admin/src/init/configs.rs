@@ -185,6 +185,7 @@ copy = {copy}
 pub(super) const INGESTED_CONTENT: &str = "\
 # Prompts and answers in telemetry are stored too, like those of the route below.
 store_ingested_content = true
+store_embeddings = false
 ";
 
 const STORED_CONTENT: &str = "\

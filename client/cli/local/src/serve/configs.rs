@@ -190,6 +190,7 @@ client = "{GATEWAY_CLIENT}"
 folder = "{DATA}/gateway"
 check_host = true
 store_ingested_content = true
+store_embeddings = false
 "#
     )
 }
