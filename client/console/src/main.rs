@@ -375,7 +375,8 @@ async fn run_retention(
     };
     let result = match command {
         RetentionCommand::Expire(args) => {
-            Box::pin(retention::expiry::command::run(replica, args)).await
+            let expired = Box::pin(retention::expiry::command::run(replica, args)).await;
+            expired.and(findings::forget_expired(replica, folder))
         }
         other => apply_rules(replica, folder, other).await,
     };
@@ -392,7 +393,7 @@ async fn apply_rules(
     command: RetentionCommand,
 ) -> anyhow::Result<()> {
     replica.refresh().await?;
-    let rules = Rules::in_force(replica, folder)?;
+    let rules = Rules::in_force(replica, folder).await?;
     if rules.is_empty() {
         let file = folder.join(retention::FILE);
         bail!(
@@ -434,6 +435,9 @@ async fn apply_rules(
                 "records erased: {}; skipped because of a legal hold: {}",
                 outcome.records, outcome.held
             );
+            if outcome.cached_answers > 0 {
+                println!("cached answers erased: {}", outcome.cached_answers);
+            }
             if outcome.needed > 0 {
                 println!(
                     "partly kept until the later turns that repeat them are due: {}",

@@ -3,14 +3,17 @@
 
 use std::path::{Path, PathBuf};
 
+use candor_ledger::ids::Seq;
 use candor_ledger::time::Micros;
-use candor_records::findings::Kind;
+use candor_records::findings::{Cause, Kind};
 use candor_runtime::now;
 use candor_storage::file;
 
 use super::DIRECTORY;
 use super::store::Facts;
+use crate::counts::pluralize;
 use crate::replica::format_time;
+use crate::retention::early::EarlyErasures;
 use crate::retention::{DAY_MICROS, schedule};
 
 /// An older failure is not raised, because the step that closed it may have been pruned.
@@ -95,5 +98,23 @@ pub(super) fn facts(kind: Kind, reporter: &str, time: Micros, error: &str) -> Fa
         details: vec![error.chars().take(ERROR_CHARS_MAX).collect()],
         basis: format!("t{}", time.0),
         ..Facts::new(kind, &[reporter], summary)
+    }
+}
+
+/// Describes the erasures within the minimum period of one rule. A further one opens it again.
+pub(super) fn early_erasures(rule: &str, erasures: &EarlyErasures) -> Facts {
+    let EarlyErasures {
+        count,
+        first,
+        newest,
+    } = *erasures;
+    let summary = format!("Contents were erased within the minimum period of the rule `{rule}`.");
+    Facts {
+        details: vec![
+            format!("{}, from entry {first} to entry {newest}", pluralize(count, "erasure")),
+            "each entry has its author and reason. If a law required them, close this finding with a note".to_owned(),
+        ],
+        basis: Cause::basis(Seq(newest)),
+        ..Facts::new(Kind::RetentionFailed, &["minimum", rule], summary)
     }
 }

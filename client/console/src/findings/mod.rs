@@ -45,6 +45,8 @@ use crate::governance::{Judge, Summaries, approvers};
 use crate::monitoring::Selection;
 use crate::monitoring::saved::SavedAnalysis;
 use crate::replica::Replica;
+use crate::retention::early;
+use crate::retention::minimums::Minimums;
 use crate::sql::Engine;
 pub(crate) use delivery::DeliveryProgress;
 pub(crate) use failures::record_failure;
@@ -105,6 +107,25 @@ struct SearchInputs {
     entries: std::ops::Range<u64>,
     approvers: Vec<String>,
     notice: u64,
+}
+
+/// Takes the expired cases out of the stored findings, unless a running console does that.
+pub(crate) fn forget_expired(replica: &Replica, folder: &Path) -> anyhow::Result<()> {
+    let directory = folder.join(DIRECTORY);
+    let path = directory.join(STORE_FILE);
+    if !path.exists() {
+        return Ok(());
+    }
+    let Some(_lock) = file::lock(&directory.join("lock"))? else {
+        return Ok(());
+    };
+
+    let mut store = FindingStore::read(&path)?;
+    store.forget_expired(&replica.snapshot()?.expiries);
+    if store.is_changed {
+        store.write(&path)?;
+    }
+    Ok(())
 }
 
 impl Monitor {
@@ -194,7 +215,7 @@ impl Monitor {
     }
 
     /// Records a task's result, and returns whether it succeeded. A repeated error is logged once.
-    fn report(&self, task: &str, result: anyhow::Result<()>) -> bool {
+    pub(crate) fn report(&self, task: &str, result: anyhow::Result<()>) -> bool {
         let mut problems = self.problems.lock();
         let Err(error) = result else {
             problems.remove(task);
@@ -388,6 +409,29 @@ impl Monitor {
         let result = found.map(|found| found.raise(&mut self.store()));
         self.report("strays", result);
         self.commit();
+    }
+
+    /// Raises the erasures within a minimum period. Returns the summaries of the open findings.
+    pub(crate) async fn check_minimums(
+        &self,
+        replica: &Replica,
+        engine: &Engine,
+    ) -> anyhow::Result<Vec<String>> {
+        // The minimums come second, so that they are not older than the erasures.
+        let snapshot = replica.snapshot()?;
+        let minimums = Minimums::load(replica, &self.folder).await?;
+
+        let mut open = Vec::new();
+        for (rule, erasures) in early::find(&minimums, &snapshot, engine).await? {
+            let facts = failures::early_erasures(&rule, &erasures);
+            let mut store = self.store();
+            if store.lifecycle(&facts).closed_by.is_none() {
+                open.push(facts.summary.clone());
+            }
+            store.raise(facts, None);
+        }
+        self.commit();
+        Ok(open)
     }
 
     /// Runs the saved analyses of fairness that are due, and raises or clears their findings.

@@ -117,6 +117,15 @@ pub(crate) struct ReportArgs {
     /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
     #[arg(long)]
     pub(crate) contents: bool,
+    /// In a report on a person, also show these candidates of their cases: entry numbers with commas,
+    /// or `all`. A report without this option lists them.
+    #[arg(
+        long,
+        value_name = "ENTRIES",
+        value_delimiter = ',',
+        requires = "person"
+    )]
+    pub(crate) include: Vec<String>,
     /// List the evidence for a law (repeatable): `eu-ai-act`, `gdpr`, `colorado`, `california`,
     /// `iso-42001`, `pci-dss`, `soc-2`, or a TOML file like those in `client/console/laws`.
     #[arg(long, value_name = "NAME|FILE")]
@@ -274,11 +283,9 @@ impl CaseFilter {
     /// Returns the condition that restricts a report's tables to what it may disclose.
     fn sql_scope(&self) -> anyhow::Result<Scope> {
         let (cases, params) = self.query()?;
-        let disclosed = if self.person.is_some() {
-            person::DISCLOSED_SQL
-        } else {
-            "TRUE"
-        };
+        let disclosed = self
+            .person()
+            .map_or_else(|| "TRUE".to_owned(), Person::disclosed_sql);
         let condition = format!("decision IN ({cases}) AND {disclosed}");
         Ok(Scope {
             condition,
@@ -319,6 +326,10 @@ impl ReportArgs {
         let snapshot = sources.snapshot;
         let settings = &*snapshot.settings;
         self.filter.prepare(client, settings).await?;
+        let mut left_out = Vec::new();
+        if let Some(person) = self.filter.resolved.get_mut() {
+            left_out = Box::pin(person.review(client, &self.include, self.contents)).await?;
+        }
         let laws = self.laws(settings)?;
 
         let scope = self.filter.report_scope();
@@ -344,6 +355,7 @@ impl ReportArgs {
         let (mut bundle, outline) = self.assemble_what_fits(snapshot, assembler, basis).await?;
 
         let mut warnings = warnings(&bundle, &outline);
+        warnings.append(&mut left_out);
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,

@@ -1,22 +1,24 @@
 //! Restricts a report to the records about one person.
 //!
 //! A case that names someone else is shared. Its records without a `person`, such as a review,
-//! could be about either, so only those that name the report's person are disclosed.
+//! could be about either, so only those that name the report's person are disclosed. Nor is a call
+//! that only a guess has put into the case, unless an officer includes it.
 
 use std::collections::BTreeSet;
 
-use candor_client::{Client, Story};
+use candor_client::{CandidateReason, CandidateReview, Client, Story};
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Name};
+use candor_records::lineage::{Follow, Lineage};
 use candor_records::names::person_spellings;
 use candor_records::schema::{Field, Json, field};
 use candor_records::view::Record;
 use candor_report::Scope;
 
-/// The same rule as [`Person::withheld`], as a condition on the table `ledger`.
-pub(super) const DISCLOSED_SQL: &str = "seq NOT IN (
+/// The rule for shared cases, as a condition on the table `ledger`.
+const DISCLOSED_SQL: &str = "seq NOT IN (
     SELECT seq FROM ledger
     WHERE decision IN (
         SELECT decision FROM ledger
@@ -37,6 +39,9 @@ pub(super) struct Person {
     /// The pseudonyms of every spelling under every key, and the spellings themselves, which nodes
     /// of 0.1.0 accepted in place of a pseudonym.
     names: Vec<String>,
+    /// The records of the candidates in their cases that an officer has included, and of the others.
+    included: BTreeSet<Seq>,
+    left_out: BTreeSet<Seq>,
 }
 
 impl Person {
@@ -55,7 +60,52 @@ impl Person {
         }
 
         let typed = typed.to_owned();
-        Ok(Self { typed, names })
+        Ok(Self {
+            typed,
+            names,
+            included: BTreeSet::new(),
+            left_out: BTreeSet::new(),
+        })
+    }
+
+    /// Includes some candidates, and returns a warning for each of the others.
+    pub(super) async fn review(
+        &mut self,
+        client: &Client,
+        include: &[String],
+        reads_contents: bool,
+    ) -> anyhow::Result<Vec<String>> {
+        let review = CandidateReview::parse(include, &[])?;
+        let (candidates, gaps) = client
+            .report_candidates(&self.typed, reads_contents)
+            .await?;
+
+        let mut warnings: Vec<_> = gaps
+            .iter()
+            .map(|gap| format!("not searched: {gap}"))
+            .collect();
+        for candidate in candidates {
+            let remedy = if candidate.reason != CandidateReason::SameCase {
+                "send the report on that case too".to_owned()
+            } else if review.includes(&candidate) == Some(true) {
+                self.included.extend(candidate.entries);
+                continue;
+            } else {
+                self.left_out.extend(&candidate.entries);
+                format!("pass `--include {}`", candidate.entry)
+            };
+            warnings.push(format!("left out {candidate}; if that is theirs, {remedy}"));
+        }
+        Ok(warnings)
+    }
+
+    /// Returns [`Self::withheld`] as a condition on the table `ledger`.
+    pub(super) fn disclosed_sql(&self) -> String {
+        if self.left_out.is_empty() {
+            return DISCLOSED_SQL.to_owned();
+        }
+        let seqs: Vec<_> = self.left_out.iter().map(Seq::to_string).collect();
+        format!("{DISCLOSED_SQL} AND seq NOT IN ({})", seqs.join(", "))
     }
 
     /// Returns the value of `$person`. The proof supplies the entries of a name with a comma.
@@ -92,20 +142,40 @@ impl Person {
             let has_other = persons(entry).iter().any(|name| !self.names.contains(name));
             has_other || (has_person && !is_own(entry))
         };
-        if !case.iter().any(names_other) {
+        let is_shared = case.iter().any(names_other);
+
+        let records: Vec<_> = case.iter().filter_map(|entry| Record::of(entry)).collect();
+        let lineage = Lineage::new(&records, &BTreeSet::new());
+        let is_stated = |record| {
+            let stated = lineage.stated_persons(record);
+            self.names.iter().any(|name| stated.contains(name.as_str()))
+        };
+        let mut guessed = BTreeSet::new();
+        if lineage.has_guess() {
+            let doubtful = lineage
+                .divide(is_stated, |_| false, Follow::Stated)
+                .doubtful;
+            guessed.extend(doubtful.iter().flatten().map(|record| record.entry.seq));
+        }
+        if !is_shared && guessed.is_subset(&self.included) {
             return BTreeSet::new();
         }
 
+        let is_disclosed = |entry: &Entry| {
+            let is_tied = !guessed.contains(&entry.seq)
+                && (is_own(entry) || (!is_shared && Record::of(entry).is_some()));
+            is_tied || self.included.contains(&entry.seq)
+        };
         let digests: BTreeSet<_> = case
             .iter()
-            .filter(|entry| is_own(entry))
+            .filter(|entry| is_disclosed(entry))
             .filter_map(|entry| Record::of(entry))
             .flat_map(|record| record.body.content.values())
             .map(|content| content.digest)
             .collect();
         let is_withheld = |entry: &&&Entry| match &entry.body {
             Body::Erase(erase) => !digests.contains(&erase.digest),
-            _ => !is_own(entry),
+            _ => !is_disclosed(entry),
         };
         case.iter()
             .filter(is_withheld)

@@ -12,7 +12,7 @@ use datafusion::arrow::array::{ArrayRef, RecordBatch, StringViewArray};
 use tokio::task::block_in_place;
 
 use super::examined::{Contents, ExaminedSegments, subjects_with_contents};
-use super::{Rules, erased_sql, periods};
+use super::{Rules, erased_sql};
 use crate::replica::filter::{Filter, KeyColumn};
 use crate::replica::segment::Segment;
 use crate::sql::{Tables, seq_condition};
@@ -145,7 +145,7 @@ impl<'d> DuePages<'d> {
                  WHEN r.until <= CAST($by AS TIMESTAMPTZ) THEN 'due' END AS state,
                r.rule, CAST(date_part('epoch', r.until) AS BIGINT) AS seconds
              FROM ({}) AS r LEFT JOIN ({}) AS e ON e.content = r.content",
-            periods::sql(&self.rules.rule, &records, scope)?,
+            self.rules.periods_sql(&records, scope)?,
             erased_sql(scope)
         ))
     }

@@ -6,7 +6,7 @@ use datafusion::arrow::array::RecordBatch;
 use tokio::task::block_in_place;
 
 use super::examined::ExaminedSegments;
-use super::{DAY_MICROS, Rules, erased_sql, periods};
+use super::{DAY_MICROS, Rules, erased_sql};
 use crate::sql::{Tables, number};
 
 /// The number of days that a forecast looks ahead.
@@ -54,7 +54,7 @@ async fn count_unmatched(rules: &Rules, tables: &Tables) -> anyhow::Result<i64> 
     let sql = format!(
         "SELECT COUNT(*) AS records FROM ({}) AS r LEFT JOIN ({}) AS e ON e.content = r.content
          WHERE e.content IS NULL AND r.rule IS NULL",
-        periods::sql(&rules.rule, &scope.records, "TRUE")?,
+        rules.periods_sql(&scope.records, "TRUE")?,
         erased_sql(&scope.erasures)
     );
     let result = tables.query_composed(&sql, Vec::new(), None).await?;

@@ -14,10 +14,13 @@ use datafusion::arrow::array::RecordBatch;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
 
+mod answers;
 mod due;
+pub(crate) mod early;
 mod examined;
 pub(crate) mod expiry;
 pub(crate) mod forecast;
+pub(crate) mod minimums;
 mod periods;
 mod run;
 pub(crate) mod schedule;
@@ -97,9 +100,18 @@ pub(crate) struct Rules {
     pub(crate) replica_days: Option<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rule: Vec<Rule>,
+    /// The [`minimums`] that a change has dropped, and that still bind.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<Rule>,
+    /// Until when each of those binds, in words.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) delays: Vec<String>,
+    /// Whether one of them binds until a second administrator confirms the rules in the settings.
+    #[serde(skip)]
+    pub(crate) awaits_confirmation: bool,
 }
 
-#[derive(Clone, Deserialize, Serialize)]
+#[derive(Clone, Deserialize, PartialEq, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Rule {
     pub(crate) preset: Option<String>,
@@ -163,7 +175,7 @@ impl Rules {
     /// Runs each rule's condition by itself, and returns a warning for each that matches nothing. A
     /// mistyped minimum would otherwise protect nothing from a shorter rule.
     pub(crate) async fn check(&self, tables: &Tables) -> anyhow::Result<Vec<String>> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.delays.clone();
         for rule in &self.rule {
             let (name, _) = rule.days()?;
             let Some(condition) = &rule.condition else {
@@ -203,6 +215,16 @@ impl Rules {
         tables.query_composed(&sql, Vec::new(), max_rows).await
     }
 
+    /// Returns [`periods::sql`] for the records with contents.
+    fn periods_sql(&self, records: &str, cases: &str) -> anyhow::Result<String> {
+        periods::sql(
+            &self.rule,
+            &self.earlier,
+            &periods::with_contents(records),
+            cases,
+        )
+    }
+
     /// Returns a query for the records that are due by a time. It needs at least one rule, and
     /// reads only the segments that may have such a record, and the rest of their cases.
     fn due_sql(&self, snapshot: &Snapshot, by: Micros, columns: &str) -> anyhow::Result<String> {
@@ -221,7 +243,7 @@ impl Rules {
                FROM holds
              ) AS h ON h.subject = r.subject AND h.place = 1 AND (h.action IS DISTINCT FROM 'lift')
              WHERE e.content IS NULL AND r.until <= CAST('{by}' AS TIMESTAMPTZ)",
-            periods::sql(&self.rule, &records, &cases)?,
+            self.periods_sql(&records, &cases)?,
             erased_sql(&cases)
         ))
     }

@@ -8,23 +8,29 @@ use std::fmt::Write as _;
 use super::{DAY_MICROS, Rule};
 use crate::replica::outline::Outline;
 
-/// Selects each record with contents, its `rule`, and `until` when it is kept. Of the rules that
+/// Selects each record, its `rule`, and `until` when it is kept. Of the rules that
 /// match its case, the longest minimum and the shortest maximum count, and the one that ends later
-/// applies. Without a match, both columns are null.
+/// applies. Without a match, both columns are null. The `earlier` minimums only postpone the end.
 ///
 /// Both conditions are on `entries`: `records` selects the records, and `cases` must hold for all
 /// entries of their cases.
-pub(super) fn sql(rules: &[Rule], records: &str, cases: &str) -> anyhow::Result<String> {
-    let mut periods = rules
-        .iter()
-        .map(|rule| Ok((rule.days()?, rule)))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    periods.sort_by_key(|((_, days), _)| *days);
+pub(super) fn sql(
+    rules: &[Rule],
+    earlier: &[Rule],
+    records: &str,
+    cases: &str,
+) -> anyhow::Result<String> {
+    let mut periods = Vec::new();
+    for (position, rule) in rules.iter().chain(earlier).enumerate() {
+        periods.push((rule.days()?, rule, position >= rules.len()));
+    }
+    periods.sort_by_key(|((_, days), ..)| *days);
 
     let mut joins = String::new();
     let mut minimums = Vec::new();
     let mut maximums = Vec::new();
-    for (position, ((name, days), rule)) in periods.into_iter().enumerate() {
+    let mut dropped = Vec::new();
+    for (position, ((name, days), rule, is_earlier)) in periods.into_iter().enumerate() {
         let mut matches = "TRUE".to_owned();
         if let Some(condition) = &rule.condition {
             let matching = format!("cases_{position}");
@@ -39,7 +45,9 @@ pub(super) fn sql(rules: &[Rule], records: &str, cases: &str) -> anyhow::Result<
         }
 
         // The first match counts: the shortest maximum, and the longest minimum.
-        if rule.at_most {
+        if is_earlier {
+            dropped.insert(0, (matches, name, days));
+        } else if rule.at_most {
             maximums.push((matches, name, days));
         } else {
             minimums.insert(0, (matches, name, days));
@@ -47,16 +55,23 @@ pub(super) fn sql(rules: &[Rule], records: &str, cases: &str) -> anyhow::Result<
     }
 
     Ok(format!(
-        "SELECT *, GREATEST(minimum_end, maximum_end) AS until,
+        "SELECT *,
+             CASE WHEN COALESCE(minimum, maximum) IS NOT NULL THEN GREATEST(minimum_end, maximum_end, dropped_end) END AS until,
            CASE WHEN minimum IS NULL OR maximum_end > minimum_end THEN maximum ELSE minimum END AS rule
          FROM (
-           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}
+           SELECT r.seq, r.subject, r.content, r.decision, r.kind, r.occurred, r.time, {}, {}, {}
            FROM (SELECT * FROM entries WHERE {records}) AS r{joins}
-           WHERE r.op = 'record.add' AND r.content IS NOT NULL AND r.kind <> 'candor.tenant'
+           WHERE r.op = 'record.add' AND r.kind <> 'candor.tenant'
          ) AS matched",
         first_match("minimum", "r.time", &minimums),
         first_match("maximum", "LEAST(r.occurred, r.time)", &maximums),
+first_match("dropped", "r.time", &dropped),
     ))
+}
+
+/// Narrows a condition on `entries` to the records that have, or had, contents.
+pub(super) fn with_contents(records: &str) -> String {
+    format!("({records}) AND content IS NOT NULL")
 }
 
 /// Returns whether the period of any rule can have ended by `time` for a record of a segment.

@@ -1,19 +1,21 @@
 //! Erases the due records in batches, each of which waits for one seal.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use candor_client::{
     AuditTrail, ChangeOptions, Client, ErrorCode, TrailEntry, ValueToErase, WaitFor,
 };
-use candor_ledger::entry::{Body, Entry, Subject};
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::packing::{Dependencies, KEY_ROLE};
+use candor_records::inventory::Inventory;
+use candor_records::packing::KEY_ROLE;
 use candor_records::view::Record;
 use candor_runtime::now;
 use tokio::task::block_in_place;
 
+use super::answers::DueAnswers;
 use super::due::{DueCases, DuePages};
 use super::{Rules, record_removal};
 use crate::counts::pluralize;
@@ -28,10 +30,16 @@ const BATCH_RECORDS: usize = 2_048;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(100);
 
+const COMMITTED: ChangeOptions = ChangeOptions {
+    wait_for: Some(WaitFor::Committed),
+    timeout: None,
+};
+
 /// The number of records erased, skipped because of a legal hold, and failed.
 #[derive(Default)]
 pub(crate) struct EraseOutcome {
     pub(crate) records: usize,
+    pub(crate) cached_answers: usize,
     pub(crate) held: usize,
     /// The records that keep a content, because a later turn that is not yet due needs it.
     pub(crate) needed: usize,
@@ -95,7 +103,7 @@ impl Rules {
             let started = run.start_page(&mut pages).await;
             let (mut page, records) = match started {
                 Ok(Some(page)) => page,
-                Ok(None) => return Ok(run.outcome),
+                Ok(None) => break,
                 Err(error) if found == 0 => return Err(error),
                 Err(error) => {
                     let erased = pluralize(run.outcome.records, "record");
@@ -113,6 +121,11 @@ impl Rules {
                 progress(run.outcome.total(), found);
             }
         }
+
+        if let Err(error) = run.erase_answers(self, tables).await {
+            run.outcome.fail(1, format!("cached answers: {error:#}"));
+        }
+        Ok(run.outcome)
     }
 }
 
@@ -168,6 +181,31 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Erases the due answers, except those that the nodes keep for a hold.
+    async fn erase_answers(&mut self, rules: &Rules, tables: &Tables) -> anyhow::Result<()> {
+        let mut answers = DueAnswers::new(rules, tables, now())?;
+        let mut last = None;
+        while let Some(values) = answers.next().await? {
+            for outcome in self
+                .client
+                .erase_many(&values, self.approver, COMMITTED)
+                .await
+            {
+                match outcome {
+                    Err(error) if error.error_code() == Some(ErrorCode::LegalHold) => continue,
+                    erased => last = last.max(Some(erased?.seq())),
+                }
+                self.outcome.cached_answers += 1;
+            }
+        }
+
+        if let Some(last) = last {
+            // The next run must see them. They are committed, even if their seal does not come.
+            let _ = self.client.receipt(last).await;
+        }
+        Ok(())
+    }
+
     async fn catch_up(&self) -> anyhow::Result<Snapshot> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
@@ -204,13 +242,9 @@ impl Run<'_> {
             }
         }
 
-        let options = ChangeOptions {
-            wait_for: Some(WaitFor::Committed),
-            ..ChangeOptions::default()
-        };
         let outcomes = self
             .client
-            .erase_many(&values, self.approver, options)
+            .erase_many(&values, self.approver, COMMITTED)
             .await;
         for (position, outcome) in owners.into_iter().zip(outcomes) {
             let plan = plans.get_mut(position).expect("invariant: it owns a value");
@@ -262,14 +296,8 @@ fn trail_of(subject: &str, entries: Vec<Entry>) -> anyhow::Result<AuditTrail> {
 fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
     let entries = || trail.entries.iter().map(|event| &event.entry);
     let is_held = trail.hold().is_some();
-    let needed = Dependencies::new(entries()).needed(|seq| !due.contains_key(&seq.0));
-
-    let mut erased = HashSet::new();
-    for entry in entries() {
-        if let Body::Erase(erase) = &entry.body {
-            erased.insert(erase.digest);
-        }
-    }
+    let inventory = Inventory::new(entries());
+    let needed = inventory.pieces(|seq| !due.contains_key(&seq.0));
 
     // Newest first, so that a run which stops halfway leaves the earlier turns readable.
     let mut plans = Vec::new();
@@ -279,10 +307,12 @@ fn plan_case(trail: &AuditTrail, due: &BTreeMap<u64, String>) -> Vec<Plan> {
         };
 
         let stored = &record.body.content;
-        let digests = stored.values().map(|content| content.digest);
-        let (kept, mut contents): (Vec<_>, Vec<_>) = digests
-            .filter(|digest| !erased.contains(digest))
-            .partition(|digest| needed.contains(digest));
+        let digests = inventory
+            .contents(record)
+            .into_iter()
+            .map(|(_, digest)| digest);
+        let (kept, mut contents): (Vec<_>, Vec<_>) =
+            digests.partition(|digest| needed.contains(digest));
 
         // The same content as in the column `content`.
         let marker = stored.get(KEY_ROLE).or(stored.values().next());

@@ -5,6 +5,7 @@ use std::path::Path;
 use candor_records::names;
 use candor_records::settings::{Retention, RetentionRule};
 
+use super::minimums::Minimums;
 use super::{Rule, Rules};
 use crate::replica::Replica;
 
@@ -14,12 +15,23 @@ const SCOPE_COLUMNS: [&str; 3] = ["kind", "model", "category"];
 impl Rules {
     /// Returns the rules as of the replica's last refresh. Once the ledger has any, the file is
     /// ignored, also while the ledger's are invalid or suspended.
-    pub(crate) fn in_force(replica: &Replica, folder: &Path) -> anyhow::Result<Self> {
+    pub(crate) async fn in_force(replica: &Replica, folder: &Path) -> anyhow::Result<Self> {
         let recorded = replica.settings()?.confirmed();
-        match recorded.map_err(anyhow::Error::msg)? {
-            Some(retention) => Self::from_setting(&retention),
-            None => Self::read(folder),
+        let recorded = recorded.map_err(anyhow::Error::msg)?;
+        let mut rules = match &recorded {
+            Some(retention) => Self::from_setting(retention)?,
+            None => Self::read(folder)?,
+        };
+
+        // In this form, each rule states its days, and equal conditions are spelled alike.
+        let present = Self::from_setting(&rules.to_setting()?)?.rule;
+        let minimums = Box::pin(Minimums::load(replica, folder)).await?;
+        for minimum in minimums.kept_beside(&present) {
+            rules.earlier.push(minimum.rule.clone());
+            rules.delays.push(minimum.describe(recorded.is_none())?);
+            rules.awaits_confirmation |= recorded.is_some() && minimum.until.is_none();
         }
+        Ok(rules)
     }
 
     /// Validates the ledger's form of the rules, and turns each scope into a condition.
@@ -28,7 +40,7 @@ impl Rules {
             expire: retention.expire,
             grace_days: retention.grace_days,
             replica_days: retention.replica_days,
-            rule: Vec::new(),
+            ..Self::default()
         };
         for recorded in &retention.rules {
             let rule = Rule {

@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::time::Micros;
 use candor_test_support::mock::{self, lock};
 use serde_json::json;
 
 use super::due::DuePages;
+use super::expiry::recorder::Recorder as _;
 use super::forecast::Forecast;
+use super::minimums::Minimums;
 use super::schedule::{Run, Schedule, ScheduleState};
-use super::{EXAMPLE, FILE, Rules};
+use super::{EXAMPLE, FILE, Rules, early};
+use crate::sql::Engine;
 use crate::testing::{Ledger, assert_contains, error_text, rows, tables, with_ledger};
 
 fn time(text: &str) -> Micros {
@@ -315,6 +319,109 @@ fn a_scheduled_run_waits_only_for_a_recent_one_of_its_own_actor() {
             let claim = candor_ledger::entry::Entry::parse(line.as_bytes()).unwrap();
             let waits = super::schedule::follows_another_run(&snapshot, &claim).unwrap();
             assert_eq!(waits, must_wait, "{by} after {minutes} minutes");
+        }
+    });
+}
+
+const WEEK: Duration = Duration::from_hours(7 * 24);
+
+fn keep_loans(ledger: &Ledger, revision: u64, days: u32) {
+    let rules = json!({"rule": [{"name": "loans", "days": days, "category": "loan"}]});
+    ledger.set("retention", revision, &rules);
+}
+
+async fn due_now(ledger: &Ledger) -> Vec<String> {
+    let replica = ledger.replica().await;
+    let rules = Rules::in_force(&replica, ledger.folder()).await.unwrap();
+    let tables = tables(&replica).await;
+    let due = rules
+        .due(&tables, tables.snapshot.checkpoint.sealed(), None)
+        .await;
+    rows(&due.unwrap(), "decision")
+}
+
+#[test]
+fn any_way_out_of_a_minimum_takes_a_week_in_the_settings_and_in_a_new_file() {
+    let at_once = json!({"name": "all", "days": 0, "at_most": true});
+    for change in [
+        json!([{"name": "loans", "days": 0, "category": "loan"}]),
+        json!([{"name": "loans", "days": 1_827, "category": "laon"}, at_once]),
+        json!([at_once]),
+    ] {
+        with_ledger(async move |ledger| {
+            ledger.add(json!({"id": "a", "category": "loan", "content": "a"}));
+            keep_loans(&ledger, 1, 1_827);
+            ledger.set("safeguards", 1, &json!({"minimum_periods": true}));
+            ledger.set("retention", 2, &json!({"rule": change}));
+            assert!(due_now(&ledger).await.is_empty(), "{change}");
+
+            ledger.advance(WEEK);
+            assert_eq!(due_now(&ledger).await, ["a"], "{change}");
+            keep_loans(&ledger, 3, 30);
+            assert!(due_now(&ledger).await.is_empty());
+        });
+    }
+
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a", "content": "a"}));
+        for rules in [
+            "",
+            "[[rule]]\npreset = 'fca'",
+            "[[rule]]\nname = 'fca'\ndays = 0",
+        ] {
+            ledger.write(FILE, rules);
+            assert!(due_now(&ledger).await.is_empty(), "{rules}");
+        }
+        ledger.advance(WEEK);
+        assert_eq!(due_now(&ledger).await, ["a"]);
+    });
+}
+
+#[test]
+fn the_week_starts_when_a_second_administrator_confirms() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "a", "category": "loan", "content": "a"}));
+        ledger.propose_expiry(&json!({"rule": [{"name": "loans", "days": 1_827}]}));
+        ledger.set("safeguards", 1, &json!({"minimum_periods": true}));
+        let grant = json!({"id": "candor.roles", "kind": "candor.role", "role": "administer", "holder": "olga"});
+        ledger.add_all(&grant, &json!([{"action": "grant"}, {"action": "revoke"}]));
+        keep_loans(&ledger, 2, 0);
+        ledger.advance(WEEK * 2);
+        assert!(due_now(&ledger).await.is_empty());
+
+        ledger.record(&ExpiryRecord::Confirmation(2)).await.unwrap();
+        assert!(due_now(&ledger).await.is_empty());
+        ledger.advance(WEEK);
+        assert_eq!(due_now(&ledger).await, ["a"]);
+    });
+}
+
+#[test]
+fn only_an_erasure_within_a_minimum_is_found_even_if_the_rule_was_gone_for_a_moment() {
+    with_ledger(async |ledger| {
+        ledger.add(json!({"id": "old", "category": "loan", "content": "old"}));
+        keep_loans(&ledger, 1, 5);
+        ledger.advance(WEEK);
+        ledger.add(json!({"id": "new", "category": "loan", "content": "new"}));
+        ledger.add(json!({"id": "other", "content": "other"}));
+        ledger.erase("old", "old");
+        ledger.erase("other", "other");
+
+        // This tenant has not switched the safeguard on.
+        keep_loans(&ledger, 2, 0);
+        assert_eq!(due_now(&ledger).await, ["new"]);
+        let entry = ledger.end().0;
+        ledger.erase("new", "new");
+        keep_loans(&ledger, 3, 5);
+
+        let replica = ledger.replica().await;
+        let snapshot = replica.snapshot().unwrap();
+        let minimums = Minimums::load(&replica, ledger.folder()).await.unwrap();
+        let engine = Engine::new(crate::REPORT_LIMITS).unwrap();
+        for _ in 0..2 {
+            let found = early::find(&minimums, &snapshot, &engine).await.unwrap();
+            let erasures = found.get("loans").unwrap();
+            assert_eq!((erasures.count, erasures.first), (1, entry));
         }
     });
 }

@@ -29,7 +29,7 @@ pub(crate) enum SettingsCommand {
         /// The file, as `show` prints it.
         file: PathBuf,
     },
-    /// Confirm retention settings that another administrator has saved, so that cases expire by them.
+    /// Confirm retention settings that another administrator has saved, so that cases expire by them and shorter minimums come into force.
     Confirm {
         /// Fail unless this is their `revision`, as `show` printed it.
         #[arg(long)]

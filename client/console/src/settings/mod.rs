@@ -14,8 +14,8 @@ use candor_ledger::expiry::ExpiryRecord;
 use candor_ledger::ids::Seq;
 use candor_records::json::to_canonical;
 use candor_records::settings::{
-    Alerts, Approvers, Duties, Organisation, Retention, Schedule, Section, SectionValue, Settings,
-    SignIn, Version, parse,
+    Alerts, Approvers, Duties, Organisation, Retention, Safeguards, Schedule, Section,
+    SectionValue, Settings, SignIn, Version, parse,
 };
 use serde_json::{Map, Value};
 
@@ -62,6 +62,7 @@ impl Change {
             Section::Alerts => checked::<Alerts>(fields, findings::settings::check),
             Section::SignIn => checked::<SignIn>(fields, |_| Ok(())),
             Section::Approvers => checked::<Approvers>(fields, |_| Ok(())),
+            Section::Safeguards => checked::<Safeguards>(fields, |_| Ok(())),
         }?;
 
         let len = to_canonical(&value).to_text().len();
@@ -140,10 +141,22 @@ impl Change {
         let after = after.with_context(|| {
             format!("the change is recorded in entry {seq}, but may not have taken effect")
         })?;
-        if after.history().iter().any(|version| version.seq == seq) {
-            return Ok(Some(seq));
+        if !after.history().iter().any(|version| version.seq == seq) {
+            return Err(self.conflict(&after));
         }
-        Err(self.conflict(&after))
+
+        // A tenant whose rules an earlier release has saved switches this on by itself.
+        if self.section == Section::Retention && self.base == 0 {
+            let safeguards = Self::of(
+                0,
+                &Safeguards {
+                    minimum_periods: true,
+                },
+            )?;
+            let saved = Box::pin(safeguards.save(client)).await;
+            saved.context("the rules are saved, but not the safeguard of their minimum periods")?;
+        }
+        Ok(Some(seq))
     }
 }
 
@@ -154,14 +167,12 @@ pub(crate) async fn confirm_retention(
     expected: Option<u64>,
 ) -> anyhow::Result<(u64, Seq)> {
     let settings = Box::pin(client.settings()).await?;
-    let retention: Option<Retention> = settings.confirmed().map_err(anyhow::Error::msg)?;
-    ensure!(
-        retention.is_some_and(|retention| retention.expire),
-        "there is nothing to confirm: the retention settings do not have `expire = true`"
-    );
-
+    settings
+        .confirmed::<Retention>()
+        .map_err(anyhow::Error::msg)?;
     let version = settings.version(Section::Retention);
-    let version = version.context("the ledger has no retention settings")?;
+    let version =
+        version.context("there is nothing to confirm: the ledger has no retention settings")?;
     let author = escaped(&version.actor).to_string();
     let revision = version.revision;
     ensure!(
@@ -194,7 +205,7 @@ pub(crate) fn from_files(
             let actors = governance::approvers_in_file(folder)?;
             unless_default(&Approvers { actors })
         }
-        Section::Organisation | Section::Duties | Section::SignIn => Ok(None),
+        Section::Organisation | Section::Duties | Section::SignIn | Section::Safeguards => Ok(None),
     }
 }
 

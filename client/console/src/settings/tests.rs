@@ -26,7 +26,7 @@ fn the_first_of_two_editors_wins_and_settings_outlast_files_and_pruning() {
         let replica = ledger.replica().await;
         let settings = replica.settings().unwrap();
         assert_eq!(approvers(&settings, ledger.folder()).unwrap(), ["first"]);
-        let rules = Rules::in_force(&replica, ledger.folder()).unwrap();
+        let rules = Rules::in_force(&replica, ledger.folder()).await.unwrap();
         assert_eq!(
             rules.rule[0].condition.as_deref(),
             Some("model = 'my%20model' AND category = 'o''x'")
@@ -43,7 +43,7 @@ fn the_first_of_two_editors_wins_and_settings_outlast_files_and_pruning() {
 
         // Rules that cannot be read give way neither to older ones nor to the file.
         ledger.set("retention", 2, &json!({"from_a_later_release": true}));
-        let rules = Rules::in_force(&ledger.replica().await, ledger.folder());
+        let rules = Rules::in_force(&ledger.replica().await, ledger.folder()).await;
         assert_contains(&error_text(rules), "are invalid");
     });
 }

@@ -1,6 +1,5 @@
 //! Finds out whether the signed-in user may change the settings.
 
-use candor_ledger::ids::Seq;
 use candor_ledger::rules::roles::{NOW, Role};
 use candor_records::settings::Section;
 
@@ -8,7 +7,7 @@ use super::Console;
 use super::frame::Frame;
 use super::status::Status;
 use super::submission::Outcome;
-use crate::governance::Models;
+use crate::retention::minimums::roles;
 use crate::settings::Change;
 
 impl Console {
@@ -23,11 +22,7 @@ impl Console {
         }
 
         let snapshot = self.replica.snapshot()?;
-        let roles = if snapshot.first == Seq(0) {
-            Models::load(&snapshot)?.approvals.roles().clone()
-        } else {
-            Box::pin(self.replica.client.roles()).await?
-        };
+        let roles = roles(&self.replica, &snapshot).await?;
         Ok(roles.holds(&caller.actor, Role::Administer, NOW))
     }
 

@@ -45,6 +45,7 @@ pub(super) fn start(console: &Arc<Console>, background: &mut JoinSet<()>) {
     background.spawn(Arc::clone(console).watch_failures());
     background.spawn(Arc::clone(console).watch_drift_and_gaps());
     background.spawn(Arc::clone(console).watch_fairness());
+    background.spawn(Arc::clone(console).watch_minimums());
 }
 
 impl Console {
@@ -71,6 +72,17 @@ impl Console {
         loop {
             self.monitor.reload(&self.replica);
             self.monitor.raise_failures(self.failed_check().as_deref());
+            tokio::time::sleep(INTERVAL).await;
+        }
+    }
+
+    async fn watch_minimums(self: Arc<Self>) {
+        loop {
+            let checked = self
+                .monitor
+                .check_minimums(&self.replica, &self.engine)
+                .await;
+            self.monitor.report("minimums", checked.map(drop));
             tokio::time::sleep(INTERVAL).await;
         }
     }

@@ -178,7 +178,7 @@ fn cause_link(facts: &Facts) -> (String, &'static str) {
         (None, Kind::Gap) if facts.is_on_strays() => ("/reports".to_owned(), "Make a report"),
         (None, Kind::Gap) => ("/queries/completeness".to_owned(), "See the sources"),
         (None, Kind::CheckFailed) => ("/integrity".to_owned(), "See the checks"),
-        (None, Kind::RetentionFailed) => ("/retention".to_owned(), "See the runs"),
+        (None, Kind::RetentionFailed) => ("/retention".to_owned(), "See the runs and erasures"),
         (None, Kind::ReviewDue) => ("/dashboards/reviews".to_owned(), "See the reviews"),
         (None, _) => ("/findings?answer=no".to_owned(), "See the cases"),
     }

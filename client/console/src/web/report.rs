@@ -81,6 +81,7 @@ pub(super) async fn report(
             "model" => args.filter.model = text,
             "version" | "model_version" => args.filter.model_version = text,
             "category" => args.filter.category = text,
+            "include" => args.include.push(value),
             "contents" => args.contents = true,
             "no_proof" => args.no_proof = true,
             "disclose" => {

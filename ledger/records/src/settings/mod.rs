@@ -22,7 +22,7 @@ mod values;
 pub use candor_ledger::rules::settings::{DECISION, KIND, is_subject, subject};
 pub use values::{
     Alerts, Approvers, Duties, Exemption, Group, MessageFormat, Organisation, RETENTION_DAYS_MAX,
-    Retention, RetentionRule, Schedule, SignIn, Webhook,
+    Retention, RetentionRule, Safeguards, Schedule, SignIn, Webhook,
 };
 
 /// The actor under which a restore repeats later entries.
@@ -38,6 +38,7 @@ pub enum Section {
     Alerts,
     SignIn,
     Approvers,
+    Safeguards,
 }
 
 /// The value of a section.
@@ -188,6 +189,7 @@ impl Section {
         Self::Alerts,
         Self::SignIn,
         Self::Approvers,
+        Self::Safeguards,
     ];
 
     /// Returns the name in records and files.
@@ -200,6 +202,7 @@ impl Section {
             Self::Alerts => "alerts",
             Self::SignIn => "sign_in",
             Self::Approvers => "approvers",
+            Self::Safeguards => "safeguards",
         }
     }
 

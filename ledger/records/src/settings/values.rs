@@ -162,6 +162,14 @@ pub struct Approvers {
     pub actors: Vec<String>,
 }
 
+/// The protections that a tenant has switched on for good.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Safeguards {
+    /// Whether a change that takes contents out of a minimum period has to wait.
+    pub minimum_periods: bool,
+}
+
 impl Organisation {
     /// Returns the time zone, if one is set and this program knows it.
     pub fn zone(&self) -> Option<Zone> {
@@ -310,6 +318,17 @@ impl SectionValue for Approvers {
 
     fn check(&self) -> Result<(), String> {
         check_actors(&self.actors)
+    }
+}
+
+impl SectionValue for Safeguards {
+    const SECTION: Section = Section::Safeguards;
+
+    fn check(&self) -> Result<(), String> {
+        if self.minimum_periods {
+            return Ok(());
+        }
+        Err("`minimum_periods` must be `true`: a safeguard cannot be switched off".to_owned())
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use candor_ledger::entry::{Body, Entry, Subject, tenant};
 use candor_ledger::expiry::{Facts, Positions, RETENTION_REASON};
+use candor_ledger::owned::provisional_id;
 use candor_ledger::time::Micros;
 use candor_records::turn::TurnId;
 
@@ -165,24 +166,28 @@ pub(super) fn related(snapshot: &Snapshot, ids: &HashSet<String>) -> anyhow::Res
     parts.dedup_by_key(|part| part.seqs.start);
 
     let mut related = Related::default();
+    let mut owners = HashMap::<String, BTreeSet<String>>::new();
     for part in parts {
-        let rows = part.read_with_retracted(&["decision", "subject", "trace_id"])?;
+        let rows = part.read_with_retracted(&["decision", "kind", "trace_id"])?;
         let decisions = rows.texts("decision");
-        let subjects = rows.texts("subject");
+        let kinds = rows.texts("kind");
         let traces = rows.texts("trace_id");
 
-        for row in 0..rows.len() {
-            let Some((id, name)) = decisions.get(row).zip(subjects.get(row)) else {
+        let mut moved = Vec::new();
+        for (row, seq) in rows.seqs().iter().enumerate() {
+            let Some(id) = decisions.get(row) else {
                 continue;
             };
-            if ids.contains(id)
-                && let subject @ Subject::Fingerprint(_) = Subject::parse(name)?
-            {
-                related
-                    .results
+            if ids.contains(id) {
+                owners
                     .entry(id.to_owned())
                     .or_default()
-                    .insert(subject);
+                    .insert(id.to_owned());
+                if kinds.get(row) == Some("inference")
+                    && traces.get(row).is_some_and(|trace| trace != id)
+                {
+                    moved.push(*seq);
+                }
             }
 
             // A program may have added records under the ID in a turn's response.
@@ -198,8 +203,53 @@ pub(super) fn related(snapshot: &Snapshot, ids: &HashSet<String>) -> anyhow::Res
                 }
             }
         }
+
+        visit_lines(&part, &moved, &mut |line| {
+            let call = Entry::parse(line.as_bytes())?;
+            if let (Subject::Decision(case), Some(id)) = (&call.subject, provisional_id(&call)) {
+                owners
+                    .entry(id.to_owned())
+                    .or_default()
+                    .insert(case.clone());
+            }
+            Ok(())
+        })?;
     }
+
+    related.results = results_by_case(snapshot, &owners)?;
     Ok(related)
+}
+
+/// Finds the cached results under some decision IDs, each of which is given with its cases.
+fn results_by_case(
+    snapshot: &Snapshot,
+    owners: &HashMap<String, BTreeSet<String>>,
+) -> anyhow::Result<HashMap<String, BTreeSet<Subject>>> {
+    let mut results = HashMap::<_, BTreeSet<_>>::new();
+    let filter = Filter::from_values(owners.keys().map(String::as_str));
+    for part in snapshot.parts_with(KeyColumn::Decision, &filter, u64::MAX)? {
+        if !part.outline.may_have("op", |op| op == "cache.write") {
+            continue;
+        }
+
+        let rows = part.read_with_retracted(&["decision", "subject"])?;
+        let decisions = rows.texts("decision");
+        let subjects = rows.texts("subject");
+        for row in 0..rows.len() {
+            if let Some(cases) = decisions.get(row).and_then(|id| owners.get(id))
+                && let Some(name) = subjects.get(row)
+                && let result @ Subject::Fingerprint(_) = Subject::parse(name)?
+            {
+                for case in cases {
+                    results
+                        .entry(case.clone())
+                        .or_default()
+                        .insert(result.clone());
+                }
+            }
+        }
+    }
+    Ok(results)
 }
 
 /// Returns the text of a case's subject.

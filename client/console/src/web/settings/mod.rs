@@ -274,5 +274,6 @@ fn title(version: &Version) -> &'static str {
         Section::Alerts => "Alerts",
         Section::SignIn => "Sign-in",
         Section::Approvers => "Earlier approvers",
+        Section::Safeguards => "Safeguards",
     }
 }

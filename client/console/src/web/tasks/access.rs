@@ -7,7 +7,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{ChangeOptions, Client, NewRecord, Search};
+use candor_client::{CandidateReason, ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
@@ -16,6 +16,7 @@ use candor_runtime::now;
 use serde::Deserialize;
 use tokio::task::block_in_place;
 
+use super::candidates::{self, CandidateRow};
 use super::{count, escape_text, format_thousands, pluralize, time};
 use crate::governance::Judge;
 use crate::replica::Snapshot;
@@ -57,6 +58,10 @@ struct AccessPage {
     outcome: Option<Outcome>,
     person: String,
     held: Option<PersonData>,
+    candidates: Vec<CandidateRow>,
+    candidate_count: usize,
+    gaps: Vec<Gap>,
+    unnamed: Option<String>,
     answered: Vec<ClosedRequest>,
     today: String,
     guard: HiddenFields,
@@ -128,7 +133,20 @@ pub(super) async fn page(
         None => None,
     };
 
+    let mut unnamed = None;
+    let (candidates, gaps) = if let Some(person) = person {
+        let may_read = Frame::current().may_read_contents();
+        Box::pin(user.client.report_candidates(person, may_read)).await?
+    } else {
+        unnamed = candidates::unnamed_share(&view.tables).await?;
+        Default::default()
+    };
+
     render(&AccessPage {
+        candidates: candidates::rows(&candidates),
+        candidate_count: candidates.len(),
+        gaps,
+        unnamed,
         outcome: done.outcome(&console, &user),
         person: person.unwrap_or_default().to_owned(),
         held,

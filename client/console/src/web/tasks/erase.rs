@@ -9,13 +9,16 @@ use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
 use candor_client::{
-    Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Gap, Remaining, RemainingReason,
+    CandidateReview, Client, Erasure, ErasurePreview, ErasureStatus, ErasureTarget, Gap, Remaining,
+    RemainingReason,
 };
 use candor_ledger::entry::Subject;
 
 use super::access::PersonForm;
+use super::candidates::{self, CandidateRow};
 use crate::web::Shared;
 use crate::web::error::{PageError, PageResult, describe_cause, render};
+use crate::web::form::{Fields, InField as _};
 use crate::web::session::User;
 use crate::web::status::Status;
 use crate::web::submission::{
@@ -35,6 +38,7 @@ struct ErasePage {
     outcome: Option<Outcome>,
     person: String,
     preview: Option<Preview>,
+    unnamed: Option<String>,
     permanent: Vec<String>,
     guard: HiddenFields,
 }
@@ -45,6 +49,8 @@ struct Preview {
     contents: usize,
     cached_answers: usize,
     held: usize,
+    candidates: Vec<CandidateRow>,
+    candidate_count: usize,
     not_covered: Vec<String>,
 }
 
@@ -75,7 +81,14 @@ pub(super) async fn page(
         preview = Some(Preview::new(response)?);
     }
 
+    // An erasure needs no replica, so the page works without one.
+    let unnamed = match console.view().await {
+        Ok(view) if person.is_empty() => candidates::unnamed_share(&view.tables).await?,
+        _ => None,
+    };
+
     render(&ErasePage {
+        unnamed,
         outcome: done.outcome(&console, &user),
         person: person.clone(),
         preview,
@@ -95,22 +108,38 @@ pub(super) async fn confirm(
     form.require_confirmation()?;
     let reason = form.word_without("reason", &person)?;
     let approver = form.word_without("approver", &person)?;
+    let review = read_review(form)?;
 
     let change = async move {
         require_erase_right(&client).await?;
         let target = ErasureTarget::Person(&person);
-        let erasure = client.run_erasure(target, &reason, &approver).await?;
+        let erasure = client
+            .run_reviewed_erasure(target, &review, &reason, &approver)
+            .await?;
         Ok(describe_erasure(&erasure, &client))
     };
     submission.once(&console, "/erase", change).await
 }
 
+/// Reads the choice for each candidate that the form showed, or else the one for all of them.
+fn read_review(form: &Fields) -> anyhow::Result<CandidateReview> {
+    let mut include = Vec::new();
+    let mut exclude = Vec::new();
+    for entry in form.all("candidate") {
+        let choice = form.optional(&format!("candidate-{entry}"));
+        match choice.as_deref().unwrap_or(form.get("candidates")) {
+            "include" => include.push(entry.clone()),
+            "exclude" => exclude.push(entry.clone()),
+            _ => {}
+        }
+    }
+    CandidateReview::parse(&include, &exclude).in_field("candidates")
+}
+
 fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
-    let unattributed = RemainingReason::Unattributed;
-    let needs_check = erasure.remaining_for(unattributed).next().is_some();
     let status = match erasure.status() {
-        ErasureStatus::Complete if !needs_check => Status::Ok,
-        ErasureStatus::Complete | ErasureStatus::NotFound => Status::Attention,
+        ErasureStatus::Complete => Status::Ok,
+        ErasureStatus::NotFound => Status::Attention,
         _ => Status::Failed,
     };
 
@@ -142,7 +171,14 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
             "Kept under a legal hold",
             remaining(RemainingReason::LegalHold),
         ),
-        ("Kept because they name nobody", remaining(unattributed)),
+        (
+            "Candidates that await your review",
+            remaining(RemainingReason::Unattributed),
+        ),
+        (
+            "Kept because other records need them",
+            remaining(RemainingReason::SharedPiece),
+        ),
         ("Erased", truncate_list(erased.collect())),
         (
             "Kept for other people",
@@ -217,7 +253,9 @@ impl Preview {
             subjects.entry(subject).or_default().erased += 1;
         }
 
-        for item in preview.remaining {
+        // Candidates have a table of their own.
+        let remaining = preview.remaining.into_iter();
+        for item in remaining.filter(|item| item.reason != RemainingReason::Unattributed) {
             let row = subjects.entry(item.subject).or_default();
             match item.reason {
                 RemainingReason::LegalHold => row.hold = Some(item.description),
@@ -255,6 +293,8 @@ impl Preview {
             contents,
             cached_answers,
             held,
+            candidates: candidates::rows(&preview.candidates),
+            candidate_count: preview.candidates.len(),
             not_covered: describe_gaps(&preview.not_covered),
         })
     }

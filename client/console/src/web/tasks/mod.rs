@@ -19,6 +19,7 @@ mod access;
 mod answers;
 mod cache;
 mod cached;
+mod candidates;
 mod erase;
 mod expiry;
 mod integrity;

@@ -20,6 +20,7 @@ use super::{
 use crate::governance::{GOVERNED, Judge, Tally};
 use crate::replica::expired_cases::{ExpiredCases, ExpiredSums};
 use crate::reports::verdict::Verdict;
+use crate::retention::minimums::Minimums;
 use crate::retention::{DAY_MICROS, Rules, schedule};
 use crate::sql::{Tables, number};
 use crate::web::error::{PageResult, render};
@@ -86,7 +87,7 @@ pub(super) async fn page(State(console): Shared, _: User) -> PageResult {
 
 /// Returns the checklist, and the time of its oldest result if some are not current.
 async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Micros>) {
-    let rules = Rules::in_force(&console.replica, &console.folder);
+    let rules = Rules::in_force(&console.replica, &console.folder).await;
     let forecast = async {
         let rules = rules
             .as_ref()
@@ -129,7 +130,16 @@ async fn build_checklist(console: &Arc<Console>) -> (ChecklistGroups, Option<Mic
     };
 
     let has_rules = rules.is_ok_and(|rules| !rules.rule.is_empty());
-    let rules = forecast.map(|forecast| check_retention_rules(has_rules, &forecast.value));
+    let rules = match forecast {
+        Ok(forecast) => {
+            Box::pin(check_minimums(
+                console,
+                check_retention_rules(has_rules, &forecast.value),
+            ))
+            .await
+        }
+        Err(error) => Err(error),
+    };
     let privacy = vec![
         ChecklistItem::from_result("A tenant key protects pseudonyms", check_tenant_key(console).await)
             .next_step("An operator sets `tenant_key_file` in every client's configuration, and runs `candor keys tenant set --strict true`."),
@@ -346,6 +356,28 @@ fn check_retention_rules(
         }
         None => (Status::Ok, counts),
     }
+}
+
+/// Adds to the check of the rules that nothing was erased too early, and that no typo could do so.
+async fn check_minimums(console: &Console, (status, text): Check) -> anyhow::Result<Check> {
+    let replica = &console.replica;
+    let open = console
+        .monitor
+        .check_minimums(replica, &console.engine)
+        .await?;
+    if !open.is_empty() {
+        return Ok((
+            Status::Failed,
+            format!("{} See the findings. {text}", open.join(" ")),
+        ));
+    }
+    if status == Status::Failed || Minimums::load(replica, &console.folder).await?.is_guarded {
+        return Ok((status, text));
+    }
+
+    let advice = "One person can shorten a minimum at once. To prevent that, an administrator saves \
+                  `minimum_periods = true` in the settings' section `safeguards`.";
+    Ok((Status::Attention, format!("{advice} {text}")))
 }
 
 /// Checks that the schedule is on, and that its last run succeeded.

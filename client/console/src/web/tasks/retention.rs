@@ -42,6 +42,8 @@ struct RetentionPage {
     may_switch_off: bool,
     /// The revision of the settings' schedule.
     revision: u64,
+    /// The revision of the rules, if it shortens a minimum and the user can confirm that.
+    confirmable: Option<u64>,
     guard: HiddenFields,
     as_of: String,
 }
@@ -54,6 +56,7 @@ pub(super) struct Plan {
     rules: Vec<[String; 3]>,
     replica_days: Option<u32>,
     expires: bool,
+    awaits_confirmation: bool,
     pub(super) digest: String,
     forecast: Arc<Forecast>,
     records: Option<Table>,
@@ -67,7 +70,7 @@ pub(super) async fn page(
 ) -> PageResult {
     let view = console.view().await?;
     let plan = async {
-        let rules = Rules::in_force(&console.replica, &console.folder)?;
+        let rules = Rules::in_force(&console.replica, &console.folder).await?;
         Plan::compute(&console, &rules).await
     };
     let tables = async {
@@ -93,7 +96,15 @@ pub(super) async fn page(
     let has_recorded_rules = console.is_recorded(Section::Retention)?;
     let expiry = ExpirySection::load(&console, &user, &view.snapshot, is_administrator).await?;
 
+    // The section on expiry has the same form.
+    let is_awaited = plan
+        .as_ref()
+        .is_ok_and(|plan| plan.awaits_confirmation && !plan.expires);
+    let confirmable = (is_awaited && is_administrator)
+        .then(|| view.snapshot.settings.revision(Section::Retention));
+
     render(&RetentionPage {
+        confirmable,
         expiry,
         may_edit: is_administrator || (may_write && !has_recorded_rules),
         may_switch_off: is_administrator || (may_write && revision == 0),
@@ -232,6 +243,7 @@ impl Plan {
             rules: rows,
             replica_days: rules.replica_days,
             expires: rules.expire,
+            awaits_confirmation: rules.awaits_confirmation,
             digest: rules.digest()?,
             records: table,
             earlier: forecast.earlier().map(format_time),

@@ -18,6 +18,7 @@ use candor_storage::file;
 
 use super::record_task;
 use super::retention::Plan;
+use crate::retention::minimums::Minimums;
 use crate::retention::{FILE, PRESETS, Rule, Rules, schedule};
 use crate::settings::Change;
 use crate::web::error::{PageError, PageResult, render};
@@ -198,6 +199,8 @@ async fn save(
          again."
     );
 
+    // This notes the minimums of the file that is about to be replaced.
+    Box::pin(Minimums::load(&console.replica, folder)).await?;
     if let Some(change) = change {
         return administrator::save(&change, &client).await;
     }

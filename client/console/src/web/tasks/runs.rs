@@ -100,7 +100,10 @@ pub(super) async fn run_now(
     let shared = Arc::clone(&console);
     let change = async move {
         require_erase_right(&client).await?;
-        require_same_rules(&Rules::in_force(&shared.replica, &shared.folder)?, &rules)?;
+        require_same_rules(
+            &Rules::in_force(&shared.replica, &shared.folder).await?,
+            &rules,
+        )?;
 
         let running = Arc::clone(&shared.tasks.runs.running).try_lock_owned();
         let job = Job {
@@ -161,7 +164,7 @@ async fn switch_on(
     let hour = form.get("hour").parse().ok().filter(|hour: &u8| *hour < 24);
     let hour = hour.context("Choose an hour from 0 to 23.")?;
     require_same_rules(
-        &Rules::in_force(&console.replica, &console.folder)?,
+        &Rules::in_force(&console.replica, &console.folder).await?,
         form.get("rules"),
     )?;
 
@@ -423,7 +426,7 @@ impl Job {
             bail!("the console's copy of the ledger failed its check: {error}");
         }
 
-        let rules = Rules::in_force(&console.replica, &console.folder)?;
+        let rules = Rules::in_force(&console.replica, &console.folder).await?;
         ensure!(!rules.is_empty(), "there are no retention rules");
         if let Some(digest) = &self.confirmed_rules {
             require_same_rules(&rules, digest)?;
@@ -452,7 +455,7 @@ impl Job {
         }
 
         // The replica may only now have learnt of a change in another console.
-        let current = Rules::in_force(&console.replica, &console.folder)?;
+        let current = Rules::in_force(&console.replica, &console.folder).await?;
         require_same_rules(&current, &rules.digest()?)?;
         if is_shared {
             mirror_settings(console).await?;
