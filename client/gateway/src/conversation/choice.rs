@@ -165,7 +165,12 @@ impl Clues {
         }
         if self.source != CaseSource::Explicit || self.has_results() {
             ids.extend(&self.remembered);
-            for step in self.steps.iter().take(step_count) {
+            for step in self
+                .steps
+                .iter()
+                .chain(&self.former.last_step)
+                .take(step_count)
+            {
                 ids.extend(step.keys.iter().chain(&step.response_id));
             }
         }
@@ -196,6 +201,11 @@ impl Chooser<'_> {
         let mut origins = Vec::new();
         for step in &self.clues.steps {
             origins.push(self.find_origin(step, &calls).await?);
+        }
+        if let Some(last @ Origin::Missing) = origins.first_mut()
+            && let Some(step) = &self.clues.former.last_step
+        {
+            *last = self.find_origin(step, &calls).await?;
         }
 
         let mut choice = self.read_history(origins);
@@ -262,13 +272,23 @@ impl Chooser<'_> {
     fn callers_calls(&self) -> Vec<Arc<Summary>> {
         let names = self.clues.names(usize::MAX);
         let mut calls: Vec<_> = names.iter().flat_map(|name| self.index.get(name)).collect();
+        let former = self.former_maker();
         calls.retain(|call| {
-            call.span_id != self.call.span_id
-                && call.marks.seal == Some(self.maker.seal(&call.span_id, &call.case))
+            let has_seal = |maker: &ClueMaker<'_>| {
+                call.marks.seal == Some(maker.seal(&call.span_id, &call.case))
+            };
+            call.span_id != self.call.span_id && (has_seal(self.maker) || has_seal(&former))
         });
         calls.sort_by_key(|call| Reverse(call.occurred));
         calls.dedup_by(|left, right| left.span_id == right.span_id);
         calls
+    }
+
+    fn former_maker(&self) -> ClueMaker<'_> {
+        ClueMaker {
+            client: self.maker.client,
+            caller: self.clues.former.caller.clone(),
+        }
     }
 
     /// Finds the previous turn, and how long to wait for a better one.
@@ -346,11 +366,23 @@ impl Chooser<'_> {
             choice.timeout = Duration::ZERO;
         }
 
-        // Under a short ID, a further name for the person would start another case.
-        let mut named = calls.iter().filter(|call| {
-            let is_own = call.case == self.clues.own_case || self.has_same_person(call);
-            is_own && call.call_id.as_deref() == Some(key) && !call.persons.is_empty()
+        // The session's case has another ID if it began before an upgrade or, under a short ID,
+        // with other names for the person.
+        let is_unscoped = self.clues.own_case == self.maker.session_case(key, "");
+        let former_case = self.former_maker().session_case(key, "");
+        let mut session: Vec<_> = calls
+            .iter()
+            .filter(|call| call.call_id.as_deref() == Some(key))
+            .collect();
+        session.retain(|call| {
+            if is_unscoped {
+                return !call.is_about_others(&self.call.persons);
+            }
+            self.has_same_person(call) || (self.call.persons.is_empty() && call.case == former_case)
         });
+        choice.case = only_case(&session).map(|call| call.case.clone());
+
+        let mut named = session.iter().filter(|call| !call.persons.is_empty());
         if let Some(first) = named.next()
             && !named.any(|other| other.is_about_others(&first.persons))
         {

@@ -33,6 +33,15 @@ pub(crate) struct Clues {
     pub(crate) remembered: Option<String>,
     /// The ID of the stored response that the call fetches.
     pub(crate) fetches: Option<String>,
+    pub(crate) former: FormerClues,
+}
+
+/// The clues to the calls that gateways up to 0.3.0 recorded, whose caller included the provider's key.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct FormerClues {
+    pub(super) caller: String,
+    pub(super) last_step: Option<StepClue>,
 }
 
 /// The origin of a call's own case.
@@ -102,6 +111,13 @@ impl<'a> ClueMaker<'a> {
                 .map(|step| self.step_clue(step))
                 .collect(),
             ..Clues::default()
+        }
+    }
+
+    pub(crate) fn into_former_clues(self, history: &History) -> FormerClues {
+        FormerClues {
+            last_step: history.steps.back().map(|step| self.step_clue(step)),
+            caller: self.caller,
         }
     }
 

@@ -95,6 +95,8 @@ impl ProvisionalCase {
             source,
             own_case,
             remembered,
+            former: ClueMaker::new(&gateway.client, &caller.credentials)
+                .into_former_clues(&request.history),
             // A poll is part of the conversation only if it stores a copy of the answer.
             fetches: if route.store_content {
                 request.stored_response.clone()
