@@ -158,7 +158,15 @@ impl Arguments {
             );
         }
 
-        for subject in &matches.subjects {
+        // A session's ID has led to its case already.
+        let shown = timelines
+            .first()
+            .map(|timeline| timeline.story.trail.subject.clone());
+        for subject in matches
+            .subjects
+            .iter()
+            .filter(|subject| Some(*subject) != shown.as_ref())
+        {
             timelines.extend(self.read_timeline(&client, subject, output).await?);
         }
         Ok((timelines, matches))
