@@ -185,6 +185,14 @@ class Complaint(BrowserTest):
         agent.communicate()
         wait_until(lambda: not any(self.has_backlog(port) for port in self.ports))
 
+    def ask_for_a_title(self, words):
+        """Makes a call that names nobody, as frameworks do."""
+        messages = [{"role": "user", "content": f"A title for: {words}"}]
+        body = {"model": "helper", "messages": messages}
+        url = f"http://127.0.0.1:{self.ports[0]}/v1/chat/completions"
+        self.assertTrue(self.signed_in.request.post(url, data=body).ok)
+        wait_until(lambda: not self.has_backlog(self.ports[0]))
+
     def query(self, sql):
         """Queries a replica that has everything recorded so far."""
         self.candor("risk", "record", "add", "barrier", "--kind", "outcome", "--field", "action=x")
@@ -268,10 +276,15 @@ class Complaint(BrowserTest):
         self.assertIn(case, text(page))
         self.assertRegex(text(page), "issue_refund.* which the mandate does not allow")
 
+        self.ask_for_a_title(TURNS[2][ANN])
         before = self.readable()
         page = self.open("/erase")
         page.get_by_label("identifier").fill(ANN)
         press(page, "Preview")
+        page.get_by_role("row", name="A title for").get_by_label("Whose").select_option("include")
+        # Both customers said "Hello." at once, so the traces of that turn may be candidates too.
+        page.get_by_label("rows that are not chosen").select_option("exclude")
+        self.assert_accessible(page, "candidates")
         page.get_by_label("Approver").fill("dpo")
         page.get_by_label("I understand").check()
         press(page, "Erase permanently")

@@ -169,7 +169,7 @@ class Property(Traffic):
         ask(examples + history[-2:] if "window" in habits else history)
 
     def generate(self):
-        """Records interleaved conversations, and returns the persons that any call names."""
+        """Records interleaved conversations, and returns one or two persons for each naming."""
         chance = random.Random(SEED)
         self.examples = []
         namings = {new_id(): naming for naming in NAMINGS * 2}
@@ -186,7 +186,7 @@ class Property(Traffic):
             if next(conversation, "done") == "done":
                 running.remove(conversation)
         self.wait_until_recorded()
-        return [person for person, naming in namings.items() if naming != "none"]
+        return [person for person, naming in namings.items() if naming != "none"][:6]
 
     def test_a_report_and_an_erasure_take_nothing_of_a_stranger_and_list_what_they_leave(self):
         self.start()
@@ -226,13 +226,15 @@ class Tasks(Traffic):
         words = f"My policy is {new_id()}"
         history = self.ask(ann, [user(words)], user=new_id(), safety_identifier=ann)
         self.ask(ann, [*history, user("Can I cancel?")])
-        self.ask(ann, [user(f"Summarise: {words}")])
+        self.ask(ann, [{"role": "system", "content": "Our own rules"}, user(f"Summarise: {words}")])
         self.ask("bob", [user(f"A neighbour wrote this: {words}")])
         self.wait_until_recorded()
         first, second, summary, strangers = self.calls
 
         self.assertNotIn(second.answer, self.report(ann)[0])
-        self.assertIn(second.answer, self.report(ann, "--include", str(second.seq))[0])
+        page, _ = self.report(ann, "--include", f"{second.seq},{summary.seq}")
+        self.assertEqual([call.answer in page for call in self.calls], [True, True, True, False])
+        self.assertNotIn("Our own rules", page)
 
         with self.assertWarnsRegex(UserWarning, summary.case):
             self.client.set_hold(first.case, approver="legal")

@@ -1,8 +1,8 @@
 //! What an erasure reaches, refuses and reports, with an officer's rights.
 
 use candor_client::{
-    CandidateReview, ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus, ErasureTarget,
-    Error, NewRecord, Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
+    Candidate, CandidateReview, ChangeOptions, Client, Erasure, ErasureGuard, ErasureStatus,
+    ErasureTarget, Error, NewRecord, Recorded, RemainingReason, Search, WaitFor, WaitingRecord,
 };
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
@@ -211,6 +211,62 @@ async fn a_link_that_waited_during_an_erasure_erases_its_decision() {
 
     let read = officer.read_content(inner.seq(), "input").await;
     assert!(read.unwrap_err().is_erased());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_case_that_an_earlier_gateway_merged_is_erased_up_to_its_fork() {
+    let (_cluster, officer) = start().await;
+    let mark = |number: u64| format!("{number:016x}");
+
+    // That gateway gave every call the person of the first.
+    let mut seqs = Vec::new();
+    for (number, previous) in [
+        (1, None),
+        (2, Some(1)),
+        (3, Some(2)),
+        (4, Some(2)),
+        (5, Some(4)),
+    ] {
+        let mut marks = json!({ "context": mark(number) });
+        if let Some(previous) = previous {
+            marks["follows"] = mark(previous).into();
+        }
+        let fields = json!({
+            "candor_turn": marks, "capture": "gateway", "model": "m", "person": "c-7",
+            "span_id": mark(number), "trace_id": format!("turn-{number}"),
+        });
+        let call = record("merged", "inference", &fields).with("request", "text/plain", "words");
+        seqs.push(
+            officer
+                .add_record(call, ChangeOptions::default())
+                .await
+                .unwrap()
+                .seq(),
+        );
+    }
+    let entries = |candidates: Vec<Candidate>| -> Vec<_> {
+        candidates
+            .into_iter()
+            .map(|candidate| candidate.entries)
+            .collect()
+    };
+
+    let (left_out, _) = officer.report_candidates("c-7", false).await.unwrap();
+    assert_eq!(entries(left_out), [&seqs[1..2], &seqs[2..3], &seqs[3..]]);
+    let merged = case("merged");
+    let review = CandidateReview::default();
+    let preview = officer.preview_erasure(ErasureTarget::Subject(&merged, &[]), &review);
+    assert_eq!(preview.await.unwrap().branches, 3);
+
+    let erasure = erase(&officer, ErasureTarget::Person("c-7")).await.unwrap();
+    assert_eq!(entries(erasure.candidates), [&seqs[2..3], &seqs[3..]]);
+    erase(&officer, ErasureTarget::Subject(&case("turn-5"), &[]))
+        .await
+        .unwrap();
+    for seq in &seqs {
+        let is_readable = officer.read_content(*seq, "request").await.is_ok();
+        assert_eq!(is_readable, *seq == seqs[2], "entry {seq}");
+    }
 }
 
 /// Returns the fields of each record under a decision.

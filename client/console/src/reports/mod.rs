@@ -24,6 +24,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 mod annex;
 mod assemble;
 pub(crate) mod backdated;
+pub(crate) mod candidates;
 mod case;
 mod events;
 mod explanations;
@@ -117,13 +118,13 @@ pub(crate) struct ReportArgs {
     /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
     #[arg(long)]
     pub(crate) contents: bool,
-    /// In a report on a person, also show these candidates of their cases: entry numbers with commas,
+    /// In a report on a person, also show these candidates: entry numbers with commas,
     /// or `all`. A report without this option lists them.
     #[arg(
         long,
         value_name = "ENTRIES",
         value_delimiter = ',',
-        requires = "person"
+        requires_all = ["person", "contents"]
     )]
     pub(crate) include: Vec<String>,
     /// List the evidence for a law (repeatable): `eu-ai-act`, `gdpr`, `colorado`, `california`,
@@ -326,9 +327,9 @@ impl ReportArgs {
         let snapshot = sources.snapshot;
         let settings = &*snapshot.settings;
         self.filter.prepare(client, settings).await?;
-        let mut left_out = Vec::new();
+        let mut review = person::Review::default();
         if let Some(person) = self.filter.resolved.get_mut() {
-            left_out = Box::pin(person.review(client, &self.include, self.contents)).await?;
+            review = Box::pin(person.review(client, &self.include, self.contents)).await?;
         }
         let laws = self.laws(settings)?;
 
@@ -355,7 +356,7 @@ impl ReportArgs {
         let (mut bundle, outline) = self.assemble_what_fits(snapshot, assembler, basis).await?;
 
         let mut warnings = warnings(&bundle, &outline);
-        warnings.append(&mut left_out);
+        warnings.append(&mut review.warnings);
         let annexes = Annexes {
             tables: &tables,
             judge: &judge,
@@ -368,6 +369,7 @@ impl ReportArgs {
         annexes.add_to(&mut bundle).await?;
 
         let stated = &mut bundle.unverified;
+        stated.tables.splice(..0, review.tables);
         let tests = remarks::tests(sources, &scope, &outline.models)?;
         stated.remarks.extend(tests);
         stated.remarks.extend(remarks::recoveries(sources));

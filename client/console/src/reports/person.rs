@@ -15,7 +15,9 @@ use candor_records::lineage::{Follow, Lineage};
 use candor_records::names::person_spellings;
 use candor_records::schema::{Field, Json, field};
 use candor_records::view::Record;
-use candor_report::Scope;
+use candor_report::{Scope, Table};
+
+use super::candidates::CandidateReader;
 
 /// The rule for shared cases, as a condition on the table `ledger`.
 const DISCLOSED_SQL: &str = "seq NOT IN (
@@ -42,6 +44,14 @@ pub(super) struct Person {
     /// The records of the candidates in their cases that an officer has included, and of the others.
     included: BTreeSet<Seq>,
     left_out: BTreeSet<Seq>,
+}
+
+/// The result of a review of the candidates.
+#[derive(Default)]
+pub(super) struct Review {
+    /// The words of the included ones that are outside the person's cases.
+    pub(super) tables: Vec<Table>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Person {
@@ -74,7 +84,11 @@ impl Person {
         client: &Client,
         include: &[String],
         reads_contents: bool,
-    ) -> anyhow::Result<Vec<String>> {
+    ) -> anyhow::Result<Review> {
+        anyhow::ensure!(
+            include.is_empty() || reads_contents,
+            "candidates can only be added to a report with contents"
+        );
         let review = CandidateReview::parse(include, &[])?;
         let (candidates, gaps) = client
             .report_candidates(&self.typed, reads_contents)
@@ -84,19 +98,22 @@ impl Person {
             .iter()
             .map(|gap| format!("not searched: {gap}"))
             .collect();
+        let mut reader = CandidateReader::new(client);
+        let mut tables = Vec::new();
         for candidate in candidates {
-            let remedy = if candidate.reason != CandidateReason::SameCase {
-                "send the report on that case too".to_owned()
-            } else if review.includes(&candidate) == Some(true) {
+            if review.includes(&candidate) != Some(true) {
+                let entry = candidate.entry;
+                warnings.push(format!(
+                    "left out {candidate}; if that is theirs, pass `--include {entry}`"
+                ));
+                self.left_out.extend(candidate.entries);
+            } else if candidate.reason == CandidateReason::SameCase {
                 self.included.extend(candidate.entries);
-                continue;
             } else {
-                self.left_out.extend(&candidate.entries);
-                format!("pass `--include {}`", candidate.entry)
-            };
-            warnings.push(format!("left out {candidate}; if that is theirs, {remedy}"));
+                tables.push(reader.table(&candidate).await?);
+            }
         }
-        Ok(warnings)
+        Ok(Review { tables, warnings })
     }
 
     /// Returns [`Self::withheld`] as a condition on the table `ledger`.

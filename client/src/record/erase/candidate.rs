@@ -22,6 +22,8 @@ pub struct Candidate {
     pub entries: Vec<Seq>,
     /// Why they may be the person's.
     pub reason: CandidateReason,
+    /// The number of its records that have contents.
+    readable: usize,
 }
 
 /// Why records may belong to a person.
@@ -60,14 +62,16 @@ impl Candidate {
         inventory: &Inventory<'_>,
         reason: CandidateReason,
     ) -> Option<Self> {
-        let first = records
+        let mut readable = records
             .iter()
-            .find(|record| !inventory.readable(**record).is_empty())?;
+            .filter(|record| !inventory.readable(**record).is_empty());
+        let first = readable.next()?;
         Some(Self {
             entry: first.entry.seq,
             subject: first.entry.subject.clone(),
             entries: records.iter().map(|record| record.entry.seq).collect(),
             reason,
+            readable: 1 + readable.count(),
         })
     }
 
@@ -78,13 +82,13 @@ impl Candidate {
             CandidateReason::Branch => "in a conversation that begins like the person's",
             CandidateReason::SameSession => "with the person's session ID",
             CandidateReason::SameTrace => "in the same trace",
-            CandidateReason::Quotation => "with words from the person's conversation",
+            CandidateReason::Quotation => "with words of the person, or of another candidate",
             CandidateReason::Unreadable => {
                 "made at the same time, with a request that is not readable text"
             }
             CandidateReason::ListedBefore => "that an earlier erasure of the person listed",
         };
-        match self.entries.len() {
+        match self.readable {
             1 => format!("1 record {reason}"),
             count => format!("{count} records {reason}"),
         }

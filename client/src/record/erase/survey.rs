@@ -24,6 +24,9 @@ use crate::response::trail::AuditTrail;
 /// The most cases that are examined as other branches.
 const BRANCHES_MAX: usize = 1_000;
 
+/// The most calls of candidates whose quotations are looked for too.
+const CANDIDATE_CALLS_MAX: usize = 100;
+
 /// The records from which a survey starts.
 #[derive(Clone, Copy)]
 pub(in crate::record) enum Start<'s> {
@@ -44,6 +47,8 @@ pub(in crate::record) struct Survey {
     pub(in crate::record) gaps: Vec<Gap>,
     /// The person's readable calls, case by case.
     own_calls: Vec<Entry>,
+    /// The same for the closest candidates.
+    candidate_calls: Vec<Entry>,
     examined: BTreeSet<Subject>,
     pending: VecDeque<(Subject, CandidateReason)>,
     is_cut: bool,
@@ -90,6 +95,7 @@ impl Survey {
         client: &Client,
         listed: &BTreeSet<Seq>,
     ) -> Result<(), Error> {
+        self.own_calls.append(&mut self.candidate_calls);
         let mut nearby = Box::pin(nearby::search(client, &self.own_calls, &self.examined)).await?;
         if nearby.unread > 0 {
             self.gaps.push(Gap::UnreadCalls(nearby.unread));
@@ -117,17 +123,13 @@ impl Survey {
 
     fn add_own(&mut self, trail: &AuditTrail, division: &Division<'_>, branches: &Branches) {
         let inventory = inventory_of(trail);
-        for record in division.own.iter().copied() {
-            if is_observed(record) && !inventory.readable(record).is_empty() {
-                self.own_calls.push(record.entry.clone());
-            }
-        }
+        self.own_calls
+            .extend(readable_calls(&division.own, &inventory));
         self.follow_links(&division.own, branches);
 
         for line in &division.doubtful {
             self.spare(line);
-            self.candidates
-                .extend(Candidate::new(line, &inventory, CandidateReason::SameCase));
+            self.add_line(line, &inventory, CandidateReason::SameCase);
             self.follow_links(line, branches);
         }
     }
@@ -137,8 +139,7 @@ impl Survey {
         let records = records_of(trail);
         self.spare(&records);
         for line in unnamed_lines(&records, branches) {
-            self.candidates
-                .extend(Candidate::new(&line, &inventory, reason));
+            self.add_line(&line, &inventory, reason);
             self.follow_links(&line, branches);
         }
     }
@@ -173,6 +174,19 @@ impl Survey {
             self.candidates
                 .extend(Candidate::new(&line, &inventory, **reason));
         }
+    }
+
+    fn add_line(
+        &mut self,
+        line: &[Record<'_>],
+        inventory: &Inventory<'_>,
+        reason: CandidateReason,
+    ) {
+        self.candidates
+            .extend(Candidate::new(line, inventory, reason));
+        let room = CANDIDATE_CALLS_MAX - self.candidate_calls.len();
+        self.candidate_calls
+            .extend(readable_calls(line, inventory).take(room));
     }
 
     fn spare(&mut self, records: &[Record<'_>]) {
@@ -221,6 +235,16 @@ impl Start<'_> {
             Self::WholeCase => lineage.divide(|_| true, |_| false, follow),
         }
     }
+}
+
+fn readable_calls(
+    records: &[Record<'_>],
+    inventory: &Inventory<'_>,
+) -> impl Iterator<Item = Entry> {
+    let calls = records
+        .iter()
+        .filter(|record| is_observed(**record) && !inventory.readable(**record).is_empty());
+    calls.map(|call| call.entry.clone())
 }
 
 /// A line that names somebody is theirs.

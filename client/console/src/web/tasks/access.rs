@@ -7,7 +7,7 @@ use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
-use candor_client::{CandidateReason, ChangeOptions, Client, Gap, NewRecord, Search};
+use candor_client::{ChangeOptions, Client, Gap, NewRecord, Search};
 use candor_ledger::entry::{Body, Subject};
 use candor_ledger::time::Micros;
 use candor_records::schema::{Field, RecordFields, RecordKind, Text, field};
@@ -143,7 +143,7 @@ pub(super) async fn page(
     };
 
     render(&AccessPage {
-        candidates: candidates::rows(&candidates),
+        candidates: candidates::rows(&candidates, &user.client).await?,
         candidate_count: candidates.len(),
         gaps,
         unnamed,

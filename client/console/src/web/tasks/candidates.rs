@@ -1,17 +1,18 @@
 //! What the pages for erasure and access show about the calls that name nobody.
 
-use candor_client::Candidate;
+use candor_client::{Candidate, Client};
 use candor_ledger::entry::Subject;
 use candor_ledger::time::Micros;
 use candor_runtime::now;
 
 use super::{format_thousands, pluralize};
+use crate::reports::candidates::CandidateReader;
 use crate::retention::DAY_MICROS;
 use crate::sql::{Tables, number};
-use crate::web::frame::url;
+use crate::web::frame::{Frame, url};
 
 /// The number of candidates in one form.
-pub(super) const LISTED_MAX: usize = 200;
+const LISTED_MAX: usize = 200;
 
 const RECENT_DAYS: u64 = 30;
 
@@ -27,21 +28,33 @@ pub(super) struct CandidateRow {
     pub(super) candidate: Candidate,
     pub(super) case: String,
     pub(super) url: String,
+    pub(super) excerpt: String,
 }
 
-pub(super) fn rows(candidates: &[Candidate]) -> Vec<CandidateRow> {
-    let to_row = |candidate: &Candidate| {
+pub(super) async fn rows(
+    candidates: &[Candidate],
+    client: &Client,
+) -> anyhow::Result<Vec<CandidateRow>> {
+    let mut reader = CandidateReader::new(client);
+    let mut rows = Vec::new();
+    for candidate in candidates.iter().take(LISTED_MAX) {
+        let excerpt = if Frame::current().may_read_contents() {
+            reader.excerpt(candidate).await?
+        } else {
+            String::new()
+        };
         let case = match &candidate.subject {
             Subject::Decision(id) => id.clone(),
             other => other.to_string(),
         };
-        CandidateRow {
+        rows.push(CandidateRow {
             url: url("/case", &[("id", &case)]),
             candidate: candidate.clone(),
             case,
-        }
-    };
-    candidates.iter().take(LISTED_MAX).map(to_row).collect()
+            excerpt,
+        });
+    }
+    Ok(rows)
 }
 
 /// Returns a sentence with the share of recent model calls that name nobody, if any do.

@@ -78,7 +78,8 @@ pub(super) async fn page(
         let response = tokio::time::timeout(PREVIEW_TIMEOUT, request)
             .await
             .context("This identifier has too many cases for a preview")??;
-        preview = Some(Preview::new(response)?);
+        let rows = candidates::rows(&response.candidates, &user.client).await?;
+        preview = Some(Preview::new(response, rows)?);
     }
 
     // An erasure needs no replica, so the page works without one.
@@ -243,7 +244,7 @@ fn display_name(subject: &Subject) -> String {
 }
 
 impl Preview {
-    fn new(preview: ErasurePreview) -> anyhow::Result<Self> {
+    fn new(preview: ErasurePreview, candidates: Vec<CandidateRow>) -> anyhow::Result<Self> {
         let is_cached = |(subject, _): &&(Subject, _)| matches!(subject, Subject::Fingerprint(_));
         let cached_answers = preview.erasable.iter().filter(is_cached).count();
         let contents = preview.erasable.len() - cached_answers;
@@ -293,7 +294,7 @@ impl Preview {
             contents,
             cached_answers,
             held,
-            candidates: candidates::rows(&preview.candidates),
+            candidates,
             candidate_count: preview.candidates.len(),
             not_covered: describe_gaps(&preview.not_covered),
         })

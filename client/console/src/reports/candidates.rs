@@ -1,0 +1,101 @@
+//! Reads the words of a person's candidates: for the officer who reviews them, and for the report.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_client::{AuditTrail, Candidate, Client, Story};
+use candor_ledger::entry::Subject;
+use candor_ledger::ids::Seq;
+use candor_records::transcript::{Part, Speaker, SystemPrompts, Transcript, excerpt};
+
+const EXCERPT_CHARS_MAX: usize = 240;
+
+/// Fetches each case once, however many candidates it has.
+pub(crate) struct CandidateReader<'c> {
+    client: &'c Client,
+    trails: BTreeMap<Subject, AuditTrail>,
+}
+
+impl<'c> CandidateReader<'c> {
+    pub(crate) fn new(client: &'c Client) -> Self {
+        Self {
+            client,
+            trails: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the start of the last message that a candidate's first call sent.
+    pub(crate) async fn excerpt(&mut self, candidate: &Candidate) -> anyhow::Result<String> {
+        let transcript = self.read(&candidate.subject, &[candidate.entry]).await?;
+        let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
+        let last = blocks.rfind(|block| matches!(block.speaker, Speaker::User | Speaker::Request));
+        Ok(last
+            .map(|block| excerpt(&to_text(&block.part), EXCERPT_CHARS_MAX))
+            .unwrap_or_default())
+    }
+
+    /// Returns the words of a candidate in another case. The report's proofs cannot cover that case,
+    /// because no entry ties it to the person.
+    pub(super) async fn table(
+        &mut self,
+        candidate: &Candidate,
+    ) -> anyhow::Result<candor_report::Table> {
+        let transcript = self.read(&candidate.subject, &candidate.entries).await?;
+        let mut rows = Vec::new();
+        for turn in &transcript.turns {
+            for block in &turn.blocks {
+                rows.push(vec![
+                    turn.entry.to_string(),
+                    block.heading(),
+                    to_text(&block.part),
+                ]);
+            }
+        }
+
+        let mut table = candor_report::Table::default();
+        table.title = format!("Further calls about this person, in {}", candidate.subject);
+        "They name nobody. The report's author has added them.".clone_into(&mut table.remark);
+        table.columns = ["Entry", "From", "Text"].map(str::to_owned).into();
+        table.rows = rows;
+        Ok(table)
+    }
+
+    /// Returns the transcript of some records of a case, without its system prompts.
+    async fn read(&mut self, case: &Subject, seqs: &[Seq]) -> anyhow::Result<Transcript> {
+        let mut trail = match self.trails.entry(case.clone()) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(new) => new
+                .insert(self.client.auditlog(&case.to_string()).await?)
+                .clone(),
+        };
+        let seqs: BTreeSet<_> = seqs.iter().collect();
+        trail
+            .entries
+            .retain(|event| seqs.contains(&event.entry.seq));
+
+        let mut story = Story {
+            trail,
+            models: Vec::new(),
+            results: Vec::new(),
+            contents: BTreeMap::new(),
+        };
+        let mut transcript = Box::pin(self.client.read_transcript(&mut story, None, 0)).await?;
+        SystemPrompts::take_from(&mut transcript);
+        Ok(transcript)
+    }
+}
+
+fn to_text(part: &Part) -> String {
+    match part {
+        Part::Text(text) | Part::Reasoning(text) | Part::Reference(text) => text.clone(),
+        Part::Data { label, text } => format!("{label}: {text}"),
+        Part::File { label, .. } => format!("A file that is not shown here: {label}"),
+        Part::Tool(tool) => {
+            let results = tool.results.iter().flat_map(|result| &result.parts);
+            let mut lines = vec![tool.label().to_owned()];
+            lines.extend(tool.arguments.clone());
+            lines.extend(results.map(to_text));
+            lines.join("\n")
+        }
+    }
+}
