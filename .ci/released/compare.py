@@ -18,8 +18,8 @@ from .excuses import Excuse, load_excuses
 # Of these keys, only the presence and the type are compared: positions in the ledger, measured
 # times, and lengths that depend on either.
 VOLATILE_KEY = re.compile(
-    r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|nonce|len"
-    r"|(latency|ttft|first_chunk|duration)_ms"
+    r"(\w+_)?(seq|size|time|at)|entry|retracted_entries|positions|lists|declaration|nonce|len"
+    r"|(latency|ttft|first_chunk|duration|floor)_ms"
 )
 # In printed JSON, these keys hold text for people.
 WORDING_KEY = re.compile(r"message|detail|title|hint|warnings")
