@@ -80,7 +80,7 @@ pub(super) async fn search(
         .collect();
 
     let mut calls = Vec::new();
-    for seqs in surroundings(own) {
+    for seqs in nearby_ranges(own) {
         let searches = KINDS.map(|kind| find_unnamed(client, kind, seqs.clone(), &times));
         calls.extend(try_join_all(searches).await?.into_iter().flatten());
         calls.retain(|call| !known.contains(&call.subject));
@@ -119,7 +119,7 @@ pub(super) async fn search(
 }
 
 /// Returns the positions near these entries, as ranges that do not overlap.
-fn surroundings(entries: &[Entry]) -> Vec<Range<u64>> {
+fn nearby_ranges(entries: &[Entry]) -> Vec<Range<u64>> {
     let seqs: BTreeSet<_> = entries.iter().map(|entry| entry.seq.0).collect();
     let mut ranges: Vec<Range<u64>> = Vec::new();
     for seq in seqs {

@@ -34,8 +34,14 @@ pub(super) async fn repeat(client: &Client, hold: &Entry) -> Result<Vec<String>,
         .iter()
         .filter_map(|event| Record::of(&event.entry))
         .any(|record| Observer::from_fields(&record.body.record).is_some());
-    let (true, Some(first), Some(record)) = (has_calls, trail.entries.first(), Record::of(hold))
-    else {
+    if !has_calls {
+        return Ok(Vec::new());
+    }
+
+    let Some(first) = trail.entries.first() else {
+        return Ok(Vec::new());
+    };
+    let Some(record) = Record::of(hold) else {
         return Ok(Vec::new());
     };
     let reason = format!("{REASON_PREFIX}{}", first.entry.seq);
