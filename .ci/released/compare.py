@@ -43,6 +43,9 @@ def flatten(value: Any, path: str, ignored: list[re.Pattern[str]]) -> Iterator[s
         for key, member in value.items():
             if any(pattern.fullmatch(key) for pattern in ignored):
                 yield f"{path}.{key} = <{type(member).__name__}>"
+                # Positions move from run to run, but their number must not.
+                if isinstance(member, list):
+                    yield f"{path}.{key} has {len(member)} items"
             else:
                 yield from flatten(member, f"{path}.{key}", ignored)
     elif isinstance(value, list) and value:
