@@ -19,8 +19,9 @@ const LIBRARIES: [&str; 3] = [
     "/usr/lib",
 ];
 const SYNCS: &str = "fsync,fdatasync";
-/// The timeout for `strace` to attach, which normally takes milliseconds.
+/// The timeout for `strace` to attach or detach, which normally takes milliseconds.
 const ATTACH_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Adjustable wall clocks, each controlled by a file that its process reads.
 #[derive(Clone, Debug)]
@@ -98,7 +99,7 @@ impl Syncs {
                 Instant::now() < until,
                 "`strace` did not attach to process {pid}"
             );
-            std::thread::sleep(Duration::from_millis(5));
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(syncs)
     }
@@ -133,7 +134,13 @@ impl Syncs {
         if self.0.try_wait()?.is_none() {
             send_signal(self.0.id(), Signal::TERM)?;
         }
-        self.0.wait()?;
+
+        // If the process is exiting just now, `strace` waits for ever for its main thread, which
+        // cannot end before `strace` has collected the others. Dropping it frees both.
+        let until = Instant::now() + ATTACH_TIMEOUT;
+        while self.0.try_wait()?.is_none() && Instant::now() < until {
+            std::thread::sleep(POLL_INTERVAL);
+        }
         Ok(())
     }
 }
@@ -151,4 +158,23 @@ fn tracer_pid(pid: u32) -> anyhow::Result<Option<u32>> {
     let mut lines = status.lines();
     let tracer = lines.find_map(|line| line.strip_prefix("TracerPid:"));
     Ok(tracer.and_then(|tracer| tracer.trim().parse().ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fault_ends_even_if_its_tracer_is_stuck() -> anyhow::Result<()> {
+        let tracer = Command::new("sleep").arg("600").spawn()?;
+        let stat = format!("/proc/{}/stat", tracer.id());
+        send_signal(tracer.id(), Signal::STOP)?;
+        while !fs::read_to_string(&stat)?.contains(") T ") {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+
+        Syncs(tracer).end()?;
+        assert!(!Path::new(&stat).exists());
+        Ok(())
+    }
 }
