@@ -101,6 +101,8 @@ pub use access::Caller;
 pub use aliases::*;
 pub use anchor::{AnchorOptions, Anchors, StoredHead, StoredTimestamp};
 pub use audit::AttestSigner;
+#[doc(hidden)]
+pub use candor_ledger::contents::piece::PACKED_SIZE_MAX;
 pub use client::{ATTEMPT_TIMEOUT, Client, ClientBuilder, MAX_AGE, TIMEOUT};
 #[doc(hidden)]
 pub use config::check_config;
@@ -133,6 +135,8 @@ pub use record::erase::outcome::{
 };
 #[doc(hidden)]
 pub use record::erase::values::ValueToErase;
+#[doc(hidden)]
+pub use record::export::ExportedContents;
 pub use record::hold::{HoldChange, WaitingErasure};
 #[doc(hidden)]
 pub use record::import::{ExportSurvey, Repetition, UnmatchedOutcomes};
@@ -142,7 +146,6 @@ pub use record::order::BatchSequence;
 #[doc(hidden)]
 pub use record::packed::{
     packer::Packer,
-    piece::PACKED_SIZE_MAX,
     reader::{ContentReader, StoredContent},
 };
 pub use record::person::Gap;

@@ -43,6 +43,7 @@ pub(crate) mod deduplicate;
 pub(crate) mod erase;
 mod erasure_request;
 mod expiry;
+pub(crate) mod export;
 pub(crate) mod hold;
 pub(crate) mod import;
 mod newer;

@@ -82,7 +82,7 @@ impl Client {
     }
 
     /// Like [`Client::renew_evidence`], with the old file's outside proofs and the newest ones.
-    /// Without `anchors`, the result has none and is of version 1.
+    /// Without `anchors`, the result has none. It keeps the contents that the old file has.
     ///
     /// # Errors
     /// See [`Client::renew_evidence`] and [`Client::anchor_evidence`].
@@ -93,12 +93,15 @@ impl Client {
     ) -> Result<EvidenceFile, Error> {
         let evidence = self.renew_evidence(&old.evidence).await?;
         let Some(anchors) = anchors else {
-            return Ok(evidence.into());
+            let mut file = EvidenceFile::from(evidence);
+            file.contents.clone_from(&old.contents);
+            return Ok(file);
         };
 
         let newest = evidence.notes.first().map_or("", String::as_str);
         let tree = Head::parse_prefix(newest).map_err(cannot_renew)?;
         let mut file = self.anchor_evidence(evidence, anchors).await?;
+        file.contents.clone_from(&old.contents);
         self.carry_over(&old.outside, &tree, &mut file.outside)
             .await?;
         Ok(file)

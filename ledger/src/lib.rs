@@ -35,7 +35,7 @@ pub mod tile;
 
 #[doc(inline)]
 pub use candor_verify::{
-    anchoring, canonical, checkpoint, decimal, digest, entry, escape, evidence, export,
+    anchoring, canonical, checkpoint, contents, decimal, digest, entry, escape, evidence, export,
     fingerprint, head, ids, note, policy, proof, receipt, succession, text, time, tree, verify,
     witnessed_proof,
 };

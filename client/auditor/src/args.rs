@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use candor_ledger::export::check::Bound;
 use candor_ledger::signature::Algorithm;
+use candor_ledger::verify::Report;
+use candor_report::contents::ContentCounts;
 use candor_runtime::duration;
 use clap::{Subcommand, ValueEnum};
 
@@ -47,8 +49,8 @@ pub enum Command {
 /// fingerprints, hashes, ordinals and links between the entries. Keys embedded in the file are
 /// never trusted.
 ///
-/// For a report of the console, it also verifies that the list of cases is complete, and that the
-/// page's text follows from the entries.
+/// For a report of the console, it also verifies that the page's text follows from the entries and
+/// their contents. If your policy names a checker, the list of cases must be proved complete.
 ///
 /// Pass --tenant, --subject and --origin to reject evidence that is authentic but about something
 /// other than what you requested. Without them the file chooses the question, and the verdict
@@ -86,15 +88,33 @@ pub struct VerifyArgs {
     #[arg(long = "approver", value_name = "ACTOR")]
     pub(crate) approvers: Vec<String>,
 
-    /// Require a property in addition to the file's own claims.
-    #[arg(long, value_enum)]
-    pub(crate) require: Option<Requirement>,
+    /// Require a property in addition to the file's own claims (repeatable).
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(crate) require: Vec<Requirement>,
 
     #[command(flatten)]
     pub(crate) verdict: VerdictArgs,
 
     #[command(flatten)]
     pub(crate) index: Box<IndexArgs>,
+}
+
+impl VerifyArgs {
+    pub(crate) fn requires(&self, requirement: Requirement) -> bool {
+        self.require.contains(&requirement)
+    }
+
+    /// Whether no flag asks for more than the operator's word that a list is complete.
+    pub(crate) fn allows_unchecked(&self) -> bool {
+        !self.requires(Requirement::Complete) && self.index.replay.is_none()
+    }
+
+    /// Applies `--require contents`.
+    pub(crate) fn require_contents(&self, counts: ContentCounts, report: &mut Report) {
+        if self.requires(Requirement::Contents) {
+            counts.require_in(report);
+        }
+    }
 }
 
 /// Options that apply to the verdict on any file.
@@ -107,7 +127,7 @@ pub(crate) struct VerdictArgs {
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_age: Option<Duration>,
 
-    /// Print every check, key, finding and limit, instead of at most eight lines.
+    /// Print every check, key, finding, limit and text, instead of at most eight lines.
     #[arg(long, short = 'v')]
     pub(crate) verbose: bool,
 }
@@ -116,6 +136,8 @@ pub(crate) struct VerdictArgs {
 pub(crate) enum Requirement {
     /// No event of the subject (including the latest) or of the range is missing.
     Complete,
+    /// Every content of the records, such as a prompt, is proved or was erased.
+    Contents,
 }
 
 /// Verify a range of the ledger that was written by `candor export`.
@@ -359,7 +381,7 @@ const INVALID_BOUND: &str =
 /// The exit status section of the help text.
 pub const EXIT_STATUS: &str = "\
 Exit status:
-  0  proved: every claim is verified under your trust policy
+  0  proved: the printed question is fully answered under your trust policy
   1  tampered: the data contradicts what was signed; the report gives the location
   2  usage error
   3  could not check: the input is unreadable, unsupported or insufficient

@@ -31,7 +31,8 @@ pub(crate) fn run(
     expected.index.origin.clone_from(&args.origin);
     expected.index.tenant.clone_from(&args.tenant);
     expected.approvers.clone_from(&args.approvers);
-    expected.require_complete = args.require == Some(Requirement::Complete);
+    expected.require_complete = args.requires(Requirement::Complete);
+    expected.index.allow_unchecked = args.allows_unchecked();
     expected
         .add_subject(args.subject.as_deref().unwrap_or_default())
         .map_err(|problem| ReadError::new("--subject".as_ref(), problem))?;
@@ -40,6 +41,7 @@ pub(crate) fn run(
     let options = saved_heads::options(&args.since)?;
     let mut verified = verify(page, &bundle, policy, &expected, &options).map_err(unreadable)?;
     let report = &mut verified.report;
+    args.require_contents(verified.contents.counts, report);
     let age = Age::new(verified.as_of, &report.notes, &verified.outside);
     args.verdict
         .require_age(&age, &mut report.findings, &mut report.outcome);

@@ -16,7 +16,7 @@ use candor_report::summary::{self, Age};
 use clap::{Args as _, FromArgMatches as _};
 use serde_json::{Value, json};
 
-use crate::args::{LedgerArgs, Output, VerifyArgs};
+use crate::args::{LedgerArgs, Output, Requirement, VerifyArgs};
 use crate::expiry::ExpiryAudit;
 use crate::read::ReadError;
 use crate::recompute::Recomputation;
@@ -35,11 +35,17 @@ pub(crate) fn run(
     trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
+    if args.requires(Requirement::Contents) {
+        let problem = "a complete answer has no contents: ask for evidence or a report";
+        return Err(ReadError::new(&args.evidence, problem));
+    }
+
     let file =
         IndexEvidence::parse(bytes).map_err(|error| ReadError::new(&args.evidence, error))?;
     let mut expected = args.index.expected(&file.tenant, args.subject.as_deref())?;
     expected.origin.clone_from(&args.origin);
     expected.tenant.clone_from(&args.tenant);
+    expected.allow_unchecked = args.allows_unchecked();
     replay_if_requested(args, &file.note, policy, &mut expected)?;
 
     let mut report = verify_index_evidence(

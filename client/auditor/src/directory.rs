@@ -54,14 +54,23 @@ pub(crate) struct LedgerDir {
     end_at_open: Option<(String, u64)>,
 }
 
+/// The place of the node's ledger in a directory of `candor serve`.
+const SERVED_LEDGER: &str = "data/node/ledger";
+
+/// Returns whether a directory is that of `candor serve` or `candor.open`.
+#[cfg(feature = "online")]
+pub(crate) fn is_served(dir: &Path) -> bool {
+    dir.join(SERVED_LEDGER).join("entries").is_dir()
+}
+
 impl LedgerDir {
-    /// Opens `dir`, or the `ledger` directory inside it.
+    /// Opens `dir`, or the ledger inside the directory of a node or of `candor serve`.
     ///
     /// # Errors
-    /// Fails if neither has an `entries` directory, or if it cannot be listed.
+    /// Fails if none has an `entries` directory, or if it cannot be listed.
     pub(crate) fn open(dir: &Path) -> Result<Self, ReadError> {
         let nested = dir.join("ledger");
-        let root = [dir.to_path_buf(), nested]
+        let root = [dir.to_path_buf(), nested, dir.join(SERVED_LEDGER)]
             .into_iter()
             .find(|root| root.join("entries").is_dir());
         let Some(root) = root else {

@@ -105,6 +105,12 @@ pub(crate) fn check(
     remark_on_unknown_files(&args.dir, &mut check)?;
     read_lines(&args.dir.join(ENTRIES_FILE), &mut check, on_line)?;
     let (mut report, outside) = check.finish_with_outside(&expectations(args));
+    if args.require == Some(Requirement::Contents) {
+        return Err(ReadError::new(
+            &args.dir,
+            "an export has no contents: ask for evidence or a report",
+        ));
+    }
     if args.require == Some(Requirement::Complete) {
         require_complete(&mut report);
     }

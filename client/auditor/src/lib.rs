@@ -43,7 +43,9 @@ mod watch;
 
 pub use args::{Command, EXIT_STATUS, Output};
 #[doc(hidden)]
-pub use candor_report::{coverage_json, expired_json, later_change_warning};
+pub use candor_report::{
+    VerifiedEvidence, coverage_json, expired_json, later_change_warning, summary::StatedQuestion,
+};
 use read::ReadError;
 #[cfg(feature = "watch")]
 #[doc(hidden)]

@@ -6,7 +6,9 @@ use candor_ledger::export::check::{Bound, ExportReport};
 use candor_ledger::replay::LedgerReport;
 use candor_ledger::verify::{Finding, Outcome, quoted};
 use candor_records::timeline::seconds;
+use candor_records::transcript::visible;
 use candor_report::Ending;
+use candor_report::contents::ShownText;
 use candor_report::summary::{Age, Asked, Basis, Summary};
 use candor_runtime::now;
 use serde_json::{Value, json};
@@ -49,10 +51,13 @@ impl VerdictArgs {
         let mut page = TextReport::default();
         if self.verbose {
             page.text = details();
+            if let Some(contents) = summary.contents() {
+                write_texts(&mut page, &contents.texts);
+            }
             page.gap();
             page.line("question", &summary.question);
             if summary.outcome == Outcome::Proved {
-                page.line("answer", &summary.answer);
+                page.line("answer", summary.full_answer());
                 let endings: Vec<_> = summary.endings().iter().map(Ending::describe).collect();
                 page.list("ending", &endings);
                 if let Some(covers) = &summary.covers {
@@ -73,6 +78,35 @@ impl VerdictArgs {
     }
 }
 
+fn write_texts(page: &mut TextReport, texts: &[ShownText]) {
+    let mut subject = "";
+    for text in texts {
+        if text.subject != subject {
+            subject = &text.subject;
+            page.gap();
+            page.line("contents of", visible(subject));
+        }
+        write_text(page, text);
+    }
+}
+
+/// Every recorded line follows a bar, so that none can pass for a line of the verdict.
+fn write_text(page: &mut TextReport, text: &ShownText) {
+    let state = if text.is_proved {
+        "proved"
+    } else {
+        "NOT PROVED"
+    };
+    page.gap();
+    page.line(
+        state,
+        format_args!("entry {}, {}", text.entry, visible(&text.label)),
+    );
+    for line in text.visible_lines() {
+        page.line("", format_args!("| {line}"));
+    }
+}
+
 /// Adds the keys of the summary. None depends on the local clock, so a report can be reproduced.
 pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
     let age = (summary.outcome != Outcome::Tampered).then(|| {
@@ -88,6 +122,15 @@ pub(crate) fn add_to_json(mut report: Value, summary: &Summary) -> Value {
             "endings".to_owned(),
             summary.endings().iter().map(Ending::to_json).collect(),
         );
+        report.insert("answer".to_owned(), summary.full_answer().into());
+        let causes = if summary.outcome == Outcome::Proved {
+            &[]
+        } else {
+            summary.causes.as_slice()
+        };
+        report.insert("causes".to_owned(), causes.into());
+        report.insert("not_covered".to_owned(), summary.limits().into());
+        report.insert("contents".to_owned(), json!(summary.contents()));
         report.insert("age".to_owned(), age.into());
         report.insert("warnings".to_owned(), summary.all_warnings().into());
     }

@@ -1,13 +1,13 @@
 //! `candor-audit verify`.
 
-use candor_ledger::anchoring::OutsideReport;
 use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::evidence::{EVIDENCE_LEN_MAX, Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::index::is_index_evidence;
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::{ExpectedEvidence, Report};
-use candor_report::summary::{self, Age, Asked, Summary};
+use candor_ledger::verify::ExpectedEvidence;
+use candor_report::summary::{Age, Asked, Summary};
+use candor_report::{TimelinePage, VerifiedEvidence};
 
 use crate::CommandResult;
 use crate::args::{Output, Requirement, VerifyArgs};
@@ -21,8 +21,7 @@ use crate::trust::TrustSummary;
 
 /// The verdict on evidence, with the validation of its records.
 pub(crate) struct CheckedEvidence {
-    pub(crate) report: Report,
-    outside: OutsideReport,
+    pub(crate) verified: VerifiedEvidence,
     records: Records,
 }
 
@@ -40,21 +39,30 @@ pub(crate) fn run_on(
     trust: &TrustSummary,
     output: Output,
 ) -> CommandResult {
-    if !args.approvers.is_empty() && !candor_report::is_html(text) {
+    let is_page = candor_report::is_html(text);
+    let is_report = is_page && !TimelinePage::is_in(text);
+    if !args.approvers.is_empty() && !is_report {
         let problem = "--approver applies only to a report; to judge an export, use `mandates`";
         return Err(ReadError::new(&args.evidence, problem));
     }
     if is_index_evidence(text.as_bytes()) {
         return complete::run(args, text.as_bytes(), policy, trust, output);
     }
-    if candor_report::is_html(text) {
+    if is_report {
         return bundle::run(args, text, policy, trust, output);
     }
 
     args.index.require_unused(&args.evidence)?;
-    let file = EvidenceFile::parse(text.as_bytes())
-        .map_err(|error| ReadError::new(&args.evidence, error))?;
-    let checked = CheckedEvidence::new(&file, args, policy, output)?;
+    let file = if is_page {
+        TimelinePage::evidence(text)
+    } else {
+        EvidenceFile::parse(text.as_bytes()).map_err(|error| error.to_string())
+    };
+    let file = file.map_err(|error| ReadError::new(&args.evidence, error))?;
+    let mut checked = CheckedEvidence::new(&file, args, policy, output)?;
+    if is_page {
+        checked.verified.check_page(text, &file);
+    }
 
     let summary = checked.summary("this evidence", &file.evidence, args);
     let details = || checked.details(trust);
@@ -70,13 +78,14 @@ impl CheckedEvidence {
         output: Output,
     ) -> Result<Self, ReadError> {
         let options = saved_heads::options(&args.since)?;
-        let (mut report, outside) =
-            candor_report::verify_evidence(file, policy, &expectations(args), &options);
-        if args.require == Some(Requirement::Complete) {
-            report = report.require_complete();
+        let mut verified = VerifiedEvidence::new(file, policy, &expectations(args), &options);
+        if args.requires(Requirement::Complete) {
+            verified.report = verified.report.require_complete();
         }
 
-        let age = Age::of_checkpoint(&report.notes, &outside);
+        let report = &mut verified.report;
+        args.require_contents(verified.contents.counts, report);
+        let age = Age::of_checkpoint(&report.notes, &verified.outside);
         args.verdict
             .require_age(&age, &mut report.findings, &mut report.outcome);
 
@@ -90,29 +99,34 @@ impl CheckedEvidence {
             }
         }
 
-        Ok(Self {
-            report,
-            outside,
-            records,
-        })
+        Ok(Self { verified, records })
     }
 
     /// Summarises the verdict. The summary's question refers to the file as `name`.
     pub(crate) fn summary(&self, name: &str, evidence: &Evidence, args: &VerifyArgs) -> Summary {
         let mut query = Asked::of_subject(args.subject.as_deref(), args.tenant.as_deref());
         query.flags = Some("--subject");
-        let mut summary =
-            summary::of_evidence((name, evidence), &self.report, &self.outside, &query);
+        let mut summary = self.verified.summary(name, evidence, &query);
         summary.warnings.extend(self.records.warnings());
         summary
     }
 
     pub(crate) fn to_json(&self, trust: &TrustSummary) -> serde_json::Value {
-        report::evidence_json(&self.report, &self.outside, trust, &self.records.to_json())
+        report::evidence_json(
+            &self.verified.report,
+            &self.verified.outside,
+            trust,
+            &self.records.to_json(),
+        )
     }
 
     pub(crate) fn details(&self, trust: &TrustSummary) -> String {
-        report::evidence_details(&self.report, &self.outside, trust, &self.records.to_text())
+        report::evidence_details(
+            &self.verified.report,
+            &self.verified.outside,
+            trust,
+            &self.records.to_text(),
+        )
     }
 }
 

@@ -270,6 +270,7 @@ async fn run_report(
     std::fs::write(out, report.html)
         .with_context(|| format!("cannot write `{}`", out.display()))?;
     eprintln!("wrote `{}`: open it in a browser", out.display());
+    eprintln!("{}", report.verdict.for_author());
     Ok(())
 }
 

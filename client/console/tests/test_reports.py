@@ -26,7 +26,6 @@ PLAIN, WITNESSED = DEV / "policy", DEV / "witnessed.policy"
 DATA = re.compile(r'(<script type="application/json"[^>]*>)(.*)(</script>)')
 HOSTILE = "</script><img src=x onerror=document.title='obeyed'>\u202egpj.exe"
 YEAR = ["--since", "2001-01-01", "--until", "2001-12-31"]
-DOES_NOT_ADD_UP = "genuine, but its period does not add up"
 
 
 def edit(page, change):
@@ -147,7 +146,7 @@ class Reports(BrowserTest):
             *((name, "tampered", code, report, "") for name, code, report in forged),
             ("other period", unmet, "other-scope", period, "period:2001-01-01.."),
             ("other case", unmet, "other-scope", case, f"decision:{self.bobs}"),
-            ("no checker", unmet, "index-not-recomputed", period, ""),
+            ("no checker", "proved", None, period, ""),
             ("cut off", "could not check", None, period[:-100], ""),
         ]:
             policy = PLAIN if name == "no checker" else WITNESSED
@@ -162,10 +161,7 @@ class Reports(BrowserTest):
                 tab.locator("#subject").evaluate("(input, text) => input.value = text", subject)
                 tab.set_input_files("#evidence", self.folder / "checked.html")
                 tab.set_input_files("#policy", policy)
-                # The year may have other tests' records, which share the ledger.
-                has_strays = name == "period" and not verdict["events"]["adds_up"]
-                heading = DOES_NOT_ADD_UP if has_strays else outcome
-                self.assertEqual(tab.inner_text("#verdict h2").lower(), heading)
+                self.assertEqual(tab.inner_text("#verdict h2").lower(), outcome)
                 shown = tab.locator("section:has(h2:text('What is wrong')) code").all_inner_texts()
                 self.assertEqual(shown, [f"[{one}]" for one in codes])
                 shown = tab.locator("section:has(h2:text('Not covered')) li").all_inner_texts()
@@ -206,7 +202,8 @@ class Reports(BrowserTest):
         report = self.report(*scope, "--since", "2003-01-01")
         self.assertNotIn("headline yes", report)
         verdict = self.audit(report)
-        self.assertEqual(verdict["outcome"], "proved", verdict["findings"])
+        self.assertEqual(verdict["outcome"], "policy not met")
+        self.assertEqual([finding["code"] for finding in verdict["findings"]], ["not-complete"])
         self.assertGreater(verdict["events"]["unplaced"], 0)
         self.assertNotEqual(verdict["governed"], "yes")
 
@@ -214,7 +211,8 @@ class Reports(BrowserTest):
         tab.goto(Path(os.environ["PAGE"]).resolve().as_uri())
         tab.set_input_files("#evidence", self.folder / "checked.html")
         tab.set_input_files("#policy", WITNESSED)
-        self.assertEqual(tab.inner_text("#verdict h2").lower(), DOES_NOT_ADD_UP)
+        self.assertEqual(tab.inner_text("#verdict h2"), "Policy not met")
+        self.assertIn("does not add up", tab.inner_text("#verdict"))
         self.assertEqual(tab.get_attribute("#verdict", "class"), "verdict unknown")
 
     def test_a_retraction_is_counted_and_cannot_hide_a_violation(self):

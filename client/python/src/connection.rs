@@ -227,6 +227,7 @@ impl Connection {
         py: Python<'py>,
         subject: String,
         wait: Option<f64>,
+        contents: bool,
     ) -> PyResult<Bound<'py, PyAny>> {
         self.run(py, async move |client: Client| {
             let mut options = AnchorOptions::default();
@@ -235,7 +236,13 @@ impl Connection {
                 .transpose()
                 .map_err(|error| field_error("wait_for_witness", format!("is invalid: {error}")))?;
 
-            let trail = client.auditlog(&subject).await?;
+            if contents {
+                let file =
+                    Box::pin(client.evidence_with_contents(&subject, Some(&options))).await?;
+                return Ok(file.render());
+            }
+
+            let trail = client.case_trail(&client.subject(&subject).await?).await?;
             let evidence = trail.evidence(&[]).map_err(|error| {
                 field_error(
                     "subject",

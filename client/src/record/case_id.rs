@@ -134,7 +134,11 @@ impl Client {
     }
 
     /// Returns the lifecycle of a subject or, if it has none, of the case that its ID leads to.
-    pub(super) async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
+    ///
+    /// # Errors
+    /// See [`Client::auditlog`].
+    #[doc(hidden)]
+    pub async fn case_trail(&self, subject: &Subject) -> Result<AuditTrail, Error> {
         let trail = self.auditlog(&subject.to_string()).await;
         let is_unknown = match &trail {
             Ok(trail) => trail.entries.is_empty(),

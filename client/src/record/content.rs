@@ -1,7 +1,8 @@
 //! Reads one content of a record, and verifies it.
 
+use candor_ledger::contents::export_request_id;
 use candor_ledger::digest::sha3_256;
-use candor_ledger::entry::{Body, Subject};
+use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::ids::{RequestId, Seq};
 use candor_proto::record_v1 as wire;
 
@@ -9,13 +10,30 @@ use super::find_content;
 use crate::client::Client;
 use crate::error::{Error, VerificationError};
 use crate::proof::unproven::{Unproven, check_equal};
-use crate::request::options::acknowledgement;
+use crate::request::options::{WaitFor, acknowledgement};
 use crate::request::record::KEY_ROLE;
 use crate::response::recorded::RecordContent;
 use crate::transport::endpoint::NodeChannel;
 use crate::verify::entry::verify_sealed_entry;
 use crate::verify::own_entry::verify_own_entry;
 use crate::verify::{tagged, unexpected_operation};
+
+/// What the entry of a read says about it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    View,
+    /// It starts an export of the subject's contents.
+    Export,
+}
+
+impl Purpose {
+    fn request_id(self, id: RequestId) -> RequestId {
+        match self {
+            Self::View => id,
+            Self::Export => export_request_id(id),
+        }
+    }
+}
 
 impl Client {
     /// Reads and decrypts one content of a record. The read is recorded in the ledger before the
@@ -39,13 +57,24 @@ impl Client {
         record: Seq,
         role: &str,
     ) -> Result<(Subject, RecordContent), Error> {
+        let (read, stored) = self.read_for(Purpose::View, record, role).await?;
+        Ok((read.subject, stored))
+    }
+
+    /// Like [`Self::read_stored`], and returns the entry of the read.
+    pub(super) async fn read_for(
+        &self,
+        purpose: Purpose,
+        record: Seq,
+        role: &str,
+    ) -> Result<(Entry, RecordContent), Error> {
         let inner = &*self.inner;
         let send = |channel: NodeChannel, id: RequestId| {
             let request = channel.request(wire::ReadContentRequest {
-                request_id: id.to_string(),
+                request_id: purpose.request_id(id).to_string(),
                 seq: record.0,
                 role: role.to_owned(),
-                wait_for: acknowledgement(None),
+                wait_for: acknowledgement((purpose == Purpose::Export).then_some(WaitFor::Sealed)),
                 known_size: channel.known_size(),
             });
             async move { channel.records().read_content(request).await }
@@ -66,7 +95,7 @@ impl Client {
 
             let content = find_content(&entry, role)?;
             let recorded = verify_own_entry(
-                &inner.request_context(&entry.subject, request_id),
+                &inner.request_context(&entry.subject, purpose.request_id(request_id)),
                 response.recorded.as_ref(),
                 checkpoint.as_ref(),
             )?;
@@ -84,7 +113,7 @@ impl Client {
                 media_type: content.media_type.clone(),
                 value: response.value,
             };
-            Ok::<_, VerificationError>((entry.subject, stored))
+            Ok::<_, VerificationError>((recorded.entry, stored))
         };
         inner.read(None, send, verify).await
     }

@@ -4,7 +4,6 @@
 mod bases;
 mod diff;
 pub(crate) mod packer;
-pub(crate) mod piece;
 pub(crate) mod reader;
 #[cfg(test)]
 mod tests;

@@ -1,10 +1,9 @@
 //! The keys by which a gateway links the turns of a conversation.
 
-use aes_siv::KeyInit as _;
 use candor_ledger::digest::{TaggedDigest, sha3_256};
 use candor_records::schema::field;
 use candor_records::turn::{KEY_DIGITS, KEY_PREFIX};
-use hmac::{Mac as _, SimpleHmac};
+use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 
 use crate::client::Client;

@@ -10,16 +10,14 @@
 
 use std::sync::{Arc, OnceLock};
 
-use aes_siv::KeyInit as _;
-use aes_siv::siv::Aes256Siv;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
+use candor_ledger::contents::cipher::{self, ValueKey};
 use candor_ledger::digest::{DigestAlgorithm, TaggedDigest, sha3_256};
 use candor_ledger::entry::SemanticMatch;
 use candor_ledger::entry::tenant::ENCRYPTED_MEDIA_TYPE as MEDIA_TYPE;
 use candor_ledger::fingerprint::{ExactFields, FieldError, FingerprintFields, ResultOnlyFields};
-use hkdf::SimpleHkdf;
-use hmac::{Mac as _, SimpleHmac};
+use hmac::{KeyInit as _, Mac as _, SimpleHmac};
 use sha3::Sha3_256;
 use zeroize::Zeroizing;
 
@@ -31,12 +29,6 @@ const HEADER: &str = "candor-tenant-key v1";
 
 /// First line of an auditor's key file.
 const AUDITOR_HEADER: &str = "candor-auditor-key v1";
-
-/// Prefix of the `info` of every derived key.
-const DERIVATION: &str = "candor.tenant-key.v1/";
-
-/// Associated data of every ciphertext.
-const ASSOCIATED_DATA: &[u8] = b"candor.value.v1";
 
 /// More than a key file needs beside its header and the tenant's name: two labels and the secret.
 const FILE_OVERHEAD_BYTES: usize = 72;
@@ -65,7 +57,7 @@ pub struct TenantKey {
 #[derive(Clone)]
 struct Secrets {
     root: Zeroizing<[u8; 32]>,
-    value: Zeroizing<[u8; 64]>,
+    value: ValueKey,
 }
 
 /// An invalid tenant key file. The message never includes the secret.
@@ -228,24 +220,18 @@ impl TenantKey {
     /// # Errors
     /// [`FieldError`] for a media type of more than 200 bytes, and for an auditor's key.
     pub fn seal(&self, media_type: &str, output: &[u8]) -> Result<(String, Bytes), FieldError> {
-        let mut cipher = self.cipher().ok_or_else(|| {
+        let cipher = self.cipher().ok_or_else(|| {
             FieldError::new(
                 "tenant_key_file",
                 "is an auditor's key, which cannot encrypt",
             )
         })?;
-        let len = u8::try_from(media_type.len())
-            .ok()
-            .filter(|len| usize::from(*len) <= candor_ledger::entry::MEDIA_TYPE_LEN_MAX)
+        let sealed = cipher
+            .encrypt(media_type, output)
             .ok_or_else(|| FieldError {
                 field: "media_type",
                 problem: format!("is too long: `{}` bytes", media_type.len()),
             })?;
-
-        let framed = Zeroizing::new([&[len], media_type.as_bytes(), output].concat());
-        let sealed = cipher
-            .encrypt([ASSOCIATED_DATA], &framed)
-            .expect("invariant: one header, and any length of plaintext");
         Ok((format!("{MEDIA_TYPE}{}", self.id()), sealed.into()))
     }
 
@@ -260,7 +246,7 @@ impl TenantKey {
 
         let mut keys = self.earlier.iter().map(Arc::as_ref).chain([self]);
         let cipher = keys.find(|key| key.id() == found).and_then(Self::cipher);
-        let Some(mut cipher) = cipher else {
+        let Some(cipher) = cipher else {
             let found = found.to_owned();
             let mut held = self.id();
             if self.is_for_auditor() {
@@ -269,18 +255,19 @@ impl TenantKey {
             return Err(OpenError::OtherKey { found, held });
         };
 
-        let framed = cipher
-            .decrypt([ASSOCIATED_DATA], value)
-            .map_err(|_| OpenError::Forged)?;
-        let framed = Bytes::from(framed);
+        cipher.decrypt(value).ok_or(OpenError::Forged)
+    }
 
-        let read = || {
-            let (len, rest) = framed.split_first()?;
-            let (media_type, _) = rest.split_at_checked(usize::from(*len))?;
-            let media_type = String::from_utf8(media_type.to_vec()).ok()?;
-            Some((media_type, framed.slice(1 + usize::from(*len)..)))
-        };
-        read().ok_or(OpenError::Forged)
+    /// Returns the secret of a record's key, unless its writer has used a key of the tenant's ring
+    /// for that, which must never leave.
+    pub(crate) fn disclosable_secret(&self, ring: Option<&Self>) -> Option<[u8; 32]> {
+        let mut tenant_keys = ring
+            .into_iter()
+            .flat_map(|last| last.earlier.iter().map(Arc::as_ref).chain([last]));
+        if tenant_keys.any(|key| key.check() == self.check()) {
+            return None;
+        }
+        Some(*self.secrets.as_ref()?.root)
     }
 
     pub(crate) fn is_for_auditor(&self) -> bool {
@@ -343,26 +330,19 @@ impl TenantKey {
             return Err(TenantKeyError::Tenant(tenant.to_owned()));
         }
 
-        let mut digest = Zeroizing::new([0; 32]);
-        let mut value = Zeroizing::new([0; 64]);
-        let mut id = [0; 4];
-        derive(&root, "digest", tenant, digest.as_mut_slice());
-        derive(&root, "value", tenant, value.as_mut_slice());
-        derive(&root, "id", tenant, &mut id);
-
+        let value = ValueKey::new(&root, tenant);
         Ok(Self {
             tenant: tenant.to_owned(),
-            digest,
-            id,
+            digest: cipher::digest_key(&root, tenant),
+            id: cipher::key_id(&root, tenant),
             check: OnceLock::new(),
             secrets: Some(Secrets { root, value }),
             earlier: Vec::new(),
         })
     }
 
-    fn cipher(&self) -> Option<Aes256Siv> {
-        let value = self.secrets.as_ref()?.value.as_slice();
-        Some(Aes256Siv::new_from_slice(value).expect("invariant: 64 bytes"))
+    fn cipher(&self) -> Option<&ValueKey> {
+        Some(&self.secrets.as_ref()?.value)
     }
 
     fn conceal_exact(&self, fields: ExactFields) -> Result<ExactFields, FieldError> {
@@ -411,18 +391,6 @@ fn read_file<'t>(text: &'t str, header: &str) -> Option<(&'t str, Zeroizing<Vec<
     let (tenant, rest) = rest.split_once("\nsecret ")?;
     let secret = BASE64_STANDARD.decode(rest.strip_suffix('\n')?).ok()?;
     Some((tenant, Zeroizing::new(secret)))
-}
-
-/// HKDF-Expand (RFC 5869) with SHA3-256. The secret is uniformly random, so there is no extract
-/// step.
-fn derive(secret: &[u8; 32], purpose: &str, tenant: &str, key: &mut [u8]) {
-    let info = [DERIVATION, purpose, "\n", tenant].concat();
-    SimpleHkdf::<Sha3_256>::from_prk(secret)
-        .and_then(|hkdf| {
-            hkdf.expand(info.as_bytes(), key)
-                .map_err(|_| hkdf::InvalidPrkLength)
-        })
-        .expect("invariant: 32 bytes of secret, at most 64 of key");
 }
 
 #[cfg(test)]

@@ -2,18 +2,13 @@
 //! concerned.
 
 use askama::Template;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{EvidenceError, EvidenceFile};
 use candor_records::transcript::Transcript;
-use candor_report::{TRANSCRIPT_STYLE, case_html};
+use candor_report::contents::StatedTexts;
+use candor_report::{Content, TimelinePage, timeline_html};
 
 use crate::response::report::ComplianceReport;
 use crate::response::story::Story;
-
-/// The characters of the title that name the evidence file.
-const FILE_STEM_LEN_MAX: usize = 80;
 
 /// The reason why a timeline cannot be rendered.
 #[derive(Debug, thiserror::Error)]
@@ -35,20 +30,6 @@ struct Article {
     verdict: Vec<Vec<String>>,
 }
 
-#[derive(Template)]
-#[template(path = "story.html")]
-struct StoryPage {
-    title: String,
-    style: String,
-    origin: String,
-    /// Size and time of the checkpoint.
-    as_of: Option<(String, String)>,
-    article: String,
-    /// The evidence file, in base64.
-    evidence: String,
-    file: String,
-}
-
 impl Story {
     /// The CSS for [`Self::article`]. The article must be inside an element of class `story`, and
     /// the page must define the colours `--line` and `--quiet`.
@@ -59,13 +40,9 @@ impl Story {
     /// # Errors
     /// [`PageError::Template`].
     pub fn article(&self) -> Result<String, PageError> {
-        self.article_with(&Transcript::default())
-    }
-
-    fn article_with(&self, transcript: &Transcript) -> Result<String, PageError> {
         let article = Article {
             summary: self.summary(),
-            timeline: case_html(&self.timeline(), transcript),
+            timeline: timeline_html(&self.timeline()),
             verdict: ComplianceReport::of(self.trail.clone()).verdict(),
         };
         Ok(article.render()?)
@@ -79,10 +56,12 @@ impl Story {
         self.page_with(&self.trail.evidence(&[])?.into())
     }
 
-    /// Like [`Self::page`], with evidence from [`crate::Client::anchor_evidence`].
+    /// Like [`Self::page`], with evidence from [`crate::Client::anchor_evidence`]. The story's
+    /// contents are marked as not verified, unless the evidence is from
+    /// [`crate::Client::evidence_with_contents`].
     ///
     /// # Errors
-    /// [`PageError::Template`].
+    /// [`PageError::Evidence`].
     pub fn page_with(&self, evidence: &EvidenceFile) -> Result<String, PageError> {
         self.page_with_transcript(evidence, &self.transcript())
     }
@@ -90,40 +69,31 @@ impl Story {
     /// Like [`Self::page_with`], for a transcript from [`crate::Client::read_transcript`].
     ///
     /// # Errors
-    /// [`PageError::Template`].
+    /// [`PageError::Evidence`].
     #[doc(hidden)]
     pub fn page_with_transcript(
         &self,
         evidence: &EvidenceFile,
         transcript: &Transcript,
     ) -> Result<String, PageError> {
-        let name = self.title();
-        let checkpoint = self.trail.checkpoint.as_ref();
-        let letters = name.chars().map(|char| {
-            if char.is_ascii_alphanumeric() {
-                char
-            } else {
-                '-'
-            }
-        });
+        let mut texts = StatedTexts::default();
+        if evidence.contents.is_empty() {
+            let contents = self.contents.iter().map(|((seq, role), content)| {
+                Content::new(*seq, role, &content.media_type, &content.value)
+            });
+            texts = StatedTexts::of(transcript, contents.collect());
+        }
 
-        let page = StoryPage {
-            title: escaped(&name).to_string(),
-            style: [Self::STYLE, TRANSCRIPT_STYLE].concat(),
-            origin: self.trail.origin.clone(),
-            as_of: checkpoint.map(|checkpoint| {
-                (
-                    checkpoint.size().to_string(),
-                    checkpoint.sealed().to_string(),
-                )
-            }),
-            article: self.article_with(transcript)?,
-            evidence: STANDARD.encode(evidence.render()),
-            file: format!(
-                "{}.json",
-                letters.take(FILE_STEM_LEN_MAX).collect::<String>()
-            ),
-        };
-        Ok(page.render()?)
+        let related = self
+            .model_events()
+            .chain(&self.results)
+            .map(|event| String::from_utf8_lossy(&event.line).into_owned());
+        let page = TimelinePage::new(self.describe_due(), related.collect(), texts);
+        Ok(page
+            .render(evidence)
+            .map_err(|finding| EvidenceError::Field {
+                at: finding.place,
+                problem: finding.problem,
+            })?)
     }
 }

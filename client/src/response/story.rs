@@ -84,13 +84,16 @@ impl Story {
 
     /// Returns the lines above the timeline: how the case ended, and what is due. They are escaped.
     pub(crate) fn summary(&self) -> Vec<String> {
-        let case = self.case();
-        let mut lines = Vec::new();
-        if let Some(ending) = case.ending() {
-            lines.push(format!("Result: {}", escaped(&ending)));
-        }
+        let result = self
+            .case()
+            .ending()
+            .map(|ending| format!("Result: {}", escaped(&ending)));
+        result.into_iter().chain(self.describe_due()).collect()
+    }
 
-        for due in case.due(&self.approvals()) {
+    pub(crate) fn describe_due(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        for due in self.case().due(&self.approvals()) {
             let state = if due.is_overdue(self.as_of()) {
                 "Overdue"
             } else {

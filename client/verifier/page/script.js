@@ -2,7 +2,7 @@
 // out. It never parses HTML, so nothing in a file can become markup.
 
 const OUTCOMES = {
-  "proved": ["good", "Proved", "Everything that this file claims is verified under your trust policy."],
+  "proved": ["good", "Proved", "This question is fully answered under your trust policy. “Not covered” says what that leaves open."],
   "tampered": ["bad", "Tampered", "This file contradicts what was signed. Do not rely on it."],
   "policy not met": [
     "unknown",
@@ -11,16 +11,6 @@ const OUTCOMES = {
   ],
   "could not check": ["unknown", "Could not check", "This is no proof of anything, good or bad."],
 };
-const PROVED_REPORT = [
-  "good",
-  "Proved",
-  "The report lists every case in its scope, and its text follows from the ledger. Read “Not covered” below for what this leaves open.",
-];
-const DOES_NOT_ADD_UP = [
-  "unknown",
-  "Genuine, but its period does not add up",
-  "The report’s text follows from the ledger, and it lists every case that matches its scope exactly. But other events may belong in it, so do not take it as complete.",
-];
 const VERDICTS = {
   "proved": ["good", "Proved"],
   "refuted": ["bad", "Refuted"],
@@ -62,7 +52,7 @@ async function verify(inputs) {
 async function readInputs(files) {
   const read = async (file) => new Uint8Array(await file.slice(0, FILE_BYTES_MAX).arrayBuffer());
   const values = ["subject", "tenant", "origin"].map((id) => byId(id).value.trim());
-  values.push(byId("complete").checked ? "yes" : "", String(Date.now()));
+  values.push(byId("complete").checked ? "yes" : "", String(Date.now()), byId("contents").checked ? "yes" : "");
   const encoder = new TextEncoder();
   return [...(await Promise.all(files.map(read))), ...values.map((value) => encoder.encode(value))];
 }
@@ -115,13 +105,31 @@ function tests(report) {
 
 const summaryLine = ([label, text]) => (label ? [element("strong", "", `${capitalised(label)}:`), ` ${text}`] : text);
 
-function headline(report) {
-  if (!report.id || report.outcome !== "proved") return OUTCOMES[report.outcome];
-  return report.adds_up ? PROVED_REPORT : DOES_NOT_ADD_UP;
+function textBlock({ entry, label, lines, base64, proved }) {
+  const [style, word] = VERDICTS[proved ? "proved" : "not proved"];
+  const heading = paragraph(element("strong", style, `${word}:`), ` ${label}, entry ${entry}`);
+  const words = element("blockquote", "", lines.join("\n"));
+  words.dir = "auto";
+  const block = element("div", `said ${style}`, heading, words);
+  if (base64) {
+    // The fixed media type and the name's ending keep browsers from running it.
+    const link = element("a", "", "Save the file");
+    link.href = `data:application/octet-stream;base64,${base64}`;
+    link.download = `entry-${entry}.bin`;
+    block.append(paragraph(link));
+  }
+  return block;
+}
+
+function texts(report) {
+  return report.texts.flatMap((text, at) => {
+    const startsCase = text.subject !== report.texts[at - 1]?.subject;
+    return startsCase ? [element("h3", "", text.subject), textBlock(text)] : [textBlock(text)];
+  });
 }
 
 function showReport(report) {
-  const [style, title, meaning] = headline(report);
+  const [style, title, meaning] = OUTCOMES[report.outcome];
   const lines = report.problem ? [report.problem] : report.summary.map(summaryLine);
   if (report.timestamps > 0) lines.push("This page cannot check the file's time stamps, and has ignored them.");
   showStatus(style, element("h2", "", title), paragraph(meaning), ...lines.map((line) => paragraph(line)));
@@ -129,6 +137,7 @@ function showReport(report) {
   const findings = report.findings.map(({ text, code }) => element("span", "", `${text} `, element("code", "", `[${code}]`)));
   byId("report").replaceChildren(
     ...(findings.length ? [section("What is wrong", list(findings))] : []),
+    ...(report.texts.length ? [section("What was said", texts(report))] : []),
     section("What the file claims", facts(report), report.claims.map(judgement), entries(report)),
     ...(report.not_proved.length ? [section("Not covered", list(report.not_proved))] : []),
     section("The three tests", tests(report)),

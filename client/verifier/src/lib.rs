@@ -12,8 +12,8 @@ mod view;
 use candor_verify::time::Micros;
 use verdict::Request;
 
-/// The number of inputs: the fields of [`Request`] in order, then the time in milliseconds as text.
-const INPUTS: usize = 7;
+/// The number of inputs: [`check`] names them in order. The time is in milliseconds, as text.
+const INPUTS: usize = 8;
 
 thread_local! {
     static BUFFERS: RefCell<[Vec<u8>; INPUTS]> = RefCell::default();
@@ -37,7 +37,16 @@ pub extern "C" fn reserve(input: usize, len: usize) -> *mut u8 {
 #[expect(unsafe_code, reason = "the attribute exports the function")]
 #[unsafe(no_mangle)]
 pub extern "C" fn check() -> usize {
-    let [evidence, policy, subject, tenant, origin, complete, now] = BUFFERS.take();
+    let [
+        evidence,
+        policy,
+        subject,
+        tenant,
+        origin,
+        complete,
+        now,
+        contents,
+    ] = BUFFERS.take();
     let optional_text =
         |bytes: &[u8]| (!bytes.is_empty()).then(|| String::from_utf8_lossy(bytes).into());
     let request = Request {
@@ -47,6 +56,7 @@ pub extern "C" fn check() -> usize {
         tenant: optional_text(&tenant),
         origin: optional_text(&origin),
         require_complete: !complete.is_empty(),
+        require_contents: !contents.is_empty(),
     };
 
     let now = String::from_utf8_lossy(&now).parse().unwrap_or_default();

@@ -1,8 +1,7 @@
 //! Passes the files to the trusted core, as `candor-audit verify` does. It decides nothing itself.
 
-use candor_report::strays::EventTotals;
 use candor_report::summary::{self, StatedQuestion, Summary};
-use candor_report::{Bundle, Expected, is_html};
+use candor_report::{Bundle, Expected, TimelinePage, VerifiedEvidence, is_html};
 use candor_verify::anchoring::{AuditOptions, OutsideReport};
 use candor_verify::digest::TaggedDigest;
 use candor_verify::entry::{Entry, Subject};
@@ -24,6 +23,7 @@ pub(crate) struct Request {
     pub(crate) tenant: Option<String>,
     pub(crate) origin: Option<String>,
     pub(crate) require_complete: bool,
+    pub(crate) require_contents: bool,
 }
 
 impl Request {
@@ -42,8 +42,6 @@ pub(crate) struct Verified {
     pub(crate) statements: Vec<(String, Judgement)>,
     /// For a report, its ID and the things that stay unproved.
     pub(crate) bundle: Option<(String, Vec<String>)>,
-    /// False only for a report on a period with events that it may have left out.
-    pub(crate) adds_up: bool,
     pub(crate) entries: Vec<(Seq, String)>,
     /// The number of RFC 3161 tokens in the file, which the core cannot verify by itself.
     pub(crate) timestamps: usize,
@@ -57,6 +55,10 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
     let unreadable = |problem| format!("The evidence cannot be read: {problem}");
     let text = read(&request.evidence, EVIDENCE_LEN_MAX).map_err(unreadable)?;
 
+    if is_html(&text) && TimelinePage::is_in(&text) {
+        let file = TimelinePage::evidence(&text).map_err(unreadable)?;
+        return Ok(verify_evidence(file, Some(&text), policy, request));
+    }
     if is_html(&text) {
         let bundle = Bundle::parse(&text).map_err(unreadable)?;
         return verify_report(&text, &bundle, policy, request);
@@ -68,7 +70,7 @@ pub(crate) fn verify(request: &Request) -> Result<Verified, String> {
     }
     let file =
         EvidenceFile::parse(text.as_bytes()).map_err(|error| unreadable(error.to_string()))?;
-    Ok(verify_evidence(file, policy, request))
+    Ok(verify_evidence(file, None, policy, request))
 }
 
 fn read(bytes: &[u8], len_max: usize) -> Result<String, String> {
@@ -78,29 +80,38 @@ fn read(bytes: &[u8], len_max: usize) -> Result<String, String> {
     text::read(bytes).map_err(|error| error.to_string())
 }
 
-fn verify_evidence(file: EvidenceFile, policy: Policy, request: &Request) -> Verified {
+/// `page` is the timeline page that carried the file, if one did.
+fn verify_evidence(
+    file: EvidenceFile,
+    page: Option<&str>,
+    policy: Policy,
+    request: &Request,
+) -> Verified {
     let expected = ExpectedEvidence {
         origin: request.origin.clone(),
         tenant: request.tenant.clone(),
         subject: request.subject.as_deref().map(full_subject),
     };
-    let (mut report, outside) =
-        candor_report::verify_evidence(&file, &policy, &expected, &AuditOptions::default());
+    let mut verified = VerifiedEvidence::new(&file, &policy, &expected, &AuditOptions::default());
+    if let Some(page) = page {
+        verified.check_page(page, &file);
+    }
     if request.require_complete {
-        report = report.require_complete();
+        verified.report = verified.report.require_complete();
+    }
+    if request.require_contents {
+        verified.contents.counts.require_in(&mut verified.report);
     }
 
-    let named = ("this evidence", &file.evidence);
-    let summary = summary::of_evidence(named, &report, &outside, &request.question());
+    let summary = verified.summary("this evidence", &file.evidence, &request.question());
     let entries = file.evidence.entries.into_iter();
     Verified {
         policy,
         summary,
-        report,
-        outside,
+        report: verified.report,
+        outside: verified.outside,
         statements: Vec::new(),
         bundle: None,
-        adds_up: true,
         entries: entries.map(|entry| (entry.index, entry.line)).collect(),
         timestamps: file.outside.timestamps.len(),
     }
@@ -111,7 +122,12 @@ fn verify_completeness(
     policy: Policy,
     request: &Request,
 ) -> Result<Verified, String> {
+    if request.require_contents {
+        return Err("A complete answer has no contents: ask for evidence or a report".to_owned());
+    }
+
     let mut expected = ExpectedIndex::default();
+    expected.allow_unchecked = !request.require_complete;
     expected.origin.clone_from(&request.origin);
     expected.tenant.clone_from(&request.tenant);
     expected
@@ -137,7 +153,6 @@ fn verify_completeness(
         summary: summary::of_index(&index, &parsed, &request.question()),
         statements: vec![(index.statement, index.report.tests.complete.clone())],
         bundle: None,
-        adds_up: true,
         report: index.report,
         outside: index.outside,
         entries,
@@ -154,18 +169,22 @@ fn verify_report(
     let mut expected = Expected::default();
     expected.index.origin.clone_from(&request.origin);
     expected.index.tenant.clone_from(&request.tenant);
+    expected.index.allow_unchecked = true;
     expected.require_complete = request.require_complete;
     expected.add_subject(request.subject.as_deref().unwrap_or_default())?;
 
     let options = AuditOptions::default();
-    let verified = candor_report::verify(page, bundle, &policy, &expected, &options)?;
+    let mut verified = candor_report::verify(page, bundle, &policy, &expected, &options)?;
+    if request.require_contents {
+        verified.contents.counts.require_in(&mut verified.report);
+    }
+
     let entries = verified.cases.iter().flat_map(|case| &case.entries);
     let line = |entry: &Entry| (entry.seq, String::from_utf8_lossy(&entry.encode()).into());
 
     Ok(Verified {
         policy,
         summary: summary::of_report(&verified, &request.question()),
-        adds_up: verified.events.as_ref().is_none_or(EventTotals::adds_up),
         entries: entries.map(line).collect(),
         report: verified.report,
         outside: verified.outside,

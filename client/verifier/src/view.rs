@@ -2,6 +2,7 @@
 //! right-to-left characters cannot disguise it.
 
 use candor_report::Ending;
+use candor_report::contents::ShownText;
 use candor_report::summary::reworded;
 use candor_verify::canonical::{Object, Value};
 use candor_verify::escape::escaped;
@@ -42,6 +43,11 @@ fn report(verified: &Verified, now: Micros) -> Value {
         .take(ENTRIES_MAX)
         .map(|(seq, line)| object([("seq", number(seq)), ("line", text(line))]));
     let endings = verified.summary.endings().iter().take(ENTRIES_MAX);
+    let texts = verified
+        .summary
+        .contents()
+        .into_iter()
+        .flat_map(|contents| &contents.texts);
     let summary = verified
         .summary
         .lines(now, "below")
@@ -53,7 +59,7 @@ fn report(verified: &Verified, now: Micros) -> Value {
         ("warnings", list(verified.summary.all_warnings())),
         ("endings", list(endings.map(Ending::describe))),
         ("outcome", report.outcome.as_str().into()),
-        ("adds_up", verified.adds_up.into()),
+        ("texts", list(texts.map(shown_text))),
         ("origin", text(&report.origin)),
         ("tenant", text(&report.tenant)),
         ("subject", text(&report.subject)),
@@ -70,6 +76,17 @@ fn report(verified: &Verified, now: Micros) -> Value {
         ("entries", list(entries)),
         ("entry_count", number(verified.entries.len())),
         ("timestamps", number(verified.timestamps)),
+    ])
+}
+
+fn shown_text(shown: &ShownText) -> Value {
+    object([
+        ("subject", text(&shown.subject)),
+        ("entry", number(shown.entry)),
+        ("label", text(&shown.label)),
+        ("lines", list(shown.visible_lines())),
+        ("base64", shown.base64.clone().unwrap_or_default().into()),
+        ("proved", shown.is_proved.into()),
     ])
 }
 

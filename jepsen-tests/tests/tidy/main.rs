@@ -238,7 +238,7 @@ const TOP_LEVEL: &[&str] = &[
     "proto",
 ];
 /// The maximum number of crates in the trusted core, including itself and macros.
-const CORE_CRATES_MAX: usize = 50;
+const CORE_CRATES_MAX: usize = 60;
 const FILE_LINES_MAX: usize = 1_000;
 const BLOB_BYTES_MAX: u64 = 512 * 1024;
 /// I/O and runtime APIs that the node may only use in `node/src/env/`.

@@ -38,8 +38,6 @@ mod mapping;
 pub mod model_identity;
 pub mod names;
 mod number;
-#[doc(hidden)]
-pub mod packing;
 mod personal;
 pub mod persons;
 #[doc(hidden)]
@@ -74,6 +72,8 @@ pub mod zone;
 
 #[doc(hidden)]
 pub use aliases::*;
+#[doc(hidden)]
+pub use candor_ledger::contents::packing;
 pub use candor_schemas::{Verdict, Violation, schema_of};
 #[cfg(feature = "check")]
 pub use candor_schemas::{check, check_text, compile_schemas};

@@ -26,10 +26,12 @@ pub enum Revision {
     V1,
     /// That of release 0.2.0, under which a stated time never gives a "yes".
     V2,
-    /// The current one. Labels compare by value, names read as typed, and a review that only a
+    /// That of release 0.3.0. Labels compare by value, names read as typed, and a review that only a
     /// decision states is shown as such.
-    #[default]
     V3,
+    /// The current one. Contents are proved, and an erased one names the entry of its erasure.
+    #[default]
+    V4,
 }
 
 impl Revision {

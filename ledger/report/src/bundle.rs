@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use candor_ledger::contents::DisclosedRecord;
 use candor_ledger::evidence::EVIDENCE_LEN_MAX;
 use candor_ledger::export::parse_hidden;
 use candor_ledger::ids::{Seq, TreeSize};
@@ -13,13 +14,14 @@ use candor_records::transcript::Transcript;
 use candor_records::view::Revision;
 use serde::{Deserialize, Serialize};
 
+use crate::contents::{StatedTexts, StatedTurn};
 use crate::issuer::{Issuer, LocalZone};
 use crate::scope::Scope;
 use crate::strays::EventCounts;
 use crate::{Failure, unreadable};
 
 /// The number of the layout of new reports.
-pub(crate) const LATEST_LAYOUT: u32 = 3;
+pub(crate) const LATEST_LAYOUT: u32 = 4;
 
 /// The maximum size of a report in bytes.
 pub const REPORT_LEN_MAX: usize = EVIDENCE_LEN_MAX;
@@ -61,6 +63,9 @@ pub struct Bundle {
     /// The proof of the tenant's expiries, if a run leaves out expired entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) expiries: Vec<RunSlices>,
+    /// The stored contents with their records' keys, oldest first, from layout 4 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) contents: Vec<PackedRecord>,
     /// The actors whose approvals count. `None` if the producer has no such list.
     pub approvers: Option<BTreeSet<String>>,
     /// The parts that were left out on purpose.
@@ -143,6 +148,15 @@ pub(crate) struct PackedSlice {
     path: Packed,
 }
 
+/// A [`DisclosedRecord`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct PackedRecord {
+    key: Packed,
+    seq: u64,
+    stored: BTreeMap<String, Packed>,
+}
+
 /// Bytes, in base64.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -166,12 +180,15 @@ pub struct Withheld {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Unverified {
-    /// Decrypted contents of records.
+    /// Contents of records that the file does not prove.
     pub contents: Vec<Content>,
-    /// The conversations by decision ID, from layout 3 on.
+    /// The conversations by decision ID, in layout 3.
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub transcripts: BTreeMap<String, Transcript>,
+    /// The parts of conversations that the file does not prove, from layout 4 on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) turns: Vec<StatedTurn>,
     /// Results of queries.
     pub tables: Vec<Table>,
     /// The evidence for each selected law.
@@ -247,6 +264,9 @@ pub struct Content {
     pub(crate) role: String,
     pub(crate) media_type: String,
     pub(crate) value: Packed,
+    /// True if the verifier itself has decrypted it. No file can set this.
+    #[serde(skip)]
+    pub(crate) is_proved: bool,
 }
 
 /// A table of plain text.
@@ -270,14 +290,6 @@ pub fn is_html(text: &str) -> bool {
 }
 
 impl Bundle {
-    /// Returns the conversation of a case, if the layout shows one.
-    pub(crate) fn transcript(&self, case: &str) -> Option<&Transcript> {
-        if self.revision() < Revision::V3 {
-            return None;
-        }
-        self.unverified.transcripts.get(case)
-    }
-
     /// Starts a bundle without entries, on a checkpoint that covers the entry `last`.
     pub fn new(tenant: &str, scope: Scope, last: Seq, note: String) -> Self {
         Self {
@@ -293,6 +305,7 @@ impl Bundle {
             events_after: None,
             register: Vec::new(),
             expiries: Vec::new(),
+            contents: Vec::new(),
             approvers: None,
             withheld: Withheld::default(),
             unverified: Unverified::default(),
@@ -319,7 +332,8 @@ impl Bundle {
         match self.layout {
             1 => Revision::V1,
             2 => Revision::V2,
-            _ => Revision::V3,
+            3 => Revision::V3,
+            _ => Revision::V4,
         }
     }
 
@@ -329,8 +343,33 @@ impl Bundle {
             if runs.iter().any(|run| run.excerpt.is_some()))
     }
 
-    /// Returns whether it has a part that earlier layouts would neither show nor check.
-    pub(crate) fn needs_layout_3(&self) -> bool {
+    /// Returns whether it has a part that its layout would neither show nor check.
+    pub(crate) fn has_foreign_part(&self) -> bool {
+        if self.revision() >= Revision::V4 {
+            return !self.unverified.transcripts.is_empty();
+        }
+
+        let needs_layout_4 = !self.contents.is_empty() || !self.unverified.turns.is_empty();
+        needs_layout_4 || (self.revision() < Revision::V3 && self.needs_layout_3())
+    }
+
+    /// Returns whether it lists its cases by the index. A report on some of a person's cases need
+    /// not, because that proof would disclose the others.
+    pub(crate) fn has_best_proof(&self) -> bool {
+        let scope = &self.scope;
+        let has_condition = [&scope.case, &scope.since, &scope.until]
+            .iter()
+            .any(|condition| condition.is_some());
+        match self.completeness {
+            Completeness::Index { .. } => true,
+            Completeness::Missing(Gap::OtherCases) => {
+                scope.person.is_some() && (has_condition || scope.is_narrowed())
+            }
+            Completeness::Missing(_) => false,
+        }
+    }
+
+    fn needs_layout_3(&self) -> bool {
         let stated = &self.unverified;
         self.has_excerpts()
             || !self.expiries.is_empty()
@@ -356,6 +395,26 @@ impl Bundle {
     #[doc(hidden)]
     pub fn lines(&self) -> impl Iterator<Item = &String> {
         self.spans.iter().flat_map(|span| &span.lines)
+    }
+
+    /// Returns whether it has contents of records, proved or not.
+    #[doc(hidden)]
+    pub fn has_contents(&self) -> bool {
+        let stated = &self.unverified;
+        !(self.contents.is_empty()
+            && stated.contents.is_empty()
+            && stated.turns.is_empty()
+            && stated.transcripts.is_empty())
+    }
+
+    /// Adds the contents of a case that is shown in detail.
+    #[doc(hidden)]
+    pub fn add_contents(&mut self, records: Vec<DisclosedRecord>, stated: StatedTexts) {
+        self.contents
+            .extend(records.into_iter().map(PackedRecord::from));
+        self.contents.sort_by_key(|record| record.seq);
+        self.unverified.contents.extend(stated.contents);
+        self.unverified.turns.extend(stated.turns);
     }
 
     /// Adds the proof of the tenant's register. The spans must show the entries that it lists.
@@ -473,7 +532,40 @@ impl Content {
             role: role.to_owned(),
             media_type: media_type.to_owned(),
             value: Packed(value.to_vec()),
+            is_proved: false,
         }
+    }
+}
+
+impl From<DisclosedRecord> for PackedRecord {
+    fn from(record: DisclosedRecord) -> Self {
+        let stored = record
+            .stored
+            .into_iter()
+            .map(|(role, bytes)| (role, Packed(bytes)));
+        Self {
+            key: Packed(record.key.to_vec()),
+            seq: record.seq.0,
+            stored: stored.collect(),
+        }
+    }
+}
+
+impl TryFrom<&PackedRecord> for DisclosedRecord {
+    type Error = Failure;
+
+    fn try_from(record: &PackedRecord) -> Result<Self, Failure> {
+        let key = record
+            .key
+            .0
+            .as_slice()
+            .try_into()
+            .map_err(|_| unreadable("a record's key must have 32 bytes"))?;
+        let stored = record
+            .stored
+            .iter()
+            .map(|(role, bytes)| (role.clone(), bytes.0.clone()));
+        Ok(Self::new(Seq(record.seq), key, stored.collect()))
     }
 }
 

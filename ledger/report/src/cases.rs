@@ -17,7 +17,8 @@ use candor_records::review::Review;
 use candor_records::schema::{ModelEvent, RecordKind, field};
 use candor_records::view::{Record, Revision, value_text};
 
-use crate::bundle::{Bundle, Content, Topic};
+use crate::bundle::{Bundle, Topic};
+use crate::contents::CaseContents;
 use crate::entries::Entries;
 use crate::expired::{Expired, is_about_expiry};
 use crate::issuer::LocalZone;
@@ -52,6 +53,8 @@ pub(crate) struct Case<'b> {
     pub(crate) review_state: Option<ReviewState>,
     /// The violations that the producer states, because the file cannot show them.
     pub(crate) stated_violations: Vec<&'b str>,
+    /// What the report shows of its contents, if [`Selection::for_page`] has opened them.
+    pub(crate) contents: CaseContents,
     /// The results that were cached for the decision.
     pub(crate) results: Vec<&'b Entry>,
     /// `None` if the case has nothing to judge, or an approval is withheld.
@@ -86,8 +89,8 @@ pub(crate) struct Selection<'b> {
     pub(crate) lifecycles: BTreeMap<&'b Model, Vec<&'b Entry>>,
     /// The grants and revocations of the tenant's roles.
     pub(crate) roles: Vec<&'b Entry>,
-    /// The contents that the producer decrypted, by record.
-    pub(crate) contents: BTreeMap<Seq, Vec<&'b Content>>,
+    /// A limit of the proof of its contents.
+    pub(crate) contents_caveat: Option<String>,
     /// The events of the period. Judging counts them, from layout 3 on.
     pub(crate) totals: Option<EventTotals>,
     /// What has expired, if anything of the tenant has.
@@ -122,7 +125,7 @@ impl<'b> Selection<'b> {
             return Err(unreadable("layout 1 has no such scope or proof"));
         }
 
-        if bundle.revision() < Revision::V3 && bundle.needs_layout_3() {
+        if bundle.has_foreign_part() {
             return Err(unreadable("the report has parts that its layout lacks"));
         }
 
@@ -135,7 +138,7 @@ impl<'b> Selection<'b> {
             other_cases: Vec::new(),
             lifecycles: BTreeMap::new(),
             roles: Vec::new(),
-            contents: contents_by_record(bundle, entries),
+            contents_caveat: None,
             totals: None,
             expired: None,
         };
@@ -203,6 +206,12 @@ impl<'b> Selection<'b> {
     /// Returns the wall time of an instant, in the zone of the report's dates.
     pub(crate) fn local(&self, time: Micros) -> Micros {
         self.bundle.zone().map_or(time, |zone| zone.wall_time(time))
+    }
+
+    /// Returns whether the scope has an end, and the report was made before it. Later entries can
+    /// have the same time as the last one covered.
+    pub(crate) fn ends_early(&self) -> bool {
+        self.bundle.scope.until.is_some() && self.as_of <= *self.period.end()
     }
 
     /// Returns the cases that count in the figures.
@@ -519,20 +528,4 @@ fn cached_for_decision(entry: &Entry) -> Option<&str> {
         Body::Write(write) => write.told.decision.as_deref(),
         _ => None,
     }
-}
-
-/// Sorts the contents by record, without those that no record of the report has.
-fn contents_by_record<'b>(
-    bundle: &'b Bundle,
-    entries: &Entries,
-) -> BTreeMap<Seq, Vec<&'b Content>> {
-    let mut contents = BTreeMap::<_, Vec<_>>::new();
-    for content in &bundle.unverified.contents {
-        let seq = Seq(content.seq);
-        let record = entries.by_seq.get(&seq).and_then(Record::of);
-        if record.is_some_and(|record| record.body.content.contains_key(&content.role)) {
-            contents.entry(seq).or_default().push(content);
-        }
-    }
-    contents
 }

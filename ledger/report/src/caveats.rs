@@ -56,3 +56,19 @@ pub(crate) const OTHER_ENTRIES: &str = "other entries about it, which could chan
 /// For a complete answer under the name of a person, a model or a trace.
 pub(crate) const UNNAMED_ENTRIES: &str =
     "entries of these cases without this name, such as reviews";
+
+/// For a report that withholds contents, and states their texts.
+pub(crate) const UNPROVED_TEXTS: &str =
+    "the texts marked \"Not verified\", whose stored form is not in the file";
+
+/// For a timeline page.
+pub(crate) const TIMELINE_REMARKS: &str =
+    "the sections marked \"Not verified\" are the sender's word";
+
+/// For a list that nobody but the operator has computed.
+pub(crate) const OPERATORS_LIST: &str =
+    "that nothing is missing, which is the operator's word: your policy names no checker";
+
+/// For a report on a person that has no proof from the index.
+pub(crate) const SENDERS_LIST: &str =
+    "that nothing is missing, which is the sender's word: the report has no proof of it";

@@ -76,7 +76,7 @@ impl Ending {
     }
 
     /// Returns the words that follow the subject. A part of a case does not show how it ended.
-    pub(crate) fn predicate(&self) -> String {
+    fn predicate(&self) -> String {
         let text = escaped(&self.text);
         match self.missing {
             0 => format!("ends here as: {text}"),

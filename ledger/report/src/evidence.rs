@@ -1,36 +1,72 @@
-//! The verdict on evidence. The core judges the claims that a file makes; its sender chose those.
+//! The verdict on evidence, with the texts that it shows.
 
 use candor_ledger::anchoring::{AuditOptions, OutsideReport};
-use candor_ledger::entry::{Body, Entry, Subject, tenant};
-use candor_ledger::evidence::{Claim, Evidence, EvidenceFile};
+use candor_ledger::entry::Entry;
+use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::policy::Policy;
-use candor_ledger::verify::known_trees::for_outcome;
-use candor_ledger::verify::{
-    ExpectedEvidence, Fault, Finding, Judgement, Outcome, Report, Verdict, verify_evidence_file,
-};
+use candor_ledger::verify::{ExpectedEvidence, Outcome, Report, verify_evidence_with_contents};
 
-/// Verifies a file's claims, and that it leaves out no entry between those that it shows.
-#[doc(hidden)]
-pub fn verify_evidence(
-    file: &EvidenceFile,
-    policy: &Policy,
-    expected: &ExpectedEvidence,
-    options: &AuditOptions,
-) -> (Report, OutsideReport) {
-    let (mut report, outside) = verify_evidence_file(file, policy, expected, options);
+use crate::caveats;
+use crate::contents::{CaseContents, ShownContents, StatedTexts};
+use crate::page::TimelinePage;
+use crate::summary::{StatedQuestion, Summary, of_evidence};
 
-    // After a graver failure, the entries' numbers cannot be relied on.
-    if matches!(report.outcome, Outcome::Proved | Outcome::PolicyNotMet)
-        && let Some(gap) = find_gap(&file.evidence)
-    {
-        report.tests.complete = Judgement::new(Verdict::Refuted, gap.to_string());
-        report.tests.tamper_evident = Judgement::new(Verdict::NotProved, gap.to_string());
-        report.findings.push(gap);
-        report.outcome = Outcome::PolicyNotMet;
+/// The result of verifying evidence.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct VerifiedEvidence {
+    pub report: Report,
+    pub outside: OutsideReport,
+    pub contents: ShownContents,
+}
+
+impl VerifiedEvidence {
+    pub fn new(
+        file: &EvidenceFile,
+        policy: &Policy,
+        expected: &ExpectedEvidence,
+        options: &AuditOptions,
+    ) -> Self {
+        let (report, outside, proved) =
+            verify_evidence_with_contents(file, policy, expected, options);
+
+        let mut contents = ShownContents::default();
+        let entries = own_entries(&file.evidence);
+        let entries: Vec<_> = entries.iter().collect();
+        if report.outcome == Outcome::Proved
+            && let Some(first) = entries.first()
+        {
+            contents.add(
+                &first.subject,
+                &CaseContents::new(&entries, &proved, StatedTexts::default()),
+            );
+        }
+        Self {
+            report,
+            outside,
+            contents,
+        }
     }
 
-    let outside = for_outcome(outside, report.outcome);
-    (report, outside)
+    /// Also checks the timeline page that carried the file. People read the page, so genuine
+    /// evidence under an edited text must not pass.
+    pub fn check_page(&mut self, page: &str, file: &EvidenceFile) {
+        self.report
+            .caveats
+            .push(caveats::TIMELINE_REMARKS.to_owned());
+        if self.report.outcome == Outcome::Proved
+            && let Err(finding) = TimelinePage::check(page, file)
+        {
+            self.report.findings.push(*finding);
+            self.report.outcome = Outcome::of(&self.report.findings);
+        }
+    }
+
+    /// Summarises the verdict. `kind` names the file, such as "this receipt".
+    pub fn summary(&self, kind: &str, evidence: &Evidence, stated: &StatedQuestion) -> Summary {
+        of_evidence((kind, evidence), &self.report, &self.outside, stated)
+            .with_contents(self.contents.clone())
+    }
 }
 
 /// Returns the entries about the file's subject, oldest first.
@@ -43,52 +79,4 @@ pub(crate) fn own_entries(evidence: &Evidence) -> Vec<Entry> {
             entry.tenant == evidence.tenant && entry.subject.to_string() == evidence.subject
         })
         .collect()
-}
-
-fn find_gap(evidence: &Evidence) -> Option<Finding> {
-    let entries = own_entries(evidence);
-    let mut neighbours = entries.iter().zip(entries.iter().skip(1));
-    let (before, after) =
-        neighbours.find(|(before, after)| after.n.saturating_sub(before.n) > 1)?;
-
-    // Any file may carry the log's first entry and its changes of members.
-    if after.subject == Subject::Ledger || is_personal_extract(evidence, &entries) {
-        return None;
-    }
-
-    let problem = format!(
-        "an entry is missing before it: the file goes from event {} of its subject to event {}; \
-         ask for evidence with all of them",
-        before.n, after.n
-    );
-    Some(Finding::at(
-        Fault::PolicyNotMet,
-        "entries-missing",
-        after.seq,
-        problem,
-    ))
-}
-
-/// Returns whether the file has the form in which a person gets their part of a shared case: it
-/// claims only single entries, and every record names that person. Its summary counts the gaps.
-fn is_personal_extract(evidence: &Evidence, entries: &[Entry]) -> bool {
-    let mut records = entries
-        .iter()
-        .filter(|entry| !matches!(entry.body, Body::Erase(_)));
-    let Some(first) = records.next() else {
-        return false;
-    };
-
-    let mut common = tenant::persons(first);
-    for record in records {
-        let named = tenant::persons(record);
-        common.retain(|person| named.contains(person));
-    }
-
-    matches!(first.subject, Subject::Decision(_))
-        && !common.is_empty()
-        && evidence
-            .claims
-            .iter()
-            .all(|claim| matches!(claim, Claim::Entry { .. }))
 }

@@ -15,6 +15,8 @@ mod cases;
 #[doc(hidden)]
 pub mod caveats;
 mod completeness;
+#[doc(hidden)]
+pub mod contents;
 mod coverage;
 mod ending;
 mod entries;
@@ -39,18 +41,20 @@ pub use bundle::{
     Bundle, Completeness, Content, ENTRIES_MAX, Gap, REPORT_LEN_MAX, Remark, Span, Table, Topic,
     Unverified, Withheld, is_html,
 };
+#[doc(hidden)]
+pub use candor_ledger::verify::verify_evidence_file as verify_evidence;
 pub use cases::{DETAILED_MAX, ModelName};
 pub use coverage::coverage_json;
 #[doc(hidden)]
 pub use ending::{Ending, later_change_warning};
 #[doc(hidden)]
-pub use evidence::verify_evidence;
+pub use evidence::VerifiedEvidence;
 #[doc(hidden)]
 pub use expired::{Expired, expired_json};
 pub use issuer::{Issuer, LocalZone};
 pub use outline::Outline;
 #[doc(hidden)]
-pub use page::{TRANSCRIPT_STYLE, TranscriptView, case_html};
+pub use page::{TRANSCRIPT_STYLE, TimelinePage, TranscriptView, case_html};
 pub use page::{evidence_file_name, timeline_html};
 pub use scope::{Expected, Scope};
 pub use verdict::{CaseSummary, Verification, verify};

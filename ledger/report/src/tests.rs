@@ -20,7 +20,9 @@ use crate::entries::Entries;
 use crate::page::id;
 use crate::{Bundle, Expected, Scope, Verification, timeline_html, verify};
 
+mod conversations;
 mod periods;
+mod words;
 
 const WHAT_TO_DO: &str = "\
 Reports that were sent out must verify for good, so a released layout cannot change. For new \
@@ -32,12 +34,12 @@ wording, markup or judging rules:
    released layout.";
 
 /// The last layout that a release has produced.
-const RELEASED_LAYOUT: u32 = 2;
+const RELEASED_LAYOUT: u32 = 3;
 
 /// The code that decides the bytes of the released layouts, below `ledger/`, with the digests of
 /// [`significant_code`].
 /// The stored reports have nearly every sentence, but no report can have every rule.
-const RELEASED_SOURCES: [(&str, &str); 15] = [
+const RELEASED_SOURCES: [(&str, &str); 18] = [
     ("verify/src/format/escape.rs", "80bac3b2d1bb"),
     ("schemas/json/common-1.json", "07675935b8cc"),
     ("schemas/json/decision-1.json", "03785bbe17ec"),
@@ -49,8 +51,11 @@ const RELEASED_SOURCES: [(&str, &str); 15] = [
     ("records/src/review.rs", "10ba7d721527"),
     ("records/src/schema/types.rs", "4fd523833fab"),
     ("records/src/timeline", "60add8374b0d"),
+    ("records/src/transcript", "0"),
     ("records/src/view.rs", "e07946ac221c"),
+    ("records/src/wire", "0"),
     ("report/src/cases.rs", "62d88810c9ef"),
+    ("report/src/contents/case.rs", "0"),
     ("report/src/judge.rs", "2ccd7bf7486b"),
     ("report/src/page", "020db41313a9"),
 ];
@@ -64,6 +69,8 @@ fn stored(layout: u32, name: &str) -> String {
     if layout > RELEASED_LAYOUT && std::env::var_os("UPDATE_EXPECT").is_some() {
         let mut bundle = Bundle::parse(&stored(RELEASED_LAYOUT, name)).unwrap();
         bundle.layout = layout;
+        // From layout 4 on, contents need their ciphertexts, which these reports never had.
+        bundle.unverified.contents.clear();
         let page = bundle.render().unwrap();
         fs::write(file, &page).unwrap();
         return page;
@@ -86,12 +93,14 @@ fn stored_reports_of_every_layout_verify() {
     for number in 1..=LATEST_LAYOUT {
         for name in ["period", "person"] {
             let report = verified(&stored(number, name)).report;
-            let findings: Vec<_> = report.findings.iter().map(ToString::to_string).collect();
-            assert_eq!(
-                report.outcome,
-                Outcome::Proved,
-                "{findings:?}\n{WHAT_TO_DO}"
-            );
+            let codes: Vec<_> = report.findings.iter().map(|finding| finding.code).collect();
+
+            // Version 0.1.0 did not count the period's events, which layout 3 and later need.
+            if name == "period" && number >= 3 {
+                assert_eq!(codes, ["not-complete"], "{WHAT_TO_DO}");
+            } else {
+                assert_eq!(report.outcome, Outcome::Proved, "{codes:?}\n{WHAT_TO_DO}");
+            }
         }
     }
 }

@@ -25,6 +25,7 @@ use candor_records::view::Revision;
 use crate::bundle::{Bundle, Completeness, LATEST_LAYOUT};
 use crate::cases::{Case, Selection};
 use crate::caveats::{self, OLDER_RULES};
+use crate::contents::ShownContents;
 use crate::ending::Ending;
 use crate::entries::Entries;
 use crate::expired::{Expired, is_about_expiry};
@@ -80,6 +81,15 @@ pub struct Verification {
     pub(crate) omitted_override: Option<String>,
     /// The time up to which the report accounts for entries.
     pub as_of: Option<Micros>,
+    /// Whether that time is before the end of the report's period.
+    pub(crate) ends_early: bool,
+    /// Whose word the list of cases is, if the question does not ask for its proof.
+    pub(crate) unproved_list: Option<&'static str>,
+    /// The number of cases of which a report on a person withholds records.
+    pub(crate) partial_cases: usize,
+    /// The contents of the cases. Rely on them only if the outcome is "proved".
+    #[doc(hidden)]
+    pub contents: ShownContents,
     /// The number of RFC 3161 tokens in the file.
     pub timestamps: usize,
 }
@@ -100,8 +110,10 @@ pub struct CaseSummary {
 
 /// Verifies a report. `bundle` is the result of [`Bundle::parse`] for `page`.
 ///
-/// INV-10: the outcome is "proved" only if there is no finding, and a list of cases that is not
-/// proved complete is one.
+/// INV-10: the outcome is "proved" only if there is no finding. A list of cases that is not proved
+/// complete is one, unless [`ExpectedIndex::allow_unchecked`] applies.
+///
+/// [`ExpectedIndex::allow_unchecked`]: candor_ledger::index::ExpectedIndex::allow_unchecked
 ///
 /// # Errors
 /// Describes a malformed receipt or outside proof.
@@ -121,22 +133,16 @@ pub fn verify(
     let mut signed = verify_checkpoint(note, &changes, &proofs, needed, policy, options);
     let mut findings = [&*signed.findings, &expected.index.replay_findings].concat();
 
-    let selection = match &entries {
-        Ok(entries) => Selection::new(bundle, entries),
-        Err(finding) => Err(finding.clone()),
-    };
     let data = bundle.to_json();
-    let selection = match selection {
-        Ok(selection) => {
-            let selection = judge_cases(selection, bundle.revision());
-            findings.extend(check_contents(page, &selection, &data));
-            Some(selection)
-        }
-        Err(finding) => {
-            findings.push(*finding);
-            None
-        }
-    };
+    let selection = entries
+        .as_ref()
+        .map_err(Clone::clone)
+        .and_then(|entries| Selection::for_page(bundle, entries));
+    match &selection {
+        Ok(selection) => findings.extend(check_page(page, selection, &data)),
+        Err(finding) => findings.push(Finding::clone(finding)),
+    }
+    let selection = selection.ok();
 
     // The findings after this point do not bear on whether the file was changed.
     let tamper_evident = judge_integrity(&findings, signed.checkpoint.is_some());
@@ -152,9 +158,12 @@ pub fn verify(
     }
 
     let recomputed_by = check_recomputed(bundle, &signed, policy, expected);
-    findings.extend(recomputed_by.clone().err().map(|finding| *finding));
+    let unproved_list = unproved_list(bundle, policy, expected);
+    if unproved_list.is_none() {
+        findings.extend(recomputed_by.clone().err().map(|finding| *finding));
+    }
     let tests = Tests {
-        complete: judge_completeness(&findings, recomputed_by.ok()),
+        complete: judge_completeness(&findings, recomputed_by),
         tamper_evident,
         independently_verifiable: signed.note.judgement.clone(),
     };
@@ -175,6 +184,10 @@ pub fn verify(
         endings: Vec::new(),
         omitted_override: None,
         as_of: None,
+        ends_early: false,
+        unproved_list,
+        partial_cases: bundle.withheld.cases.len(),
+        contents: ShownContents::default(),
         timestamps: proofs.timestamps.len(),
         report: Report {
             outcome,
@@ -194,6 +207,19 @@ pub fn verify(
         verification.describe_cases(selection, expected);
     }
     Ok(verification)
+}
+
+/// Returns whose word the list of cases is, if the recipient has no means to ask for more. The pages
+/// of earlier layouts say that "proved" means complete, so they are always held to that.
+fn unproved_list(bundle: &Bundle, policy: &Policy, expected: &Expected) -> Option<&'static str> {
+    let is_accepted = expected.index.takes_operators_word(policy)
+        && !expected.require_complete
+        && bundle.revision() >= Revision::V4
+        && bundle.has_best_proof();
+    is_accepted.then_some(match bundle.completeness {
+        Completeness::Index { .. } => caveats::OPERATORS_LIST,
+        Completeness::Missing(_) => caveats::SENDERS_LIST,
+    })
 }
 
 /// Returns the dates of the tenant's entries, except for its register and its expiries.
@@ -229,15 +255,22 @@ impl Verification {
 
         self.statements = statements(selection, current, &self.report.tests);
 
-        // The statements are about exact names, which the index proves. The test claims more.
+        // The statements are about the time so far, which the index proves. The test claims more.
+        self.ends_early = selection.ends_early();
         let complete = &mut self.report.tests.complete;
-        if complete.verdict == Verdict::Proved && !selection.adds_up() {
-            let reason = "the period does not add up, so further cases may belong in this report";
+        if complete.verdict == Verdict::Proved && self.ends_early {
+            let reason = "the period had not ended, so further cases may belong in this report";
             complete.verdict = Verdict::NotProved;
             complete.reasons.insert(0, reason.to_owned());
         }
 
         self.not_proved = not_proved(selection, expected, self.coverage.as_ref());
+        self.not_proved
+            .splice(..0, self.unproved_list.map(str::to_owned));
+        self.contents = selection.shown_contents();
+        self.report
+            .caveats
+            .extend(selection.contents_caveat.clone());
         self.cases = summaries(selection, current);
         self.governed = Some(tally(current));
         self.rating = Some(current.governed());
@@ -259,7 +292,7 @@ impl Verification {
 }
 
 /// Checks that the report has exactly the entries that it should, and that its page follows from them.
-fn check_contents(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Finding> {
+fn check_page(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Err(finding) = check_listed(selection) {
         findings.push(*finding);
@@ -271,6 +304,7 @@ fn check_contents(page: &str, selection: &Selection<'_>, data: &str) -> Vec<Find
         findings.push(Finding::new(fault, "counts-wrong", "events", problem));
     }
     findings.extend(selection.gaps());
+    findings.extend(selection.find_stripped_contents());
     findings.extend(selection.unrelated().map(unrelated_entry_finding));
     findings.extend(compare_page(page, selection, data));
     findings
@@ -332,31 +366,7 @@ fn compare_page(page: &str, selection: &Selection<'_>, data: &str) -> Option<Fin
         return Some(finding.diff(LATEST_LAYOUT, stated));
     }
 
-    let rendered = page::render(selection, data);
-    if rendered == page {
-        return None;
-    }
-
-    let common_len = rendered
-        .bytes()
-        .zip(page.bytes())
-        .take_while(|(expected, found)| expected == found)
-        .count();
-    let line = 1 + page
-        .bytes()
-        .take(common_len)
-        .filter(|byte| *byte == b'\n')
-        .count();
-    let excerpt = |text: &str| {
-        let (_, rest) = text.split_at(text.floor_char_boundary(common_len));
-        quoted(rest.lines().next().unwrap_or_default())
-    };
-
-    let problem = "the page differs from what its entries give: it was edited, or saved again by \
-         a browser";
-    let place = format!("line {line}");
-    let finding = Finding::new(Fault::Tampered, "text-changed", place, problem);
-    Some(finding.diff(excerpt(&rendered), excerpt(page)))
+    page::find_edit(page, &page::render(selection, data))
 }
 
 /// Returns the ways in which the report differs from the auditor's request.
@@ -395,6 +405,14 @@ fn compare_with_request(
         findings.push(finding.diff(format_args!("a time after {required}"), selection.as_of));
     }
 
+    let asks_for_period = expected.period.is_some() || expected.require_complete;
+    if asks_for_period && selection.ends_early() {
+        let problem = "the report was made before its period ended: ask for a new one";
+        let end = selection.period.end();
+        let finding = mismatch("range-not-covered", "period", problem);
+        findings.push(finding.diff(format_args!("a time after {end}"), selection.as_of));
+    }
+
     let uses_models = !bundle.scope.is_period() && !selection.models().is_empty();
     if expected.require_complete && (uses_models || bundle.scope.person.is_some()) {
         let problem = "you require that no entry is missing, but this report cannot rule out later \
@@ -403,9 +421,12 @@ fn compare_with_request(
         findings.push(Finding::new(fault, "not-complete", "scope", problem));
     }
 
-    if expected.require_complete && !selection.adds_up() {
-        let problem = "you require that no entry is missing, but the period has events that may \
-             belong in this report";
+    if let Some(totals) = selection.totals.as_ref().filter(|totals| !totals.adds_up()) {
+        let objections = page::objections(totals).join(" ");
+        let problem = format!(
+            "the period does not add up. {}",
+            objections.trim_end_matches('.')
+        );
         let fault = Fault::PolicyNotMet;
         findings.push(Finding::new(fault, "not-complete", "events", problem));
     }
@@ -465,9 +486,10 @@ fn judge_integrity(findings: &[Finding], is_trusted: bool) -> Judgement {
     })
 }
 
-fn judge_completeness(findings: &[Finding], recomputed_by: Option<String>) -> Judgement {
+fn judge_completeness(findings: &[Finding], recomputed_by: Result<String, Failure>) -> Judgement {
     Judgement::of_most_severe(findings).unwrap_or_else(|| match (findings, recomputed_by) {
-        ([], Some(reason)) => Judgement::new(Verdict::Proved, reason),
+        ([], Ok(reason)) => Judgement::new(Verdict::Proved, reason),
+        ([], Err(unchecked)) => Judgement::new(Verdict::NotProved, unchecked.problem),
         _ => Judgement {
             verdict: Verdict::NotProved,
             reasons: findings
@@ -589,7 +611,7 @@ fn statements(
     let as_of = seconds(selection.as_of);
     let verdict = |test: &Judgement, reason: &str| match test.verdict {
         Verdict::Proved => Judgement::new(Verdict::Proved, reason),
-        _ => Judgement::new(Verdict::NotProved, "see the findings"),
+        _ => Judgement::new(Verdict::NotProved, "see the three tests"),
     };
 
     let scope = if selection.adds_up() {

@@ -9,6 +9,7 @@
 )]
 
 mod aliases;
+mod contents;
 mod entry;
 mod evidence;
 mod expiry;

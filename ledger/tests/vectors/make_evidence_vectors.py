@@ -218,4 +218,5 @@ def main() -> None:
     write("evidence.json", json.dumps(vectors, indent=1, ensure_ascii=False) + "\n")
 
 
-main()
+if __name__ == "__main__":
+    main()

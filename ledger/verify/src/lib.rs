@@ -1,14 +1,14 @@
 //! The trusted core of Candor: verifies receipts, evidence files and exports with public keys alone.
 //!
 //! **What it proves:** that entries are the ones that the log committed to, each at its position, and
-//! that none was changed, removed or reordered since. No node is contacted, and no claim in a file is
-//! taken on trust.
+//! that none was changed, removed or reordered since; and that the prompts and responses in a file
+//! are the [`contents`] of those entries. No node is contacted, and no claim in a file is taken on trust.
 //!
 //! **With which keys:** those in the auditor's own [`policy`]. The log signs with three keys, and all
 //! three signatures must verify. Nodes and outside witnesses cosign, as many as the policy requires.
 //!
-//! **What it leaves out:** it has no clock, files, network, randomness, logging or secret keys. All
-//! hashes and signatures come from libraries. No check says that an output was right, that a caller
+//! **What it leaves out:** it has no clock, files, network, randomness, logging or signing keys. All
+//! hashes, ciphers and signatures come from libraries. No check says that an output was right, that a caller
 //! named its model truthfully, or that nothing went unrecorded. Replaying a whole ledger against the
 //! rules is the job of `candor-ledger`.
 //!
@@ -22,7 +22,7 @@
 //! | `tree` | the Merkle tree of RFC 6962, with inclusion and consistency proofs |
 //! | `trust` | public keys, signed notes, checkpoints, heads, the policy |
 //! | `entry` | one line of the ledger |
-//! | `audit` | receipts, evidence, exports, and their verdicts |
+//! | `audit` | receipts, evidence, contents, exports, and their verdicts |
 //!
 //! Items that are hidden from this documentation exist for `candor-ledger` and are not a stable API.
 #![forbid(unsafe_code)]
@@ -36,7 +36,7 @@ mod trust;
 
 #[doc(hidden)]
 pub use audit::anchoring as outside;
-pub use audit::{anchoring, evidence, export, proof, receipt, verify, witnessed_proof};
+pub use audit::{anchoring, contents, evidence, export, proof, receipt, verify, witnessed_proof};
 pub use format::{canonical, decimal, digest, escape, fingerprint, ids, text, time};
 pub use trust::{checkpoint, head, note, policy};
 

@@ -1,9 +1,10 @@
 //! The arguments of `candor verify`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::kind::Kind;
 use crate::args::{Family, Requirement, Trust, VerdictArgs, VerifyArgs};
+use crate::directory::is_served;
 use crate::index_args::IndexArgs;
 use crate::read::ReadError;
 
@@ -14,7 +15,7 @@ pub struct FileArgs {
     file: PathBuf,
 
     /// Your trust policy file. Do not use one that arrived with FILE. Default: the policy of your
-    /// client configuration.
+    /// client configuration, or else that of the ledger directory in FILE.
     #[arg(long, value_name = "POLICY")]
     trust: Option<PathBuf>,
 
@@ -38,9 +39,9 @@ pub struct FileArgs {
     #[arg(long)]
     origin: Option<String>,
 
-    /// Require a property in addition to the file's own claims.
-    #[arg(long, value_enum)]
-    require: Option<Requirement>,
+    /// Require a property in addition to the file's own claims (repeatable).
+    #[arg(long, value_enum, value_delimiter = ',')]
+    require: Vec<Requirement>,
 
     /// For a report: reject it if it accepts the approvals of any other actor (repeatable).
     #[arg(long = "approver", value_name = "ACTOR")]
@@ -73,7 +74,7 @@ impl FileArgs {
     pub(super) fn resolve(self) -> Result<Request, ReadError> {
         let (policy, configured) = match self.trust {
             Some(path) => (path, None),
-            None => configured_policy().map(|(path, text)| (path, Some(text)))?,
+            None => configured_policy(&self.file).map(|(path, text)| (path, Some(text)))?,
         };
 
         let args = VerifyArgs {
@@ -101,10 +102,13 @@ impl FileArgs {
 }
 
 /// Returns the path of the client configuration, and the text of its policy.
-fn configured_policy() -> Result<(PathBuf, String), ReadError> {
+fn configured_policy(file: &Path) -> Result<(PathBuf, String), ReadError> {
     let missing = "pass your trust policy: there is no client configuration to take it from";
-    let path = candor_client::find_config(None)
-        .map_err(|_| ReadError::new("--trust".as_ref(), missing))?;
+    let path = match candor_client::find_config(None) {
+        Ok(path) => path,
+        Err(_) if is_served(file) => file.join("client.toml"),
+        Err(_) => return Err(ReadError::new("--trust".as_ref(), missing)),
+    };
     let config =
         candor_client::Config::read(&path).map_err(|error| ReadError::new(&path, error))?;
 
@@ -144,7 +148,14 @@ impl Request {
             ("--tenant", args.tenant.is_some() && !is_about_tenant),
             ("--origin", args.origin.is_some() && !is_about_tenant),
             ("--subject", args.subject.is_some() && !is_about_subject),
-            ("--require", args.require.is_some() && !can_be_complete),
+            (
+                "--require",
+                args.requires(Requirement::Complete) && !can_be_complete,
+            ),
+            (
+                "--require",
+                args.requires(Requirement::Contents) && !is_about_subject,
+            ),
             (
                 "--approver",
                 !args.approvers.is_empty() && kind != Kind::Report,

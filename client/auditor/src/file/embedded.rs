@@ -5,8 +5,7 @@ use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Claim, Evidence, EvidenceBuilder, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::receipt::Receipt;
-use candor_ledger::text::parse_base64;
-use candor_ledger::verify::{Fault, Finding, Outcome};
+use candor_ledger::verify::{Finding, Outcome};
 use candor_ledger::witnessed_proof::WitnessedProof;
 use serde_json::Value;
 
@@ -15,12 +14,6 @@ use crate::args::{Output, VerifyArgs};
 use crate::report::TextReport;
 use crate::trust::TrustSummary;
 use crate::verify::CheckedEvidence;
-
-const EVIDENCE_LINK: &str = "href=\"data:application/json;base64,";
-
-const PAGE_NOT_VERIFIED: &str = "the evidence inside this page is proved, but the page's text cannot \
-     be checked, and anyone could have edited it: read its entries with --verbose, or ask for a \
-     report, whose text is verified too";
 
 /// Restates a receipt as evidence with the one claim that its entry is in the ledger.
 pub(super) fn from_receipt(text: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
@@ -51,42 +44,19 @@ pub(super) fn from_tlog_proof(
     Ok(proof.evidence)
 }
 
-/// Extracts the evidence that a timeline page links to.
-pub(super) fn from_page(page: &str) -> Result<EvidenceFile, Box<dyn std::error::Error>> {
-    let links: Vec<_> = page.split(EVIDENCE_LINK).skip(1).collect();
-    let [link] = links.as_slice() else {
-        let count = links.len();
-        return Err(format!("the page has {count} links to evidence: expected one").into());
-    };
-
-    let bytes = link
-        .split_once('"')
-        .and_then(|(encoded, _)| parse_base64(encoded))
-        .ok_or("the evidence in the page is cut off or damaged")?;
-    Ok(EvidenceFile::parse(&bytes)?)
-}
-
 /// Prints the verdict, whose details start with the entries that it proves, and returns the exit status.
 pub(super) fn print(
     kind: Kind,
     evidence: &Evidence,
-    mut checked: CheckedEvidence,
+    checked: &CheckedEvidence,
     args: &VerifyArgs,
     trust: &TrustSummary,
     output: Output,
 ) -> u8 {
-    let is_proved = checked.report.outcome == Outcome::Proved;
-    if is_proved && kind == Kind::Timeline {
-        // People read the text, so genuine evidence under an edited text must not pass.
-        let finding = Finding::new(
-            Fault::NotUnderstood,
-            "text-not-verified",
-            "the page",
-            PAGE_NOT_VERIFIED,
-        );
-        checked.report.findings.push(finding);
-        checked.report.outcome = Outcome::CouldNotCheck;
-    }
+    // The entries of a page from another release are proved, although its text is not.
+    let report = &checked.verified.report;
+    let is_proved = report.outcome == Outcome::Proved
+        || matches!(&*report.findings, [only] if only.code == "text-not-verified");
 
     let mut entries = Vec::new();
     if is_proved {

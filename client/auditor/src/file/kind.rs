@@ -150,7 +150,7 @@ impl Kind {
             Ok(Self::Export)
         } else if has_any(["manifest", "manifest.unfinished"]) || dir.join("manifests").exists() {
             Ok(Self::Backup)
-        } else if has_any(["entries", "ledger/entries"]) {
+        } else if has_any(["entries", "ledger/entries"]) || crate::directory::is_served(dir) {
             Ok(Self::Ledger)
         } else if daily_anchors(dir).is_ok_and(|files| !files.is_empty()) {
             Ok(Self::Anchors)
@@ -198,7 +198,9 @@ impl Kind {
         } else if candor_report::is_html(text) {
             // Any other page must verify as a report, so that one cannot shed its data and pass.
             let titles = ["<title>Timeline of ", "<title>The story of "];
-            if titles.iter().any(|title| text.contains(title)) && !text.contains("<script") {
+            let is_released =
+                titles.iter().any(|title| text.contains(title)) && !text.contains("<script");
+            if is_released || candor_report::TimelinePage::is_in(text) {
                 Self::Timeline
             } else {
                 Self::Report

@@ -15,6 +15,7 @@ use candor_ledger::policy::Policy;
 use candor_ledger::text;
 use candor_ledger::time::Micros;
 use candor_ledger::verify::{Fault, Finding, Outcome};
+use candor_report::TimelinePage;
 use candor_report::summary::Age;
 use serde_json::json;
 
@@ -22,7 +23,8 @@ use self::args::Request;
 use self::kind::Kind;
 use self::notes::UnpinnedPolicy;
 use self::verdict::Verdict;
-use crate::args::{ExportArgs, Output};
+use crate::args::{ExportArgs, Output, Requirement};
+use crate::directory::is_served;
 use crate::read::{self, ReadError};
 use crate::report::TextReport;
 use crate::trust::TrustSummary;
@@ -111,7 +113,7 @@ impl FileCheck {
                     to: None,
                     tenant: args.tenant.clone(),
                     origin: args.origin.clone(),
-                    require: args.require,
+                    require: args.require.first().copied(),
                     verdict: args.verdict,
                 };
                 return export::run(&args, self.output);
@@ -165,7 +167,7 @@ impl FileCheck {
         }
 
         let verdict = if kind == Kind::Feed {
-            let require_complete = self.request.args.require.is_some();
+            let require_complete = self.request.args.requires(Requirement::Complete);
             feed::verify(
                 BufReader::new(input),
                 &self.policy,
@@ -219,7 +221,7 @@ impl FileCheck {
             Kind::Receipt => embedded::from_receipt(text),
             Kind::TlogProof => embedded::from_tlog_proof(text, &mut mismatch),
             // `Kind::Timeline`.
-            _ => embedded::from_page(text),
+            _ => TimelinePage::evidence(text).map_err(Into::into),
         };
         let file = file.map_err(|error| self.error(error))?;
 
@@ -235,7 +237,11 @@ impl FileCheck {
         };
         let mut checked = CheckedEvidence::new(&file, &self.request.args, policy, self.output)?;
 
-        let report = &mut checked.report;
+        if kind == Kind::Timeline {
+            checked.verified.check_page(text, &file);
+        }
+
+        let report = &mut checked.verified.report;
         if let Some(unpinned) = unpinned {
             report.caveats.extend(unpinned.caveat);
         }
@@ -257,7 +263,7 @@ impl FileCheck {
         Ok(embedded::print(
             kind,
             &file.evidence,
-            checked,
+            &checked,
             &self.request.args,
             &self.trust,
             self.output,
@@ -314,6 +320,16 @@ impl FileCheck {
 
         // The verifier of exports reports this itself.
         if kind == Kind::Export || !self.is_policy_of_sender() {
+            return Ok(None);
+        }
+
+        // Its owner has no other copy of the policy, and wants to know whether the data is intact.
+        if kind == Kind::Ledger && is_served(self.path()) {
+            if self.request.args.trust.configured.is_none() {
+                eprintln!(
+                    "note: trusting the directory's own policy; if the directory is not yours, pass your own copy"
+                );
+            }
             return Ok(None);
         }
 

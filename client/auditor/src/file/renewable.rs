@@ -10,9 +10,11 @@ use candor_ledger::export::{EXPORT_FILE, EXPORT_LEN_MAX, Export, OUTSIDE_FILE};
 use candor_ledger::index::{ExpectedIndex, IndexEvidence, verify_index_evidence};
 use candor_ledger::policy::Policy;
 use candor_ledger::receipt::Receipt;
-use candor_ledger::verify::{ExpectedEvidence, Fault, Finding, Outcome, Report};
+use candor_ledger::verify::{
+    ExpectedEvidence, Fault, Finding, Outcome, Report, verify_evidence_file,
+};
 use candor_ledger::witnessed_proof::WitnessedProof;
-use candor_report::{Bundle, Expected};
+use candor_report::{Bundle, Expected, TimelinePage};
 
 use super::kind::Kind;
 use super::{START_LEN, embedded};
@@ -90,6 +92,15 @@ impl Renewable {
         }
     }
 
+    /// Returns whether the file has contents of records, proved or not.
+    pub fn has_contents(&self) -> bool {
+        match self {
+            Self::Evidence(file) => !file.contents.is_empty(),
+            Self::Report(page) => Bundle::parse(page).is_ok_and(|bundle| bundle.has_contents()),
+            _ => false,
+        }
+    }
+
     fn read(path: &Path) -> Result<(Kind, Self), Error> {
         if path.is_dir() {
             return match Kind::detect_directory(path)? {
@@ -115,7 +126,7 @@ impl Renewable {
             Kind::Evidence => Self::Evidence(EvidenceFile::parse(text.as_bytes())?),
             Kind::Receipt => Self::Receipt(Receipt::parse(text.as_bytes())?),
             Kind::Report => Self::Report(text.to_owned()),
-            Kind::Timeline => Self::Evidence(embedded::from_page(text)?),
+            Kind::Timeline => Self::Evidence(TimelinePage::evidence(text)?),
             Kind::TlogProof => Self::TlogProof(Box::new(WitnessedProof::parse(text)?)),
             _ => return Err(not_renewable(kind)),
         };
@@ -142,6 +153,7 @@ impl Renewable {
             Self::CompleteAnswer(file) => {
                 let mut expected = ExpectedIndex::default();
                 expected.allow_partial = true;
+                expected.allow_unchecked = true;
                 findings_unless_refuted(
                     verify_index_evidence(file, policy, &expected, &options).report,
                 )?
@@ -161,7 +173,8 @@ impl Renewable {
             }
             Self::Report(page) => {
                 let bundle = Bundle::parse(page)?;
-                let expected = Expected::default();
+                let mut expected = Expected::default();
+                expected.index.allow_unchecked = true;
                 findings_unless_refuted(
                     candor_report::verify(page, &bundle, policy, &expected, &options)?.report,
                 )?
@@ -180,8 +193,7 @@ fn evidence_findings(
     policy: &Policy,
     options: &AuditOptions,
 ) -> Result<Vec<Finding>, Error> {
-    let (report, _) =
-        candor_report::verify_evidence(file, policy, &ExpectedEvidence::default(), options);
+    let (report, _) = verify_evidence_file(file, policy, &ExpectedEvidence::default(), options);
     findings_unless_refuted(report)
 }
 

@@ -12,7 +12,7 @@ use candor_client::{
 };
 use candor_ledger::entry::{Subject, Verdict};
 use candor_ledger::escape::escaped;
-use candor_ledger::evidence::Evidence;
+use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::fingerprint::Fingerprint;
 use candor_ledger::ids::{Seq, TreeSize};
 use candor_ledger::signature::AttestKey;
@@ -21,7 +21,7 @@ use serde_json::json;
 
 use self::results::CachedResults;
 use self::timeline::{Format, Timeline};
-use crate::common::anchors::AnchorArgs;
+use crate::common::anchors::{AnchorArgs, check_as_recipient};
 use crate::common::entry_status::{cosigners_text, recorded_json, recorded_text};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_data, write_file};
@@ -76,7 +76,7 @@ pub(crate) struct AuditlogArgs {
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
-  candor evidence decision:loan-17 --out evidence.json
+  candor evidence decision:loan-17 --contents --out evidence.json
   candor verify evidence.json --trust policy
   candor evidence renew evidence.json --out renewed.json")]
 pub(crate) struct EvidenceArgs {
@@ -90,6 +90,10 @@ pub(crate) struct EvidenceArgs {
     /// Write the evidence to this file instead of standard output.
     #[arg(long, short = 'o', value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Also prove the records' contents, such as prompts, responses and reasons. Anyone who has the
+    /// file can read all of them, system prompts too. The export is recorded in the ledger.
+    #[arg(long, conflicts_with_all = ["value", "file"])]
+    contents: bool,
     /// Include the cached value as it is stored (as ciphertext, if you use a tenant key). Fetching
     /// the value is a lookup, which is recorded in the ledger.
     #[arg(long)]
@@ -207,6 +211,70 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         );
     }
 
+    let (file, disclosed) = if args.contents {
+        (session::block_on(evidence_with_contents(args))?, None)
+    } else {
+        evidence_of_entries(args)?
+    };
+
+    let text = file.render();
+    let verdict =
+        session::block_on(async { check_as_recipient(&args.connection.client()?, &text) })?;
+    let contents: usize = file.contents.iter().map(|record| record.stored.len()).sum();
+    let evidence = file.evidence;
+    let Some(path) = &args.out else {
+        write_data(text.as_bytes())?;
+        if let Some(disclosed) = disclosed {
+            eprintln!("{disclosed}");
+        }
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    write_file(path, text.as_bytes())?;
+
+    let entries = evidence.entries.len();
+    let size = evidence.size;
+    let fields = json!({
+        "file": path.display().to_string(),
+        "subject": evidence.subject,
+        "entries": entries,
+        "size": size.0,
+        "contents": contents,
+        "value": disclosed.as_ref().map(DisclosedValue::to_json),
+    });
+    output.print(fields, || {
+        let path = path.display();
+        let noun = if entries == 1 { "entry" } else { "entries" };
+        let wrote = format!("wrote {path}: {entries} {noun} as of size {size}");
+        let wrote = match disclosed {
+            Some(disclosed) => format!("{wrote}\n{disclosed}"),
+            None if contents > 0 => format!("{wrote}; anyone who has it can read their contents"),
+            None if args.contents => format!("{wrote}; they have no readable contents"),
+            None => format!("{wrote}; prompts and outputs are not included"),
+        };
+        match verdict {
+            Some(verdict) => format!("{wrote}\n{verdict}"),
+            None => wrote,
+        }
+    })
+}
+
+async fn evidence_with_contents(args: &EvidenceArgs) -> anyhow::Result<EvidenceFile> {
+    let client = args.connection.client()?;
+    let subject = client.subject(&args.subject).await?;
+    if matches!(subject, Subject::Fingerprint(_)) {
+        let error = "a cached result has no contents: use `--value`, or name the case of its call";
+        return Err(Usage(error.to_owned()).into());
+    }
+    args.anchors
+        .with_contents(&client, &subject.to_string())
+        .await
+}
+
+/// Returns evidence without contents, and with the cached value if that was requested.
+fn evidence_of_entries(
+    args: &EvidenceArgs,
+) -> anyhow::Result<(EvidenceFile, Option<DisclosedValue>)> {
     let mut settings = args.connection.settings()?;
     // A client without the tenant key receives values as stored, so plaintext cannot reach the
     // evidence file.
@@ -243,37 +311,7 @@ pub(crate) fn evidence(args: &EvidenceArgs, output: Output) -> anyhow::Result<Ex
         let client = args.connection.client()?;
         args.anchors.attach(&client, evidence).await
     })?;
-
-    let text = file.render();
-    let evidence = file.evidence;
-    let Some(path) = &args.out else {
-        write_data(text.as_bytes())?;
-        if let Some(disclosed) = disclosed {
-            eprintln!("{disclosed}");
-        }
-        return Ok(ExitCode::SUCCESS);
-    };
-
-    write_file(path, text.as_bytes())?;
-
-    let entries = evidence.entries.len();
-    let size = evidence.size;
-    let fields = json!({
-        "file": path.display().to_string(),
-        "subject": evidence.subject,
-        "entries": entries,
-        "size": size.0,
-        "value": disclosed.as_ref().map(DisclosedValue::to_json),
-    });
-    output.print(fields, || {
-        let path = path.display();
-        let noun = if entries == 1 { "entry" } else { "entries" };
-        let wrote = format!("wrote {path}: {entries} {noun} as of size {size}");
-        match disclosed {
-            None => format!("{wrote}; prompts and outputs are not included"),
-            Some(disclosed) => format!("{wrote}\n{disclosed}"),
-        }
-    })
+    Ok((file, disclosed))
 }
 
 /// Fetches the evidence for a fingerprint, including the cached value if `with_value` is set.
@@ -309,7 +347,7 @@ async fn subject_evidence(
     connection: &Connection,
     subject: &Subject,
 ) -> anyhow::Result<Evidence> {
-    let trail = match (client.auditlog(&subject.to_string()).await, subject) {
+    let trail = match (client.case_trail(subject).await, subject) {
         // A decision without records is an unknown subject, but results may be cached for it.
         (Err(error), Subject::Decision(id))
             if error.error_code() == Some(ErrorCode::UnknownFingerprint) =>

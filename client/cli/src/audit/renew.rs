@@ -88,6 +88,12 @@ async fn renew(
     let old = open_and_verify(client, path, &mut on_line)
         .with_context(|| format!("cannot renew `{}`", path.display()))?;
 
+    if old.file.has_contents() {
+        eprintln!(
+            "warning: the renewal copies the old file's contents, also any that were erased since"
+        );
+    }
+
     let bytes = match &old.file {
         Renewable::CompleteAnswer(file) => {
             let file = client.renew_index_evidence(file, options).await?;

@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use candor_audit::{StatedQuestion, VerifiedEvidence};
 use candor_client::{AnchorOptions, Client};
 use candor_ledger::anchoring::AuditOptions;
 use candor_ledger::checkpoint::Checkpoint;
 use candor_ledger::evidence::{Evidence, EvidenceFile};
 use candor_ledger::head::Head;
 use candor_ledger::note::Note;
-use candor_ledger::verify::{ExpectedEvidence, verify_evidence_file};
+use candor_ledger::verify::{ExpectedEvidence, Outcome};
 pub(crate) use candor_services::files::read_certificate;
 use clap::Args;
 
@@ -54,8 +55,7 @@ impl AnchorArgs {
         Ok(options)
     }
 
-    /// Attaches what the flags ask for, and warns if the client's own policy finds too few
-    /// witnesses.
+    /// Attaches what the flags ask for.
     pub(crate) async fn attach(
         &self,
         client: &Client,
@@ -71,19 +71,49 @@ impl AnchorArgs {
             return Ok(evidence.into());
         }
 
-        let file = client.anchor_evidence(evidence, &self.options()?).await?;
-        let policy = &client.policy().without_retired_algorithms();
-        if policy.witnessed().is_some() {
-            let expected = ExpectedEvidence::default();
-            let options = AuditOptions::default();
-            let (_, outside) = verify_evidence_file(&file, policy, &expected, &options);
-            if outside.witnessed < Some(outside.needed) {
-                eprintln!(
-                    "warning: the newest entries are not witnessed yet, so an audit will refuse \
-                     this file: pass `--wait-for-witness`"
-                );
-            }
-        }
-        Ok(file)
+        Ok(client.anchor_evidence(evidence, &self.options()?).await?)
     }
+
+    /// Returns a subject's evidence with its contents, and with what the flags ask for.
+    pub(crate) async fn with_contents(
+        &self,
+        client: &Client,
+        subject: &str,
+    ) -> anyhow::Result<EvidenceFile> {
+        let options = self.options()?;
+        let anchors = (!self.no_anchors).then_some(&options);
+        Ok(Box::pin(client.evidence_with_contents(subject, anchors)).await?)
+    }
+}
+
+/// Runs the recipient's check on the text of an evidence file, under the client's own policy.
+/// Returns its verdict in one line if the file is proved, and otherwise warns with that.
+pub(crate) fn check_as_recipient(client: &Client, text: &str) -> anyhow::Result<Option<String>> {
+    let file =
+        EvidenceFile::parse(text.as_bytes()).context("no verifier could read this evidence")?;
+    // Only an auditor's program reads the time stamps that make up for a retired algorithm.
+    let policy = client.policy().without_retired_algorithms();
+    let verified = VerifiedEvidence::new(
+        &file,
+        &policy,
+        &ExpectedEvidence::default(),
+        &AuditOptions::default(),
+    );
+    let verdict = verified
+        .summary("this evidence", &file.evidence, &StatedQuestion::default())
+        .for_author();
+    if verified.report.outcome == Outcome::Proved {
+        return Ok(Some(verdict));
+    }
+
+    let outside = &verified.outside;
+    if policy.witnessed().is_some() && outside.witnessed < Some(outside.needed) {
+        eprintln!(
+            "warning: the newest entries are not witnessed yet, so an audit will refuse this file: \
+             pass `--wait-for-witness`"
+        );
+    } else {
+        eprintln!("warning: {verdict}");
+    }
+    Ok(None)
 }

@@ -9,12 +9,12 @@ use candor_ledger::entry::{Body, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::rules::ID_FIELDS;
 use candor_records::privacy::encode_name;
-use candor_records::transcript::{RAW_LEN_MAX, Transcript};
+use candor_records::transcript::Transcript;
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::find::field;
-use crate::common::anchors::AnchorArgs;
+use crate::common::anchors::{AnchorArgs, check_as_recipient};
 use crate::common::error::Usage;
 use crate::common::output::{Lines, Output, write_file};
 use crate::common::session::{self, Connection};
@@ -35,7 +35,7 @@ pub(crate) struct Arguments {
     /// Also write an evidence file, which anyone can verify offline with `candor verify`.
     #[arg(long, value_name = "FILE")]
     evidence: Option<PathBuf>,
-    /// Also write the timeline as a self-contained, printable HTML page with the evidence embedded.
+    /// Also write the timeline as a self-contained, printable HTML page, which `candor verify` checks.
     #[arg(long, alias = "page", value_name = "FILE")]
     html: Option<PathBuf>,
     /// Include the records' contents, with model calls as a conversation. The access is recorded in the ledger.
@@ -237,11 +237,7 @@ impl Arguments {
             return Ok(None);
         }
 
-        let raw_len_max = match (self.raw, &self.html) {
-            (true, _) => usize::MAX,
-            (false, Some(_)) => RAW_LEN_MAX,
-            (false, None) => 0,
-        };
+        let raw_len_max = if self.raw { usize::MAX } else { 0 };
         let transcript = if self.contents && !reads_at_once {
             client
                 .read_transcript(&mut story, None, raw_len_max)
@@ -258,10 +254,12 @@ impl Arguments {
             return Ok(());
         }
 
-        let file = session::block_on(async {
+        let mut file = session::block_on(async {
             let client = self.connection.client()?;
             let evidence = story.trail.evidence(&[])?;
-            self.anchors.attach(&client, evidence).await
+            let file = self.anchors.attach(&client, evidence).await?;
+            check_as_recipient(&client, &file.render())?;
+            Ok(file)
         })?;
 
         if let Some(path) = &self.evidence {
@@ -270,6 +268,18 @@ impl Arguments {
         }
 
         if let Some(path) = &self.html {
+            if self.contents {
+                let subject = story.trail.subject.to_string();
+                let export = async {
+                    self.anchors
+                        .with_contents(&self.connection.client()?, &subject)
+                        .await
+                };
+                match session::block_on(export) {
+                    Ok(with_contents) => file = with_contents,
+                    Err(error) => eprintln!("warning: the page will not be proved: {error:#}"),
+                }
+            }
             write_file(
                 path,
                 story.page_with_transcript(&file, transcript)?.as_bytes(),

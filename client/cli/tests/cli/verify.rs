@@ -92,6 +92,7 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         ("receipt.json", "not its other members"),
         ("attestation", "attests: proved"),
         ("evidence", "an evidence file"),
+        ("page", "a timeline page"),
         ("renewed", "an evidence file"),
         ("checkpoint", "a checkpoint"),
         ("feed", "0 are skipped"),
@@ -106,8 +107,6 @@ async fn every_file_of_a_cluster_is_recognised_and_no_altered_one_passes() {
         expect(dir, &format!("{file} --trust other"), 4, "POLICY NOT MET");
     }
 
-    expect(dir, "page", 3, "text-not-verified");
-    expect(dir, "page --trust other", 4, "POLICY NOT MET");
     saved_files_verify_or_name_the_cause(dir);
     altered_files_fail(dir);
     requests_and_policies_are_never_ignored(dir);
@@ -117,10 +116,7 @@ fn saved_files_verify_or_name_the_cause(dir: &Path) {
     for file in ["receipt", "evidence", "page", "checkpoint", "feed"] {
         for change in HARMLESS {
             edit(dir, file, change);
-            match file {
-                "page" => expect(dir, "copy", 3, "the evidence inside this page is proved"),
-                _ => expect(dir, "copy", 0, "PROVED"),
-            }
+            expect(dir, "copy", 0, "PROVED");
         }
 
         let text = format!("\u{feff}{}", fs::read_to_string(dir.join(file)).unwrap());
@@ -136,7 +132,7 @@ fn saved_files_verify_or_name_the_cause(dir: &Path) {
 }
 
 fn altered_files_fail(dir: &Path) {
-    for file in ["receipt", "receipt.json", "evidence", "feed"] {
+    for file in ["receipt", "receipt.json", "evidence", "page", "feed"] {
         edit(dir, file, |text| text.replace("declined", "approved"));
         expect(dir, "copy", 1, "TAMPERED");
     }

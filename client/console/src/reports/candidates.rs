@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_client::{AuditTrail, Candidate, Client, Story};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
-use candor_records::transcript::{Part, Speaker, SystemPrompts, Transcript, excerpt};
+use candor_records::transcript::{Speaker, SystemPrompts, Transcript, excerpt};
+use candor_report::contents::FURTHER_CALLS;
 
 const EXCERPT_CHARS_MAX: usize = 240;
 
@@ -30,7 +31,7 @@ impl<'c> CandidateReader<'c> {
         let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
         let last = blocks.rfind(|block| matches!(block.speaker, Speaker::User | Speaker::Request));
         Ok(last
-            .map(|block| excerpt(&to_text(&block.part), EXCERPT_CHARS_MAX))
+            .map(|block| excerpt(&block.part.to_text(), EXCERPT_CHARS_MAX))
             .unwrap_or_default())
     }
 
@@ -47,13 +48,13 @@ impl<'c> CandidateReader<'c> {
                 rows.push(vec![
                     turn.entry.to_string(),
                     block.heading(),
-                    to_text(&block.part),
+                    block.part.to_text(),
                 ]);
             }
         }
 
         let mut table = candor_report::Table::default();
-        table.title = format!("Further calls about this person, in {}", candidate.subject);
+        table.title = format!("{FURTHER_CALLS}, in {}", candidate.subject);
         "They name nobody. The report's author has added them.".clone_into(&mut table.remark);
         table.columns = ["Entry", "From", "Text"].map(str::to_owned).into();
         table.rows = rows;
@@ -82,20 +83,5 @@ impl<'c> CandidateReader<'c> {
         let mut transcript = Box::pin(self.client.read_transcript(&mut story, None, 0)).await?;
         SystemPrompts::take_from(&mut transcript);
         Ok(transcript)
-    }
-}
-
-fn to_text(part: &Part) -> String {
-    match part {
-        Part::Text(text) | Part::Reasoning(text) | Part::Reference(text) => text.clone(),
-        Part::Data { label, text } => format!("{label}: {text}"),
-        Part::File { label, .. } => format!("A file that is not shown here: {label}"),
-        Part::Tool(tool) => {
-            let results = tool.results.iter().flat_map(|result| &result.parts);
-            let mut lines = vec![tool.label().to_owned()];
-            lines.extend(tool.arguments.clone());
-            lines.extend(results.map(to_text));
-            lines.join("\n")
-        }
     }
 }

@@ -1,14 +1,15 @@
 //! Reads what a report adds to a case beside its entries: contents, and a file of evidence.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::Context as _;
-use candor_client::{AnchorOptions, Client, Story};
-use candor_ledger::entry::Subject;
+use anyhow::{Context as _, anyhow};
+use candor_client::{AnchorOptions, AuditTrail, Client};
+use candor_ledger::contents::DisclosedRecord;
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
-use candor_records::transcript::{self, RAW_LEN_MAX, SystemPrompts, Transcript};
-use candor_report::{Content, evidence_file_name, later_change_warning};
+use candor_report::contents::{StatedTexts, withhold};
+use candor_report::{evidence_file_name, later_change_warning};
 
 use super::{Disclosure, ReportArgs, explanations, person};
 
@@ -17,6 +18,8 @@ use super::{Disclosure, ReportArgs, explanations, person};
 pub(super) struct Wanted {
     pub(super) attachment: bool,
     pub(super) contents: bool,
+    /// The last entry that the report accounts for.
+    pub(super) last: Seq,
 }
 
 /// The additions to a case.
@@ -24,15 +27,15 @@ pub(super) struct Wanted {
 pub(super) struct CaseDetails {
     /// The case's ID with its evidence file.
     pub(super) attachment: Option<(String, String)>,
-    pub(super) contents: Vec<Content>,
-    /// The case's ID with its conversation.
-    pub(super) transcript: Option<(String, Transcript)>,
+    pub(super) records: Vec<DisclosedRecord>,
+    /// The texts of the contents that are withheld.
+    pub(super) stated: StatedTexts,
     /// The size of the contents in bytes.
     pub(super) contents_len: usize,
     /// The records in whose contents an explanation was found.
     pub(super) explained: Vec<Seq>,
-    /// Tells the sender of an override or a retraction among the withheld entries.
-    pub(super) warning: Option<String>,
+    /// Tells the sender of unreadable contents, and of an override among the withheld entries.
+    pub(super) warnings: Vec<String>,
 }
 
 /// Fetches one case, and writes its evidence file if requested.
@@ -42,32 +45,27 @@ pub(super) async fn fetch(
     id: &str,
     wanted: Wanted,
 ) -> anyhow::Result<CaseDetails> {
-    let mut story = read_story(client, id).await?;
+    let trail = client
+        .auditlog(&Subject::Decision(id.to_owned()).to_string())
+        .await?;
     let mut details = CaseDetails::default();
 
-    let entries: Vec<_> = story
-        .trail
-        .entries
-        .iter()
-        .map(|event| &event.entry)
-        .collect();
+    let mut entries: Vec<_> = trail.entries.iter().map(|event| &event.entry).collect();
     let withheld = args.filter.withheld(&entries);
-    let shown = entries
+    let shown: BTreeSet<_> = entries
         .iter()
         .map(|entry| entry.seq)
         .filter(|seq| !withheld.contains(seq))
         .collect();
-    details.warning = later_change_warning(&entries, &shown);
-    story
-        .trail
-        .entries
-        .retain(|event| shown.contains(&event.entry.seq));
+    details
+        .warnings
+        .extend(later_change_warning(&entries, &shown));
 
     if wanted.attachment || args.evidence.is_some() {
         let evidence = if withheld.is_empty() {
-            story.trail.evidence(&[])?
+            trail.evidence(&[])?
         } else {
-            person::evidence(&story)?
+            person::extract(trail.clone(), &shown)?
         };
         let file = client
             .anchor_evidence(evidence, &AnchorOptions::default())
@@ -83,9 +81,9 @@ pub(super) async fn fetch(
         details.attachment = wanted.attachment.then(|| (id.to_owned(), file));
     }
 
-    // The entries about other people are gone by now, so their contents are not even read.
     if wanted.contents {
-        details.add_contents(client, args, id, &mut story).await?;
+        entries.retain(|entry| entry.seq <= wanted.last && shown.contains(&entry.seq));
+        details.add_contents(client, args, &trail, &entries).await?;
     }
     Ok(details)
 }
@@ -95,44 +93,35 @@ impl CaseDetails {
         &mut self,
         client: &Client,
         args: &ReportArgs,
-        id: &str,
-        story: &mut Story,
+        trail: &AuditTrail,
+        shown: &[&Entry],
     ) -> anyhow::Result<()> {
-        // A raw request has the system prompt, and some responses repeat it.
-        let withholds =
-            args.filter.person.is_some() && !args.disclose.contains(&Disclosure::SystemPrompts);
-        let raw_len_max = if withholds { 0 } else { RAW_LEN_MAX };
-        let mut transcript = client.read_transcript(story, None, raw_len_max).await?;
-        let prompts = withholds.then(|| SystemPrompts::take_from(&mut transcript));
-
-        for ((seq, role), content) in &story.contents {
-            let original = transcript::Content::new(role, &content.media_type, &content.value);
-            let cleaned = prompts
-                .as_ref()
-                .and_then(|prompts| prompts.remove_from(original));
-            let bytes = cleaned.as_ref().map_or(&*content.value, String::as_bytes);
-            self.contents_len += bytes.len();
-            self.contents
-                .push(Content::new(*seq, role, &content.media_type, bytes));
+        let seqs = shown.iter().map(|entry| entry.seq).collect();
+        let exported = Box::pin(client.export_contents(trail, &seqs)).await?;
+        if let Some(failure) = exported.failures.first() {
+            self.warnings.push(format!(
+                "the report lacks contents of `{}`: {failure}",
+                trail.subject
+            ));
         }
 
-        if !transcript.turns.is_empty() {
-            self.contents_len += serde_json::to_vec(&transcript)?.len();
-            self.transcript = Some((id.to_owned(), transcript));
+        self.records = exported.records;
+        if args.filter.person.is_some() {
+            let hides_prompts = !args.disclose.contains(&Disclosure::SystemPrompts);
+            let choose = || withhold(&mut self.records, &exported.opened, shown, hides_prompts);
+            self.stated =
+                tokio::task::block_in_place(choose).map_err(|finding| anyhow!("{finding}"))?;
         }
-        self.explained = explanations::read(story).collect();
+
+        let stored = self
+            .records
+            .iter()
+            .flat_map(|record| record.stored.values());
+        self.contents_len =
+            stored.map(Vec::len).sum::<usize>() + serde_json::to_vec(&self.stated)?.len();
+        self.explained = explanations::read(&exported.opened).collect();
         Ok(())
     }
-}
-
-async fn read_story(client: &Client, id: &str) -> anyhow::Result<Story> {
-    let subject = Subject::Decision(id.to_owned());
-    Ok(Story {
-        trail: client.auditlog(&subject.to_string()).await?,
-        models: Vec::new(),
-        results: Vec::new(),
-        contents: BTreeMap::new(),
-    })
 }
 
 fn write(folder: &Path, name: &str, evidence: &str) -> anyhow::Result<()> {

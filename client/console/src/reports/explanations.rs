@@ -1,6 +1,6 @@
 //! Finds the decisions that have an explanation, for the table `explained`.
 
-use candor_client::Story;
+use candor_ledger::contents::Contents;
 use candor_ledger::entry::{Body, Entry};
 use candor_ledger::ids::Seq;
 use candor_records::json::parse_erasable_fields;
@@ -35,12 +35,12 @@ pub(super) fn visible<'c>(case: &'c [&Entry]) -> impl Iterator<Item = Seq> + 'c 
 }
 
 /// Returns the records whose erasable fields were read and include an explanation.
-pub(super) fn read(story: &Story) -> impl Iterator<Item = Seq> {
-    story.contents.iter().filter_map(|((seq, role), content)| {
+pub(super) fn read(contents: &Contents) -> impl Iterator<Item = Seq> {
+    contents.iter().filter_map(|(seq, role, content)| {
         if role != ERASABLE_FIELDS_ROLE {
             return None;
         }
-        let fields = parse_erasable_fields(&content.value)?;
-        field::EXPLANATION.read(fields.as_object()?).map(|_| *seq)
+        let fields = parse_erasable_fields(&content.to_bytes())?;
+        field::EXPLANATION.read(fields.as_object()?).map(|_| seq)
     })
 }

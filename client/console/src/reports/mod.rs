@@ -9,11 +9,12 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use candor_client::Client;
 use candor_ledger::anchoring::AuditOptions;
-use candor_ledger::entry::Entry;
+use candor_ledger::entry::{Entry, Subject};
 use candor_ledger::ids::Seq;
 use candor_ledger::verify::Fault;
 use candor_records::names;
 use candor_records::settings::Settings;
+use candor_report::summary::{StatedQuestion, Summary, of_report};
 use candor_report::{
     Bundle, Completeness, DETAILED_MAX, ENTRIES_MAX, Expected, Expired, Gap, Outline,
     REPORT_LEN_MAX,
@@ -71,6 +72,9 @@ const CONTENTS_LEN_MAX: usize = REPORT_LEN_MAX / 2;
 
 const SPLIT_ADVICE: &str = "request several reports, each on a shorter period";
 
+const UNPROVED_ADVICE: &str = "some texts are shown without proof. A request or response that has \
+     the system prompt can be proved only with it: `--disclose system-prompts` includes that";
+
 /// Three rounds of heads at the anchor's default interval.
 const DEFAULT_WAIT: Duration = Duration::from_mins(3);
 
@@ -115,7 +119,7 @@ pub(crate) struct CaseFilter {
 pub(crate) struct ReportArgs {
     #[command(flatten)]
     pub(crate) filter: CaseFilter,
-    /// Include contents such as prompts and review reasons. The access is recorded in the ledger.
+    /// Include and prove contents such as prompts and review reasons. The export is recorded in the ledger.
     #[arg(long)]
     pub(crate) contents: bool,
     /// In a report on a person, also show these candidates: entry numbers with commas,
@@ -157,7 +161,7 @@ pub(crate) enum Disclosure {
     /// A proof of completeness that needs the entries of cases outside the scope: those recorded
     /// before the ledger had rules 4, or the person's other cases.
     OtherCases,
-    /// In a report on a person, the system prompts, and the raw requests and responses that have them.
+    /// In a report on a person, the system prompts. Without them, the requests cannot be proved.
     SystemPrompts,
 }
 
@@ -175,6 +179,8 @@ pub(crate) struct Sources<'a> {
 /// A finished report.
 pub(crate) struct Report {
     pub(crate) html: String,
+    /// The verdict for a recipient who has the console's own policy.
+    pub(crate) verdict: Summary,
     /// The things that its sender should know.
     pub(crate) warnings: Vec<String>,
 }
@@ -228,6 +234,16 @@ impl CaseFilter {
         ] {
             let is_empty = value.as_ref().is_some_and(|text| text.trim().is_empty());
             ensure!(!is_empty, "`--{flag}` is empty");
+        }
+
+        // The ID of a session or a turn leads to its case. For any other, the search says what is wrong.
+        if let Some(id) = &mut self.case
+            && let Ok(trail) = client
+                .case_trail(&Subject::Decision(id.trim().to_owned()))
+                .await
+            && let Subject::Decision(case) = trail.subject
+        {
+            *id = case;
         }
 
         if let Some(zone) = settings.organisation().zone() {
@@ -393,8 +409,17 @@ impl ReportArgs {
             warnings
                 .push("the report has no stored reasons; `--contents` includes them".to_owned());
         }
+
+        let (html, verdict) = tokio::task::block_in_place(|| render_and_verify(&bundle, client))?;
+        let has_unproved = verdict
+            .contents()
+            .is_some_and(|contents| contents.counts.unproved > 0);
+        if has_unproved && !self.disclose.contains(&Disclosure::SystemPrompts) {
+            warnings.push(UNPROVED_ADVICE.to_owned());
+        }
         Ok(Report {
-            html: tokio::task::block_in_place(|| render_and_verify(&bundle, client))?,
+            html,
+            verdict,
             warnings,
         })
     }
@@ -480,6 +505,7 @@ impl ReportArgs {
             let wanted = case::Wanted {
                 attachment: first.contains(id),
                 contents: self.contents && detailed.contains(id),
+                last: Seq(bundle.last),
             };
             fetches.push(async move {
                 case::fetch(client, self, id, wanted)
@@ -499,9 +525,8 @@ impl ReportArgs {
             );
 
             explained.extend(details.explained);
-            warnings.extend(details.warning);
-            bundle.unverified.contents.extend(details.contents);
-            bundle.unverified.transcripts.extend(details.transcript);
+            warnings.extend(details.warnings);
+            bundle.add_contents(details.records, details.stated);
             bundle.unverified.attachments.extend(details.attachment);
         }
         Ok(explained)
@@ -574,8 +599,8 @@ async fn read_ids(
     Ok(ids)
 }
 
-/// Returns the report's HTML. Fails if it is too large, or does not verify.
-fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<String> {
+/// Returns the report's HTML and its verdict. Fails if it is too large, or does not verify.
+fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<(String, Summary)> {
     let html = bundle.render().map_err(|finding| anyhow!("{finding}"))?;
     ensure!(
         html.len() <= REPORT_LEN_MAX,
@@ -584,13 +609,14 @@ fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<String>
         html.len()
     );
 
-    let expected = Expected::default();
+    // The recipient has only the file, so this check reads nothing else.
+    let parsed = Bundle::parse(&html).map_err(|problem| anyhow!(problem))?;
+    let mut expected = Expected::default();
+    expected.index.allow_unchecked = true;
     let options = AuditOptions::default();
-    let verified = candor_report::verify(&html, bundle, client.policy(), &expected, &options);
-    let findings = verified
-        .map_err(|problem| anyhow!(problem))?
-        .report
-        .findings;
+    let verified = candor_report::verify(&html, &parsed, client.policy(), &expected, &options)
+        .map_err(|problem| anyhow!(problem))?;
+    let findings = &verified.report.findings;
 
     // The recipient's policy may differ from this client's, so only contradictions count.
     match findings
@@ -598,7 +624,7 @@ fn render_and_verify(bundle: &Bundle, client: &Client) -> anyhow::Result<String>
         .find(|finding| finding.fault >= Fault::NotUnderstood)
     {
         Some(finding) => Err(anyhow!("{finding}")).context("the report does not verify"),
-        None => Ok(html),
+        None => Ok((html, of_report(&verified, &StatedQuestion::default()))),
     }
 }
 

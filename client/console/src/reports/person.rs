@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use candor_client::{CandidateReason, CandidateReview, Client, Story};
+use candor_client::{AuditTrail, CandidateReason, CandidateReview, Client};
 use candor_ledger::entry::{Body, Entry, tenant};
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
@@ -206,14 +206,13 @@ pub(super) fn names_staff(entry: &Entry) -> bool {
     Record::of(entry).is_some_and(|record| record.has(FIRST_AUTHORITY))
 }
 
-/// Proves each remaining entry by itself, because the case's lifecycle now has gaps.
-pub(super) fn evidence(story: &Story) -> anyhow::Result<Evidence> {
-    let mut evidence = story.trail.evidence(&[])?;
-    let sealed = story
-        .trail
+/// Proves each of the `shown` entries by itself, because they have gaps.
+pub(super) fn extract(mut trail: AuditTrail, shown: &BTreeSet<Seq>) -> anyhow::Result<Evidence> {
+    trail
         .entries
-        .iter()
-        .filter(|event| event.path.is_some());
+        .retain(|event| shown.contains(&event.entry.seq));
+    let mut evidence = trail.evidence(&[])?;
+    let sealed = trail.entries.iter().filter(|event| event.path.is_some());
     let claims = sealed.map(|event| Claim::Entry {
         seq: event.entry.seq,
     });

@@ -40,6 +40,7 @@ mod findings;
 mod form;
 pub(crate) mod frame;
 mod governed;
+mod handover;
 mod health;
 mod internal;
 mod listing;
@@ -264,6 +265,8 @@ fn pages(console: &Arc<Console>) -> Router {
         .route("/sql", get(queries::sql))
         .route("/reports", get(report::form_page))
         .route("/report", get(report::report).post(report::report))
+        .route("/reports/policy", get(handover::policy))
+        .route("/reports/verifier", get(handover::verifier))
         .merge(models::routes())
         .merge(tasks::routes())
         .merge(navigation::redirects())

@@ -4,17 +4,17 @@ use anyhow::anyhow;
 use askama::Template;
 use axum::Form;
 use axum::extract::{Query, State};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use clap::ValueEnum as _;
 use serde::Deserialize;
 
-use super::Shared;
 use super::error::{PageError, PageResult, render};
 use super::form::{InField as _, invalid};
 use super::frame::Frame;
 use super::queries::file;
 use super::range::zoned_bound;
 use super::session::User;
+use super::{Shared, handover};
 use crate::reports::law::Law;
 use crate::reports::{Disclosure, ReportArgs, Sources};
 use crate::sql::saved::time_bound;
@@ -69,6 +69,7 @@ pub(super) async fn report(
     Form(form): Form<Vec<(String, String)>>,
 ) -> Result<Response, PageError> {
     let mut args = ReportArgs::default();
+    let mut shows_verdict = false;
     let laws = Law::built_in()?;
     for (name, value) in form {
         let text = Some(zoned_bound(&name, value.trim(), &Frame::current().zone))
@@ -83,6 +84,7 @@ pub(super) async fn report(
             "category" => args.filter.category = text,
             "include" => args.include.push(value),
             "contents" => args.contents = true,
+            "check" => shows_verdict = true,
             "no_proof" => args.no_proof = true,
             "disclose" => {
                 let disclosure = Disclosure::from_str(&value, false);
@@ -110,8 +112,12 @@ pub(super) async fn report(
         folder: &console.folder,
         config: &console.config,
     };
+    let report = args.report(&sources).await?;
+    if shows_verdict {
+        return Ok(handover::page(report)?.into_response());
+    }
     Ok(file(
-        args.report(&sources).await?.html.into(),
+        report.html.into(),
         "text/html; charset=utf-8",
         "report.html",
     ))

@@ -26,6 +26,7 @@ from candor._erasure import (
 from candor._logger import AIAuditLogger, AuditEntry, UnrecordedEntry
 from candor._models import RecordedModel
 from candor._requests import HARDWARE_UNDISCLOSED, Record, request_fields
+from candor._verify import Text, Verdict, verify
 from candor.errors import (
     CandorError,
     CandorWarning,
@@ -78,10 +79,13 @@ __all__ = [
     "SpoolError",
     "SpoolFull",
     "SpoolStatus",
+    "Text",
     "Unavailable",
     "Unproven",
     "UnrecordedEntry",
+    "Verdict",
     "WaitingErasure",
     "current_decision",
     "request_fields",
+    "verify",
 ]

@@ -205,15 +205,20 @@ class Client(_Base):
             self._connection.read_barrier()
         return cast(AuditTrail, self._connection.auditlog(subject))
 
-    def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
+    def evidence(
+        self, subject: str, *, contents: bool = False, wait_for_witness: float | None = None
+    ) -> str:
         """Returns an evidence file about a subject, with witnessed heads and time stamps.
+
+        With `contents`, the file also proves the prompts, responses and reasons. Anyone who has it
+        can read them, and the ledger records the export. `candor.verify` checks the file.
 
         With `wait_for_witness`, waits that many seconds for witnesses to cosign the subject's
         entries, and then raises `Unavailable`.
         """
         if self._is_local:
             self._connection.read_barrier()
-        return cast(str, self._connection.evidence(subject, wait_for_witness))
+        return cast(str, self._connection.evidence(subject, wait_for_witness, contents))
 
     @keyword_alias("says", "fields")
     def add(
@@ -503,11 +508,13 @@ class AsyncClient(_Base):
             await self._connection.read_barrier()
         return cast(AuditTrail, await self._connection.auditlog(subject))
 
-    async def evidence(self, subject: str, *, wait_for_witness: float | None = None) -> str:
+    async def evidence(
+        self, subject: str, *, contents: bool = False, wait_for_witness: float | None = None
+    ) -> str:
         """See `Client.evidence`."""
         if self._is_local:
             await self._connection.read_barrier()
-        return cast(str, await self._connection.evidence(subject, wait_for_witness))
+        return cast(str, await self._connection.evidence(subject, wait_for_witness, contents))
 
     @keyword_alias("says", "fields")
     async def add(

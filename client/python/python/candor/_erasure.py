@@ -16,7 +16,8 @@ class Remaining:
 
     subject: str
     reason: str
-    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece` or `permanent`."""
+    """`legal_hold`, `other_person`, `other_role`, `unattributed`, `shared_piece`, `exported` or
+    `permanent`."""
     description: str
 
 

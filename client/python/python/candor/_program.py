@@ -1,4 +1,4 @@
-"""Finds the `candor` executable, which serves a local ledger."""
+"""Finds the `candor` executable, which serves a local ledger and verifies files."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def find_program() -> Path:
     program = shutil.which("candor", path=os.pathsep.join([*directories, *os.get_exec_path()]))
     if program is None:
         raise ConfigError(
-            "a local ledger needs the program `candor`: reinstall this package with pip, or put "
+            "this call needs the program `candor`: reinstall this package with pip, or put "
             "the program on the PATH",
             "CONFIG",
         )

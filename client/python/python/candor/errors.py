@@ -76,7 +76,7 @@ class SpoolFull(SpoolError):
 
 
 class Unproven(CandorError):
-    """A response failed verification or was stale, so it was discarded."""
+    """A response or a file failed verification or was stale, so it was discarded."""
 
 
 class Misbehaviour(CandorError):

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
+use candor_ledger::contents::is_export;
 use candor_ledger::entry::tenant::{self, KEY_FIELD, PERSONS_FIELD};
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
@@ -13,6 +14,7 @@ use candor_records::packing::Dependencies;
 use candor_records::privacy::{PrivacyPolicy, Storage};
 use candor_records::retraction;
 use candor_records::schema::field;
+use candor_records::timeline::seconds;
 use candor_records::view::Record;
 
 use super::aliases::{Names, persons};
@@ -349,7 +351,15 @@ impl<'e> Eraser<'e> {
                 }
             }
         }
-        if !own_records.is_empty() {
+        if let Some(first) = own_records.first() {
+            let later = trail
+                .entries
+                .iter()
+                .map(|event| &event.entry)
+                .filter(|entry| entry.seq > first.entry.seq);
+            for export in later.filter(|entry| is_export(entry)) {
+                self.add_remaining(subject, RemainingReason::Exported, describe_export(export));
+            }
             self.add_remaining(
                 subject,
                 RemainingReason::Permanent,
@@ -637,6 +647,15 @@ impl<'e> Eraser<'e> {
             description,
         });
     }
+}
+
+fn describe_export(entry: &Entry) -> String {
+    format!(
+        "{} put contents into a file at {} (entry {}), and no erasure reaches that file",
+        escaped(&entry.actor),
+        seconds(entry.time),
+        entry.seq
+    )
 }
 
 /// Notes with the last value the other contents that are rebuilt from these values.

@@ -104,6 +104,8 @@ pub enum RemainingReason {
     Unattributed,
     /// Records that may be somebody else's are rebuilt from the content.
     SharedPiece,
+    /// Contents were put into a report or an evidence file, which no erasure reaches.
+    Exported,
 }
 
 impl ErasurePreview {
@@ -275,6 +277,7 @@ impl RemainingReason {
             Self::OtherRole => "other_role",
             Self::Unattributed => "unattributed",
             Self::SharedPiece => "shared_piece",
+            Self::Exported => "exported",
         }
     }
 }

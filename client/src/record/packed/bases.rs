@@ -8,10 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use candor_ledger::contents::piece::{
+    CHAIN_BYTES_MAX, DEPTH_MAX, PACKED_SIZE_MAX, Piece, RUN_LEN_MIN, Run, total_len,
+};
 use candor_ledger::ids::Seq;
 
-use super::diff::{RUN_LEN_MIN, Run, is_extension, shared_runs, total_len};
-use super::piece::{CHAIN_BYTES_MAX, DEPTH_MAX, PACKED_SIZE_MAX, Piece};
+use super::diff::{is_extension, shared_runs};
 use crate::record::BYTES_MAX;
 
 /// The number of histories that can alternate in one case, such as those of parallel agents.

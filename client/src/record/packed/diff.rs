@@ -2,19 +2,10 @@
 
 use std::collections::HashMap;
 
-/// The shortest run that is copied. Compression does better with shorter ones.
-pub(super) const RUN_LEN_MIN: usize = 256;
+use candor_ledger::contents::piece::{RUN_LEN_MIN, Run};
 
 /// The multiplier of the rolling hash. A collision only costs a comparison.
 const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// Bytes that a content shares with its base.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Run {
-    pub(super) start: usize,
-    pub(super) base_start: usize,
-    pub(super) len: usize,
-}
 
 /// Returns the shared runs, in the content's order and without overlap.
 pub(super) fn shared_runs(base: &[u8], content: &[u8]) -> Vec<Run> {
@@ -51,10 +42,6 @@ pub(super) fn shared_runs(base: &[u8], content: &[u8]) -> Vec<Run> {
 pub(super) fn is_extension(base: &[u8], content: &[u8]) -> bool {
     content.len() >= base.len()
         && common_prefix(base, content) + common_suffix(base, content) >= base.len()
-}
-
-pub(super) fn total_len(runs: &[Run]) -> usize {
-    runs.iter().map(|run| run.len).sum()
 }
 
 /// Looks for each block of the base at every position of the content, as rsync does.

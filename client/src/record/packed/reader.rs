@@ -5,12 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use candor_ledger::contents::piece::{DEPTH_MAX, Piece};
 use candor_ledger::entry::Subject;
 use candor_ledger::ids::Seq;
 use candor_records::packing::Form;
 use zeroize::Zeroizing;
 
-use super::piece::{DEPTH_MAX, Piece};
 use crate::client::Client;
 use crate::error::Error;
 use crate::record::KEY_MEDIA_TYPE;
@@ -240,7 +240,7 @@ impl StoredContent {
 }
 
 /// Opens a record's own key, which is encrypted too if the writer had a tenant key.
-fn open_key(client: &Client, seq: Seq, key: RecordContent) -> Result<TenantKey, Error> {
+pub(crate) fn open_key(client: &Client, seq: Seq, key: RecordContent) -> Result<TenantKey, Error> {
     let (media_type, secret) = if key.media_type == KEY_MEDIA_TYPE {
         (key.media_type, key.value)
     } else {

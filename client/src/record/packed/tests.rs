@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use candor_ledger::contents::piece::{DEPTH_MAX, PACKED_SIZE_MAX, Piece, RUN_LEN_MIN, Run};
 use candor_ledger::ids::Seq;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::bases::{Branches, Sharing};
-use super::diff::{RUN_LEN_MIN, Run};
-use super::piece::{DEPTH_MAX, PACKED_SIZE_MAX, Piece};
 
 fn text(rng: &mut StdRng, len: usize) -> Vec<u8> {
     (0..len).map(|_| rng.random_range(b'a'..=b'z')).collect()

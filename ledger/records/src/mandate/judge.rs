@@ -188,7 +188,7 @@ fn judge_all(
 
     let mut findings = match revision {
         Revision::V1 => findings_under(Reading::V1),
-        Revision::V2 | Revision::V3 => {
+        Revision::V2 | Revision::V3 | Revision::V4 => {
             let mut findings = findings_under(Reading::Stated);
             // Without a late record, that reading has believed nothing.
             if records.iter().any(|record| record.is_late()) {

@@ -141,8 +141,8 @@ pub struct Step {
     pub details: Vec<(String, String)>,
 }
 
-/// The first erasure of each value, by the value's digest.
-type Erasures<'e> = BTreeMap<[u8; 32], &'e Erase>;
+/// The first erasure of each value with its entry, by the value's digest.
+type Erasures<'e> = BTreeMap<[u8; 32], (Seq, &'e Erase)>;
 
 /// A record with its entry.
 struct RecordEntry<'s> {
@@ -321,16 +321,14 @@ impl Timeline<'_> {
                 self.find_erasure(erasures, record, &content.digest),
                 decrypted,
             ) {
-                (
-                    Some(Erase {
-                        approver, reason, ..
-                    }),
-                    _,
-                ) => {
-                    let approver = self.revision.display(approver);
-                    let reason = self.revision.display(reason);
-                    let description =
+                (Some((seq, erase)), _) => {
+                    let approver = self.revision.display(&erase.approver);
+                    let reason = self.revision.display(&erase.reason);
+                    let mut description =
                         format!("erased with the approval of {approver}; reason: {reason}");
+                    if self.revision >= Revision::V4 {
+                        description = format!("{description} (entry {seq})");
+                    }
                     details.push((role.clone(), description));
                 }
                 (None, Some((media_type, bytes))) => {
@@ -363,7 +361,7 @@ impl Timeline<'_> {
         let mut erasures = Erasures::new();
         for entry in &self.entries {
             if let Body::Erase(erase) = &entry.body {
-                erasures.entry(erase.digest).or_insert(erase);
+                erasures.entry(erase.digest).or_insert((entry.seq, erase));
             }
         }
         erasures
@@ -375,7 +373,7 @@ impl Timeline<'_> {
         erasures: &Erasures<'e>,
         record: &RecordAdd,
         digest: &[u8; 32],
-    ) -> Option<&'e Erase> {
+    ) -> Option<(Seq, &'e Erase)> {
         let find = |digest: &[u8; 32]| erasures.get(digest).copied();
         if self.revision < Revision::V3 {
             return find(digest);

@@ -33,7 +33,10 @@ pub struct Builder<'e> {
     originals: BTreeMap<Seq, Seq>,
     /// The report from which each call is shown: the first that has contents.
     shown_reports: BTreeMap<Seq, Seq>,
-    erased: BTreeSet<[u8; 32]>,
+    /// The entry that erased each value.
+    erased: BTreeMap<[u8; 32], Seq>,
+    /// The roles of the contents that exist, but that a file leaves out.
+    left_out: BTreeMap<Seq, Vec<&'e str>>,
     transcript: Transcript,
     history: History,
     recent_requests: RecentRequests,
@@ -63,8 +66,8 @@ impl<'e> Builder<'e> {
             )
         });
 
-        let erased = entries.iter().filter_map(|entry| match &entry.body {
-            Body::Erase(erase) => Some(erase.digest),
+        let erased = entries.iter().rev().filter_map(|entry| match &entry.body {
+            Body::Erase(erase) => Some((erase.digest, entry.seq)),
             _ => None,
         });
         Self {
@@ -115,16 +118,22 @@ impl<'e> Builder<'e> {
         &self.transcript
     }
 
+    /// Notes a content that will not be added, although it is not erased.
+    pub fn leave_out(&mut self, record: Seq, role: &'e str) {
+        self.left_out.entry(record).or_default().push(role);
+    }
+
     /// Adds a record with those of its contents that could be read.
     pub fn add(&mut self, record: Record<'_>, contents: &[Content<'_>]) {
         let mut source = Source {
             record,
             contents,
-            is_erased: record
+            left_out: self.left_out.remove(&record.entry.seq).unwrap_or_default(),
+            erased_in: record
                 .body
                 .content
                 .values()
-                .any(|content| self.erased.contains(&content.digest)),
+                .find_map(|content| self.erased.get(&content.digest).copied()),
             used: BTreeSet::new(),
         };
         let has = |role| record.body.content.contains_key(role);
@@ -187,7 +196,7 @@ impl<'e> Builder<'e> {
         let has_plain_roles = [role::INPUT, role::OUTPUT]
             .iter()
             .any(|role| record.body.content.contains_key(*role));
-        if has_plain_roles && !has_messages && !source.is_erased {
+        if has_plain_roles && !has_messages && source.erased_in.is_none() {
             return source.used.clear();
         }
         let mut response = source.take_response();
@@ -342,11 +351,7 @@ impl<'e> Builder<'e> {
 
     fn add_turn(&mut self, seq: Seq, blocks: Vec<Block>, observer: Observer) {
         let turns = &mut self.transcript.turns;
-        turns.push(Turn {
-            entry: seq.0,
-            copy_of: None,
-            blocks: Vec::new(),
-        });
+        turns.push(Turn::empty(seq.0));
         for block in blocks {
             self.tools.place(turns, block, observer);
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use candor_ledger::entry::Entry;
 use candor_ledger::escape::escaped;
 
-use super::model::{Block, Speaker, Tool, ToolResult};
+use super::model::{Block, Part, Speaker, Tool, ToolResult};
 use crate::case::Case;
 use crate::names;
 use crate::schema::{ServedFrom, Status, field};
@@ -126,6 +126,24 @@ impl Block {
             return format!("{speaker}, as quoted in the request");
         }
         speaker.to_owned()
+    }
+}
+
+impl Part {
+    /// Returns all of it as plain text, which is not escaped.
+    pub fn to_text(&self) -> String {
+        match self {
+            Self::Text(text) | Self::Reasoning(text) | Self::Reference(text) => text.clone(),
+            Self::Data { label, text } => format!("{label}: {text}"),
+            Self::File { label, .. } => format!("A file that is not shown here: {label}"),
+            Self::Tool(tool) => {
+                let results = tool.results.iter().flat_map(|result| &result.parts);
+                let mut lines = vec![tool.label().to_owned()];
+                lines.extend(tool.arguments.clone());
+                lines.extend(results.map(Self::to_text));
+                lines.join("\n")
+            }
+        }
     }
 }
 

@@ -4,8 +4,8 @@
 //! they copied. Whatever is not recognised is kept as data. How a call ended, its model and its
 //! tokens are not parsed again: they come from its record.
 //!
-//! A report carries the finished [`Transcript`]. So only `model` and `display` are part of a
-//! layout, and the readers are free to learn new formats.
+//! A verifier derives a report's [`Transcript`] from its contents again. So these readers are part
+//! of a layout: once that is released, they may read a content differently only under a new one.
 
 mod body;
 mod builder;

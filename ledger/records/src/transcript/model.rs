@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use candor_ledger::ids::Seq;
 use serde::{Deserialize, Serialize};
 
+use super::content::role;
+
 /// The bytes of a case's raw requests and responses that a file carries beside the transcript. Each
 /// request repeats the history, so those of a long conversation would not fit.
 pub const RAW_LEN_MAX: usize = 8 << 20;
@@ -39,6 +41,9 @@ pub struct Block {
     pub part: Part,
     /// True if only the caller's history says that this was said.
     pub is_from_history: bool,
+    /// True if a file shows it without the content that it comes from. No file can set this.
+    #[serde(skip)]
+    pub is_unproved: bool,
 }
 
 /// The source of a block.
@@ -117,6 +122,14 @@ impl Transcript {
 }
 
 impl Turn {
+    pub fn empty(entry: u64) -> Self {
+        Self {
+            entry,
+            copy_of: None,
+            blocks: Vec::new(),
+        }
+    }
+
     /// Returns whether this is the record of a tool that no recorded model call asked for.
     pub fn is_tool_record(&self) -> bool {
         self.blocks.iter().any(|block| match &block.part {
@@ -128,7 +141,9 @@ impl Turn {
     /// Groups the blocks into messages.
     pub fn messages(&self) -> impl Iterator<Item = &[Block]> {
         self.blocks.chunk_by(|previous, next| {
-            previous.speaker == next.speaker && previous.is_from_history == next.is_from_history
+            previous.speaker == next.speaker
+                && previous.is_from_history == next.is_from_history
+                && previous.is_unproved == next.is_unproved
         })
     }
 }
@@ -139,7 +154,16 @@ impl Block {
             speaker,
             part,
             is_from_history: false,
+            is_unproved: false,
         }
+    }
+
+    /// Returns the remark that stands for a content which a file leaves out.
+    pub fn left_out(role: &str) -> Self {
+        Self::remark(format!(
+            "The stored {} is not in this file.",
+            role::label(role)
+        ))
     }
 
     pub(super) fn remark(text: impl Into<String>) -> Self {

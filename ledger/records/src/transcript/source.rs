@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use candor_ledger::ids::Seq;
+
 use super::body::{Request, read_response};
 use super::content::{Content, Decoded, UNREADABLE_PREFIX, role};
 use super::json;
@@ -16,7 +18,10 @@ const RESPONSE_ROLES: &[&str] = &[role::ANSWER, role::ANSWER_TEXT, role::OUTPUT]
 pub(super) struct Source<'s> {
     pub(super) record: Record<'s>,
     pub(super) contents: &'s [Content<'s>],
-    pub(super) is_erased: bool,
+    /// The roles that a file leaves out.
+    pub(super) left_out: Vec<&'s str>,
+    /// The entry that erased one of its contents.
+    pub(super) erased_in: Option<Seq>,
     /// The roles that were taken.
     pub(super) used: BTreeSet<String>,
 }
@@ -36,8 +41,14 @@ impl<'s> Source<'s> {
                 return Some(content);
             }
             None if !is_stored => return None,
-            None if self.is_erased => "can no longer be read: erased",
-            None => "can no longer be read: a part was erased with an earlier turn",
+            None if roles.iter().any(|role| self.left_out.contains(role)) => {
+                remarks.push(Block::left_out(roles.first()?));
+                return None;
+            }
+            None => match self.erased_in {
+                Some(entry) => &format!("can no longer be read: erased in entry {entry}"),
+                None => "can no longer be read: a part was erased with an earlier turn",
+            },
         };
         let name = role::label(roles.first()?);
         remarks.push(Block::remark(format!("The {name} {state}.")));

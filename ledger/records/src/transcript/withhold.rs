@@ -18,6 +18,9 @@ const UNSEPARATED: &str = "[left out: a system prompt cannot be separated from i
 /// A shorter prompt may occur in another text by chance.
 const DISTINCT_LEN_MIN: usize = 16;
 
+/// The members in which Ollama and vLLM return the whole prompt, as tokens.
+const PROMPT_TOKENS: [&str; 3] = ["context", "prompt_logprobs", "prompt_token_ids"];
+
 /// The system prompts that were taken out of a transcript.
 #[derive(Debug, Default)]
 pub struct SystemPrompts(BTreeSet<String>);
@@ -76,6 +79,38 @@ impl SystemPrompts {
             Decoded::Text(mut text) => self.clean_text(&mut text).then_some(text),
             Decoded::Binary => (content.role == role::REQUEST).then(|| UNSEPARATED.to_owned()),
         }
+    }
+
+    /// Returns whether the stored bytes of a content may have a system prompt in any form.
+    pub fn may_be_in(&self, content: Content<'_>) -> bool {
+        let is_request = role::REQUESTS.contains(&content.role);
+        if is_request && !content.read_request().system.is_empty() {
+            return true;
+        }
+        if self.remove_from(content).is_some() {
+            return true;
+        }
+
+        // Decoding drops some bytes, such as the comments of a stream.
+        let raw = content.to_text();
+        if self.0.iter().any(|prompt| raw.contains(prompt)) {
+            return true;
+        }
+        if ![role::ANSWER, role::OUTPUT].contains(&content.role) {
+            return false;
+        }
+
+        if let Decoded::Json(body) | Decoded::CutJson(body) = content.decode()
+            && has_prompt_tokens(&body)
+        {
+            return true;
+        }
+        // A stream has its texts in pieces.
+        content.read_response().iter().any(|block| {
+            let mut cleaned = block.part.clone();
+            self.clean_part(&mut cleaned);
+            cleaned != block.part
+        })
     }
 
     fn clean_part(&self, part: &mut Part) {
@@ -157,6 +192,17 @@ impl SystemPrompts {
             _ => {}
         }
         is_changed
+    }
+}
+
+fn has_prompt_tokens(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_prompt_tokens),
+        Value::Object(members) => members.iter().any(|(name, member)| {
+            (member.is_array() && PROMPT_TOKENS.contains(&name.as_str()))
+                || has_prompt_tokens(member)
+        }),
+        _ => false,
     }
 }
 

@@ -8,7 +8,7 @@ use candor_ledger::entry::Entry;
 use candor_records::findings::Action;
 use candor_records::mandate::{Document, Mandate, Question, Rating, document_title};
 use candor_records::schema::{ModelEvent, RecordKind, field};
-use candor_records::view::Record;
+use candor_records::view::{Record, Revision};
 
 use super::decisions;
 use super::exceptions::{Response, Violation, describe_findings, is_failed_test};
@@ -461,11 +461,17 @@ pub(super) fn write_how_to_check(page: &mut Html, selection: &Selection<'_>) {
         "candor-audit verify FILE --trust POLICY --tenant={}",
         quoted(&bundle.tenant)
     );
-    if scope.person.is_none() {
+    // A report that ends early is no answer for somebody who states the whole period.
+    let is_current = bundle.revision() >= Revision::V4;
+    let answers_scope = !(is_current && selection.ends_early());
+    if scope.person.is_none() && answers_scope {
         command = format!("{command} --subject={}", quoted(&scope.to_subject()));
     }
 
-    let meaning = if selection.adds_up() {
+    let meaning = if is_current {
+        "the records, their contents and these pages are unchanged, not that all was well. That no \
+         case is missing is the operator's word, unless your policy names an outside checker"
+    } else if selection.adds_up() {
         "no case is missing, and that neither the records nor these pages were changed. It does \
          not mean that all was well"
     } else {
@@ -485,7 +491,12 @@ Candor, the software that keeps the log.</li>
 are the operator's own statements.</p>",
             Text(&command)
         ));
-        if matches!(bundle.completeness, Completeness::Missing(_)) {
+        let falls_short = if is_current {
+            !bundle.has_best_proof() || !selection.adds_up()
+        } else {
+            matches!(bundle.completeness, Completeness::Missing(_))
+        };
+        if falls_short {
             let remark = "Without a proof of completeness, the best answer for this file is \
                  \"policy not met\". The verifier still says whether anything was changed.";
             page.text("p", remark);

@@ -1,6 +1,7 @@
 //! Lists, in plain words, what a report's records do not show.
 
 use candor_records::mandate::{Question, Rating};
+use candor_records::timeline::seconds;
 use candor_records::view::Revision;
 
 use super::words::{claim, count_by_frequency, counted, readable, reason, truncate};
@@ -18,6 +19,12 @@ pub(super) fn in_report(selection: &Selection<'_>) -> Vec<String> {
         let reason = gap.reason();
         gaps.push(format!(
             "This report has no proof that it lists every case: {reason}."
+        ));
+    }
+    if selection.ends_early() && bundle.revision() >= Revision::V4 {
+        gaps.push(format!(
+            "The period had not ended when this report was made. It covers only the time up to {}.",
+            seconds(selection.as_of)
         ));
     }
     if let older @ 1.. = bundle.withheld.older_cases {

@@ -29,37 +29,13 @@ const STYLE_3: &str = include_str!("style-3.css");
 
 /// Renders the page. `data` is its bundle as JSON.
 pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
-    let mut page = Html::default();
     let bundle = selection.bundle;
-    let is_layout_1 = bundle.revision() == Revision::V1;
-    let title = title(bundle);
     let has_transcripts = selection
         .cases
         .iter()
-        .any(|case| bundle.transcript(case.id).is_some());
-    if has_transcripts {
-        page.line(HEAD.replace("base-uri", "img-src data:; base-uri"));
-    } else {
-        page.line(HEAD);
-    }
-    page.text("title", &title);
-
-    // A checkout may have other line endings.
-    let mut style: Vec<_> = STYLE.lines().collect();
-    if !is_layout_1 {
-        style.extend(STYLE_2.lines());
-    }
-    if bundle.revision() >= Revision::V3 {
-        style.extend(STYLE_3.lines());
-    }
-    if has_transcripts {
-        style.extend(TRANSCRIPT_STYLE.lines());
-    }
-    page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
-
-    page.line("</head>\n<body>\n<main>");
-    page.text("h1", &title);
-    if is_layout_1 {
+        .any(|case| case.contents.transcript.is_some());
+    let mut page = start_page(&title(bundle), bundle.revision(), has_transcripts);
+    if bundle.revision() == Revision::V1 {
         write_layout_1(&mut page, selection);
     } else {
         write_layout_2(&mut page, selection);
@@ -70,6 +46,34 @@ pub(crate) fn render(selection: &Selection<'_>, data: &str) -> String {
     page.line(format_args!("</main>\n{DATA_START}{data}{DATA_END}"));
     page.line("</body>\n</html>");
     page.markup
+}
+
+/// Writes a page up to its heading.
+pub(super) fn start_page(title: &str, revision: Revision, has_transcripts: bool) -> Html {
+    let mut page = Html::default();
+    if has_transcripts {
+        page.line(HEAD.replace("base-uri", "img-src data:; base-uri"));
+    } else {
+        page.line(HEAD);
+    }
+    page.text("title", title);
+
+    // A checkout may have other line endings.
+    let mut style: Vec<_> = STYLE.lines().collect();
+    if revision >= Revision::V2 {
+        style.extend(STYLE_2.lines());
+    }
+    if revision >= Revision::V3 {
+        style.extend(STYLE_3.lines());
+    }
+    if has_transcripts {
+        style.extend(TRANSCRIPT_STYLE.lines());
+    }
+    page.line(format_args!("<style>\n{}\n</style>", style.join("\n")));
+
+    page.line("</head>\n<body>\n<main>");
+    page.text("h1", title);
+    page
 }
 
 fn title(bundle: &Bundle) -> String {
@@ -107,7 +111,7 @@ fn write_layout_1(page: &mut Html, selection: &Selection<'_>) {
     sections::write_annexes(page, selection.bundle);
 }
 
-/// Layout 3 has the same parts.
+/// Later layouts have the same parts.
 fn write_layout_2(page: &mut Html, selection: &Selection<'_>) {
     let scope = &selection.bundle.scope;
     page.is_plain = scope.person.is_some();

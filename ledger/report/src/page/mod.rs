@@ -4,14 +4,13 @@
 //! A released layout never changes and is never removed. New rules or wording need a new one;
 //! `src/tests.rs` guards that, and describes the steps.
 
-use candor_ledger::verify::Finding;
+use candor_ledger::verify::{Fault, Finding, quoted};
 use candor_records::timeline::Timeline;
 use candor_records::transcript::Transcript;
 
 use crate::bundle::Bundle;
 use crate::cases::Selection;
 use crate::entries::Entries;
-use crate::judge::judge_cases;
 
 mod accuracy;
 mod decisions;
@@ -22,6 +21,7 @@ mod html;
 mod layouts;
 mod person;
 mod sections;
+mod timeline_page;
 mod timelines;
 mod totals;
 mod transcript;
@@ -29,6 +29,7 @@ mod words;
 
 pub(crate) use layouts::render;
 pub(crate) use sections::{count, id, limits};
+pub use timeline_page::TimelinePage;
 pub use timelines::{case_html, evidence_file_name};
 pub(crate) use totals::{objections, sentence as totals_sentence};
 pub use transcript::{TRANSCRIPT_STYLE, TranscriptView};
@@ -40,7 +41,7 @@ impl Bundle {
     /// The first entry that does not match the checkpoint, or an invalid scope.
     pub fn render(&self) -> Result<String, Box<Finding>> {
         let entries = Entries::from_bundle(self)?;
-        let selection = judge_cases(Selection::new(self, &entries)?, self.revision());
+        let selection = Selection::for_page(self, &entries)?;
         Ok(render(&selection, &self.to_json()))
     }
 }
@@ -48,4 +49,32 @@ impl Bundle {
 /// Renders a timeline as an HTML fragment, as new reports show it. All recorded text is escaped.
 pub fn timeline_html(timeline: &Timeline<'_>) -> String {
     case_html(timeline, &Transcript::default())
+}
+
+/// Returns the first difference between a page and the rendering of its data.
+pub(crate) fn find_edit(page: &str, rendered: &str) -> Option<Finding> {
+    if rendered == page {
+        return None;
+    }
+
+    let common_len = rendered
+        .bytes()
+        .zip(page.bytes())
+        .take_while(|(expected, found)| expected == found)
+        .count();
+    let line = 1 + page
+        .bytes()
+        .take(common_len)
+        .filter(|byte| *byte == b'\n')
+        .count();
+    let excerpt = |text: &str| {
+        let (_, rest) = text.split_at(text.floor_char_boundary(common_len));
+        quoted(rest.lines().next().unwrap_or_default())
+    };
+
+    let problem = "the page differs from what its entries give: it was edited, or saved again by \
+         a browser";
+    let place = format!("line {line}");
+    let finding = Finding::new(Fault::Tampered, "text-changed", place, problem);
+    Some(finding.diff(excerpt(rendered), excerpt(page)))
 }

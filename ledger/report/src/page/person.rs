@@ -45,7 +45,7 @@ pub(super) fn write(page: &mut Html, selection: &Selection<'_>) {
 
 fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let Some(record) = case.main_record() else {
-        return timelines::write_conversation(page, selection, case);
+        return timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
     };
 
     // The reviews of a shared case may be withheld, so its ending is not known.
@@ -65,20 +65,20 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     };
     page.text("h2", &heading);
 
-    let contents = timelines::contents(selection, case, record.entry.seq)
-        .into_iter()
-        .flat_map(|content| {
-            describe_content_under(
-                case.revision,
-                &content.role,
-                &content.media_type,
-                &content.value.0,
-            )
-        });
+    let contents = case.contents.outside_transcript(record.entry.seq);
+    let are_proved = contents.iter().all(|content| content.is_proved);
+    let contents = contents.into_iter().flat_map(|content| {
+        describe_content_under(
+            case.revision,
+            &content.role,
+            &content.media_type,
+            &content.value.0,
+        )
+    });
     let is_reason = |(label, _): &(String, String)| REASONS.contains(&label.as_str());
     let (reasons, inputs): (Vec<_>, Vec<_>) = contents.partition(is_reason);
     let reasons: Vec<_> = reasons.into_iter().map(|(_, text)| text).collect();
-    let shows_contents = !inputs.is_empty() || selection.bundle.transcript(case.id).is_some();
+    let shows_contents = !inputs.is_empty() || case.contents.transcript.is_some();
     let explanation = match reasons.as_slice() {
         [] => explain_missing_reasons(case, record, shows_contents),
         _ => reasons.join("\n"),
@@ -97,24 +97,29 @@ fn write_decision(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     ];
     page.facts(facts.iter().map(|(label, value)| (*label, &**value)));
 
-    if is_shared {
+    if is_shared && case.revision >= Revision::V4 {
+        page.text("p class=\"notice\"", timelines::SHOWN_IN_PART);
+    } else if is_shared {
         let notice =
             "This case also concerns other people. Only the records that name you are shown.";
         page.text("p class=\"notice\"", notice);
     }
 
     if !inputs.is_empty() {
-        page.line(format_args!(
-            "<h3>The information that was stored with it {NOT_VERIFIED}</h3>"
-        ));
+        let heading = "The information that was stored with it";
+        if are_proved {
+            page.text("h3", heading);
+        } else {
+            page.line(format_args!("<h3>{heading} {NOT_VERIFIED}</h3>"));
+        }
         timelines::write_contents(page, &inputs);
     }
-    if !reasons.is_empty() {
+    if !reasons.is_empty() && !are_proved {
         let remark =
             "The reasons are stored outside the log, so the check below does not cover them.";
         page.text("p class=\"quiet\"", remark);
     }
-    timelines::write_conversation(page, selection, case);
+    timelines::write_conversation(page, &case.contents, &case.entries, case.revision);
     timelines::write_download_link(page, selection, case);
 }
 

@@ -12,6 +12,7 @@ use candor_records::view::{Revision, value_text};
 use super::html::{Badge, Html, NOT_VERIFIED, Text, cell};
 use crate::bundle::{Bundle, Completeness, Gap, Table};
 use crate::cases::{Case, Selection};
+use crate::caveats;
 use crate::scope::Scope;
 
 const VIOLATIONS_MAX: usize = 200;
@@ -50,6 +51,8 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
         "anything that was recorded after {}, under another name or tenant, or not at all",
         seconds(selection.as_of)
     );
+    let proves_contents = selection.bundle.revision() >= Revision::V4;
+
     // Each limit follows the condition under which it applies.
     let limits = [
         (true, later.as_str()),
@@ -72,8 +75,13 @@ pub(crate) fn limits(selection: &Selection<'_>) -> Vec<String> {
              withdrawal: the proof would disclose other cases, so only a report on a period has it",
         ),
         (
-            !unverified.contents.is_empty() || !unverified.transcripts.is_empty(),
+            !proves_contents
+                && (!unverified.contents.is_empty() || !unverified.transcripts.is_empty()),
             "the contents, such as prompts and explanations, which the console decrypted",
+        ),
+        (
+            proves_contents && selection.content_counts().unproved > 0,
+            caveats::UNPROVED_TEXTS,
         ),
         (
             !unverified.tables.is_empty()
@@ -362,7 +370,7 @@ fn write_annex_table(page: &mut Html, table: &Table) {
 }
 
 pub(super) fn write_verification(page: &mut Html, selection: &Selection<'_>, id: &str) {
-    let completeness = if selection.adds_up() {
+    let completeness = if selection.adds_up() && selection.bundle.revision() < Revision::V4 {
         "the list of cases is complete, and that "
     } else {
         ""

@@ -16,9 +16,16 @@ use super::transcript::{TranscriptView, download_attributes};
 use super::words::without_digests;
 use crate::bundle::Content;
 use crate::cases::{Case, DETAILED_MAX, Selection};
+use crate::contents::CaseContents;
 
 /// The characters of a case's ID that a file name keeps.
 const FILE_NAME_CHARS_MAX: usize = 60;
+
+/// The notice on a case of which a person's report withholds records.
+pub(super) const SHOWN_IN_PART: &str = "This case is shown only in part. Its other records concern \
+     other people, or nothing states whom they concern.";
+
+const NOT_IN_FILE: &str = "A raw request or response that has no link here is not in this file.";
 
 /// The deepest indentation of a step.
 const DEPTH_MAX: usize = 5;
@@ -86,7 +93,9 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     let bundle = selection.bundle;
     page.text("h2", &format!("Case {}", case.id));
     let is_shared = bundle.withheld.cases.contains(case.id);
-    if is_shared {
+    if is_shared && case.revision >= Revision::V4 {
+        page.text("p class=\"notice\"", SHOWN_IN_PART);
+    } else if is_shared {
         page.line(
             "<p class=\"notice\">This case also concerns other people. Only the records that name \
              this person are shown.</p>",
@@ -95,14 +104,16 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
 
     // A report on a person has it on its first pages.
     if !page.is_plain {
-        write_conversation(page, selection, case);
+        write_conversation(page, &case.contents, &case.entries, case.revision);
     }
 
     let mut timeline = Timeline::default();
     timeline.revision = bundle.revision();
     timeline.entries.clone_from(&case.entries);
     timeline.results.clone_from(&case.results);
-    let missing = write_chapters(page, &timeline, "h3", |seq| contents(selection, case, seq));
+    let missing = write_chapters(page, &timeline, "h3", |seq| {
+        case.contents.outside_transcript(seq)
+    });
     if !is_shared {
         write_not_evidenced(page, &missing, "h3");
     }
@@ -124,36 +135,44 @@ fn write_case(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
     }
 }
 
-/// Returns the contents of a record that the producer decrypted, except those of the conversation.
-pub(super) fn contents<'b>(
-    selection: &Selection<'b>,
-    case: &Case<'_>,
-    seq: Seq,
-) -> Vec<&'b Content> {
-    let mut contents = selection.contents.get(&seq).cloned().unwrap_or_default();
-    if let Some(transcript) = selection.bundle.transcript(case.id) {
-        contents.retain(|content| !transcript.covers(seq, &content.role));
-    }
-    contents
-}
-
-pub(super) fn write_conversation(page: &mut Html, selection: &Selection<'_>, case: &Case<'_>) {
-    let Some(transcript) = selection.bundle.transcript(case.id) else {
+pub(super) fn write_conversation(
+    page: &mut Html,
+    contents: &CaseContents,
+    entries: &[&Entry],
+    revision: Revision,
+) {
+    let Some(transcript) = &contents.transcript else {
         return;
     };
-    page.line(format_args!("<h3>Conversation {NOT_VERIFIED}</h3>"));
-    write_transcript(page, transcript, &case.entries, |seq, role| {
-        let mut contents = selection.contents.get(&seq)?.iter();
-        Some(&*contents.find(|content| content.role == role)?.value.0)
-    });
+    let raw = |seq, role: &str| {
+        let mut own = contents.by_record.get(&seq)?.iter();
+        Some(&*own.find(|content| content.role == role)?.value.0)
+    };
+    if revision < Revision::V4 {
+        page.line(format_args!("<h3>Conversation {NOT_VERIFIED}</h3>"));
+        return write_transcript(page, transcript, entries, raw, NOT_IN_FILE);
+    }
+
+    page.text("h3", "Conversation");
+    let mut blocks = transcript.turns.iter().flat_map(|turn| &turn.blocks);
+    if blocks.any(|block| block.is_unproved) {
+        let notice = "The parts marked \"Not verified\" are the sender's word. Their proof needs \
+             the whole stored request or response, which can have a system prompt or another \
+             person's words.";
+        page.text("p class=\"quiet\"", notice);
+    }
+    let unlinked =
+        "Only the first raw requests and responses have links. The file has all of them.";
+    write_transcript(page, transcript, entries, raw, unlinked);
 }
 
-/// Adds a transcript, with a download for each content that `raw` has.
+/// Adds a transcript, with a download for each content that `raw` has, and a remark if it lacks one.
 fn write_transcript<'c>(
     page: &mut Html,
     transcript: &Transcript,
     entries: &[&Entry],
     raw: impl Fn(Seq, &str) -> Option<&'c [u8]>,
+    remark: &str,
 ) {
     let link = |entry, role: &str| {
         Some(download_attributes(
@@ -167,7 +186,6 @@ fn write_transcript<'c>(
         roles.iter().all(|role| raw(Seq(*entry), role).is_some())
     };
     if !transcript.sources.iter().all(is_attached) {
-        let remark = "A raw request or response that has no link here is not in this file.";
         page.text("p class=\"quiet\"", remark);
     }
 }
@@ -188,9 +206,13 @@ pub fn case_html(timeline: &Timeline<'_>, transcript: &Transcript) -> String {
     let mut page = Html::default();
     if !transcript.turns.is_empty() {
         page.text("h2", "Conversation");
-        write_transcript(&mut page, transcript, &timeline.entries, |seq, role| {
-            timeline.contents.get(&(seq, role)).map(|(_, bytes)| *bytes)
-        });
+        write_transcript(
+            &mut page,
+            transcript,
+            &timeline.entries,
+            |seq, role| timeline.contents.get(&(seq, role)).map(|(_, bytes)| *bytes),
+            NOT_IN_FILE,
+        );
     }
 
     let mut timeline = timeline.clone();
@@ -203,7 +225,7 @@ pub fn case_html(timeline: &Timeline<'_>, transcript: &Transcript) -> String {
 }
 
 /// Adds the chapters of a timeline, and returns a notice for each that is missing.
-fn write_chapters<'c>(
+pub(super) fn write_chapters<'c>(
     page: &mut Html,
     timeline: &Timeline<'_>,
     heading_tag: &str,
@@ -227,7 +249,7 @@ fn write_chapters<'c>(
     missing_chapters(&chapters)
 }
 
-fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag: &str) {
+pub(super) fn write_not_evidenced(page: &mut Html, missing: &[&str], heading_tag: &str) {
     if !missing.is_empty() {
         page.text(heading_tag, "Not evidenced");
         page.text("p", &missing.join(" "));
@@ -248,10 +270,14 @@ fn write_step(page: &mut Html, step: &Step, contents: &[&Content], revision: Rev
         write_details(page, &step.details);
     }
 
-    if !contents.is_empty() {
-        page.line(format_args!(
-            "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
-        ));
+    for contents in contents.chunk_by(|previous, next| previous.is_proved == next.is_proved) {
+        if contents.iter().all(|content| content.is_proved) {
+            page.line("<div><p>Contents</p>");
+        } else {
+            page.line(format_args!(
+                "<div class=\"unverified\"><p>Contents {NOT_VERIFIED}</p>"
+            ));
+        }
         let describe = |content: &&Content| {
             describe_content_under(
                 revision,

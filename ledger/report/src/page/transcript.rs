@@ -1,6 +1,6 @@
 //! The markup of a transcript, for reports and for the console.
 //!
-//! A report's transcript comes from its producer, so none of it is trusted: all text is escaped, and
+//! None of a transcript is trusted: all text is escaped, and
 //! a file is decoded and encoded again.
 
 use candor_ledger::text::{base64, parse_base64};
@@ -8,7 +8,7 @@ use candor_records::transcript::{
     Block, Captions, Part, Speaker, Tool, Transcript, Turn, excerpt, image_type, role, visible,
 };
 
-use super::html::Html;
+use super::html::{Html, NOT_VERIFIED};
 
 /// The CSS for a transcript. The page must define the colours `--line` and `--quiet`.
 pub const TRANSCRIPT_STYLE: &str = include_str!("transcript.css");
@@ -117,6 +117,9 @@ impl<'v> TranscriptView<'v> {
             for block in blocks {
                 self.write_part(page, &block.part);
             }
+            if first.is_unproved {
+                page.line(format_args!("<p>{NOT_VERIFIED}</p>"));
+            }
         };
 
         let class = match first.speaker {
@@ -127,7 +130,11 @@ impl<'v> TranscriptView<'v> {
             }
             Speaker::System | Speaker::Settings => {
                 let previews: Vec<_> = blocks.iter().map(|block| preview(&block.part)).collect();
-                return write_folded(page, &first.heading(), &previews.join(", "), write_parts);
+                let mut heading = first.heading();
+                if first.is_unproved {
+                    heading.push_str(" (not verified)");
+                }
+                return write_folded(page, &heading, &previews.join(", "), write_parts);
             }
             Speaker::User => "user",
             Speaker::Assistant => "assistant",

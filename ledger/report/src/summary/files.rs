@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use candor_ledger::anchoring::OutsideReport;
-use candor_ledger::canonical::Value;
-use candor_ledger::digest::TaggedDigest;
 use candor_ledger::entry::{Body, Entry, Subject};
 use candor_ledger::escape::escaped;
 use candor_ledger::evidence::{Claim, Evidence};
 use candor_ledger::ids::Seq;
 use candor_ledger::index::{By, Coverage, IndexReport, Name};
 use candor_ledger::verify::{Outcome, Report, Verdict, quoted};
-use candor_records::timeline::seconds;
+use candor_records::timeline::{Timeline, seconds};
 
 use super::age::Age;
 use super::layout::{cut, join_first};
@@ -24,8 +22,8 @@ use crate::page;
 use crate::strays::EventTotals;
 use crate::verdict::{OUTDATED_COUNTS_SEPARATOR, Verification};
 
-/// The characters that an answer spends on a record's fields.
-const FIELDS_CHARS_MAX: usize = 140;
+/// The characters that an answer spends on the result.
+const RESULT_CHARS_MAX: usize = 140;
 
 /// Summarises the verdict on evidence. `kind` names the file, such as "this receipt".
 pub fn of_evidence(
@@ -35,31 +33,46 @@ pub fn of_evidence(
     stated: &StatedQuestion,
 ) -> Summary {
     let about = stated.describe(&quoted(&report.subject), &report.tenant);
-    let question = format!("Is what {kind} shows about {about} in the ledger, unchanged?");
-
     let entries = own_entries(evidence);
     let entries: Vec<_> = entries.iter().collect();
     let ending = Ending::new(&entries, None);
-
-    let age = Age::of_checkpoint(&report.notes, outside);
-    let answer = format!("Yes: {}", describe_entries(&entries, report));
-    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
-    summary.unstated = stated.warning(&report.tenant);
-
-    // The fields of a single entry are in the answer, but an override among them is easily missed.
-    if let Some(ending) = &ending
-        && (entries.len() > 1 || !ending.reversals.is_empty())
-    {
-        summary.ending = Some(format!("it {}", ending.predicate()));
-    }
-    summary.endings.extend(ending);
 
     let has_result = matches!(
         Subject::parse(&evidence.subject),
         Ok(Subject::Decision(_) | Subject::Model(_))
     );
     let missing = count_missing(&entries);
-    if has_result && missing > 0 && report.outcome == Outcome::Proved {
+    let is_extract = has_result && missing > 0;
+    let question = if is_extract {
+        format!("Is the extract of {about} that {kind} shows in the ledger, unchanged?")
+    } else {
+        format!("Is what {kind} shows about {about} in the ledger, unchanged?")
+    };
+
+    let mut described = entries.clone();
+    described.retain(|entry| !matches!(entry.body, Body::RecordRead(_)));
+    let result = match (&ending, described.as_slice()) {
+        (Some(ending), [only]) if ending.reversals.is_empty() => headline(only),
+        (None, [only]) => headline(only),
+        (Some(ending), _) if !is_extract || !ending.reversals.is_empty() => {
+            Some(describe_result(ending))
+        }
+        _ => None,
+    };
+    let mut clauses = Vec::from_iter(result.map(|result| cut(&result, RESULT_CHARS_MAX)));
+    clauses.push(describe_entries(&described, report));
+    let lead = if is_extract {
+        "Yes, but an extract does not show how it ended"
+    } else {
+        "Yes"
+    };
+    let answer = format!("{lead}: {}", clauses.join("; "));
+
+    let age = Age::of_checkpoint(&report.notes, outside);
+    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
+    summary.unstated = stated.warning(&report.tenant);
+    summary.endings.extend(ending);
+    if is_extract && report.outcome == Outcome::Proved {
         summary.warnings.insert(
             0,
             format!("entries about it are missing before the last one shown: {missing}"),
@@ -89,7 +102,18 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     let report = &index.report;
     let chosen = describe_names(&index.names);
     let about = stated.describe(&chosen, &report.tenant);
-    let question = format!("Which entries does the ledger have about {about}?");
+    let is_unchecked = report.outcome == Outcome::Proved && index.recomputed_by.is_empty();
+    let (question, lead) = if is_unchecked {
+        (
+            format!("Which entries does the operator's signed index list about {about}?"),
+            "On the operator's word, tenant",
+        )
+    } else {
+        (
+            format!("Which entries does the ledger have about {about}?"),
+            "Tenant",
+        )
+    };
 
     let count = match index.matches.as_ref().map_or(0, Vec::len) {
         0 => "no entry".to_owned(),
@@ -106,7 +130,7 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     let subjects = matches.iter().map(|entry| entry.subject.to_string());
     let subjects = join_first(subjects.map(|subject| escaped(&subject).to_string()));
     let answer = format!(
-        "Tenant {} has {count} about {}{}{}{}{subjects}",
+        "{lead} {} has {count} about {}{}{}{}{subjects}",
         quoted(&report.tenant),
         stated.about.as_ref().unwrap_or(&chosen),
         range,
@@ -123,6 +147,9 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
     );
     summary.unstated = stated.warning(&report.tenant);
     summary.covers = index.coverage.as_ref().map(Coverage::summary);
+    if is_unchecked {
+        summary.limit(caveats::OPERATORS_LIST);
+    }
     if is_partial {
         summary.limit("the rest of the ledger");
     }
@@ -144,31 +171,22 @@ pub fn of_index(index: &IndexReport, matches: &[Entry], stated: &StatedQuestion)
 pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     let report = &verified.report;
     let outside = &verified.outside;
-    let about = stated.describe(&escaped(&report.subject).to_string(), &report.tenant);
-    let question = format!("Is this a genuine and complete report on {about}?");
-
-    let count = verified.cases.len();
-    let objections = verified.events.as_ref().map(page::objections);
-    let objections = objections.unwrap_or_default();
-    let lead = match (objections.is_empty(), count) {
-        (true, 1) => "Yes, and there is",
-        (true, _) => "Yes, and there are",
-        (false, _) => "Genuine, but its period does not add up. It has",
-    };
-    let answer = format!(
-        "{lead} exactly {}. Governed{}? {}",
-        page::count(count, "case"),
-        if verified.outdated.is_some() {
-            " by today's rules"
-        } else {
-            ""
-        },
-        verified.governed.as_deref().unwrap_or_default()
-    );
-
+    let question = report_question(verified, stated);
     let age = Age::new(verified.as_of, &report.notes, outside);
-    let mut summary = Summary::new(question, answer, age, Basis::from_report(report, outside));
+    let mut summary = Summary::new(
+        question,
+        report_answer(verified),
+        age,
+        Basis::from_report(report, outside),
+    )
+    .with_contents(verified.contents.clone());
     summary.unstated = stated.warning(&report.tenant);
+    if report.outcome == Outcome::PolicyNotMet
+        && report.tests.tamper_evident.verdict == Verdict::Proved
+    {
+        summary.no_answer =
+            "Only in part: the file is genuine, but it does not answer the whole question";
+    }
 
     // The answer already has the counts with which this warning ends.
     if let Some(warning) = &verified.outdated
@@ -180,10 +198,12 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         summary.warnings.insert(0, warning.clone());
     }
 
-    if !objections.is_empty() {
-        let warning = objections.join(" ");
-        let warning = warning.trim_end_matches('.').to_owned();
-        summary.warnings.insert(0, warning);
+    if let partial @ 1.. = verified.partial_cases {
+        let cases = page::count(partial, "case");
+        summary.warnings.insert(
+            0,
+            format!("it has only an extract of {cases}, which may have ended otherwise"),
+        );
     }
     if let Some(expired) = &verified.expired {
         summary.warnings.insert(0, expired.describe());
@@ -192,7 +212,12 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
         summary.limit("records that are unlabelled, rejected or nearly match");
     }
 
-    add_endings(&mut summary, verified.endings.clone());
+    if verified.cases.len() == 1 {
+        // The answer starts with it.
+        summary.endings.clone_from(&verified.endings);
+    } else {
+        add_endings(&mut summary, verified.endings.clone());
+    }
     for limit in &verified.not_proved {
         summary.limit(limit);
     }
@@ -200,6 +225,58 @@ pub fn of_report(verified: &Verification, stated: &StatedQuestion) -> Summary {
     summary.covers = persons.or_else(|| verified.events.as_ref().map(describe_events));
     add_own_replay(&mut summary, report);
     summary
+}
+
+/// Returns the strongest question that the recipient's policy and the report's date allow.
+fn report_question(verified: &Verification, stated: &StatedQuestion) -> String {
+    let report = &verified.report;
+    let about = stated.describe(&escaped(&report.subject).to_string(), &report.tenant);
+    let quality = match verified.unproved_list {
+        Some(caveats::SENDERS_LIST) => "genuine extract of a",
+        Some(_) if verified.partial_cases > 0 => "genuine extract of a",
+        Some(_) => "genuine",
+        None => "genuine and complete",
+    };
+
+    match verified.as_of {
+        Some(as_of) if verified.ends_early && report.outcome == Outcome::Proved => {
+            format!(
+                "Is this a {quality} report, up to {} only, on {about}?",
+                seconds(as_of)
+            )
+        }
+        _ => format!("Is this a {quality} report on {about}?"),
+    }
+}
+
+fn report_answer(verified: &Verification) -> String {
+    let mut lead = "Yes".to_owned();
+    if verified.ends_early {
+        lead.push_str(", but its period had not ended");
+    }
+    if verified.cases.len() == 1
+        && let Some(ending) = verified.endings.first()
+    {
+        lead = format!(
+            "{lead}: {}",
+            cut(&describe_result(ending), RESULT_CHARS_MAX)
+        );
+    }
+
+    let cases = page::count(verified.cases.len(), "case");
+    let count = match (verified.unproved_list, verified.cases.len()) {
+        (Some(_), _) => format!("It lists {cases}"),
+        (None, 1) => format!("There is exactly {cases}"),
+        (None, _) => format!("There are exactly {cases}"),
+    };
+    let so_far = if verified.ends_early { " so far" } else { "" };
+    let rules = if verified.outdated.is_some() {
+        " by today's rules"
+    } else {
+        ""
+    };
+    let governed = verified.governed.as_deref().unwrap_or_default();
+    format!("{lead}. {count}{so_far}. Governed{so_far}{rules}? {governed}")
 }
 
 /// States how a period's events add up, and which of the counts are proved.
@@ -300,23 +377,21 @@ fn describe_entries(entries: &[&Entry], report: &Report) -> String {
     }
 }
 
-/// Returns a record's fields without the digests among them, or an attestation's result.
+fn describe_result(ending: &Ending) -> String {
+    format!("the result shown is \"{}\"", escaped(&ending.text))
+}
+
+/// Returns what a record says, in the words of a timeline.
+fn headline(entry: &Entry) -> Option<String> {
+    let mut timeline = Timeline::default();
+    timeline.entries.push(entry);
+    let chapters = timeline.chapters();
+    Some(escaped(&chapters.first()?.steps.first()?.headline).to_string())
+}
+
+/// Returns an attestation's result.
 fn describe_body(entry: &Entry) -> String {
     match &entry.body {
-        Body::RecordAdd(body) => {
-            let mut fields = body.record.clone();
-            for (name, value) in body.record.iter() {
-                let is_digest = value
-                    .as_str()
-                    .and_then(TaggedDigest::parse_tagged)
-                    .is_some();
-                if is_digest || name.starts_with("candor_") {
-                    fields.remove(name);
-                }
-            }
-            let fields = escaped(&Value::Object(fields).to_text()).to_string();
-            format!(" {}", cut(&fields, FIELDS_CHARS_MAX))
-        }
         Body::Verify(attestation) => format!(
             ", in which an auditor attests: {}",
             attestation.result.in_words()

@@ -3,6 +3,7 @@
 //! A sentence that is not listed here keeps its wording, and comes first: a new caveat is never
 //! lost among the routine ones. Sentences are recognised by their start, which no file controls.
 
+use candor_ledger::contents::UNBOUND_CAVEAT;
 use candor_ledger::verify::{NOT_AUDITED, ROTATED};
 
 use crate::caveats;
@@ -39,6 +40,7 @@ const SHORT_FORMS: &[(&str, Weight, &str)] = &[
     (caveats::PSEUDONYM_UNCHECKED, Weight::Particular, "whether the pseudonym is this person's"),
     (caveats::APPROVERS_UNCHECKED, Weight::Particular, "whether the approvers were entitled"),
     ("the newest entry is not sealed yet", Weight::Particular, "the newest entry, which is not sealed"),
+    (caveats::UNPROVED_TEXTS, Weight::Particular, "texts marked \"Not verified\""),
     (caveats::NO_GENESIS, Weight::Particular, "whether this is the ledger that your policy pins"),
     ("records that state the fingerprint in upper case", Weight::Usual, "fingerprints that were recorded in upper case"),
     ("`all` means all that was recorded", Weight::Usual, ELSEWHERE),
@@ -60,6 +62,7 @@ const SHORT_FORMS: &[(&str, Weight, &str)] = &[
     ("each inclusion proof relies on", Weight::Technical, CRYPTOGRAPHY),
     ("an export relies on SHA-256", Weight::Technical, CRYPTOGRAPHY),
     ("a full replay relies on both", Weight::Technical, CRYPTOGRAPHY),
+    (UNBOUND_CAVEAT, Weight::Usual, "a writer's second key for contents of unusual media types"),
     (NOT_AUDITED, Weight::Technical, CRYPTOGRAPHY),
 ];
 

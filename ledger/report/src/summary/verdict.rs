@@ -12,6 +12,7 @@ use super::age::Age;
 use super::layout::{ITEM_CHARS_MAX, brief, cut, pack};
 use super::limits::{Weight, shorten};
 use super::vouching;
+use crate::contents::ShownContents;
 use crate::ending::Ending;
 
 /// The greatest number of lines in a summary, with the outcome.
@@ -72,6 +73,7 @@ pub struct Summary {
     pub causes: Vec<String>,
     /// Warnings that are not among the caveats of the detailed report.
     pub warnings: Vec<String>,
+    contents: ShownContents,
     /// The caveats that have no short form.
     notes: Vec<String>,
     limits: Vec<(Weight, String)>,
@@ -127,6 +129,7 @@ impl Summary {
             },
             endings: Vec::new(),
             ending: None,
+            contents: ShownContents::default(),
             covers: None,
             vouched: vouching::describe(basis.outside),
             age,
@@ -176,10 +179,9 @@ impl Summary {
         let remarks = pack(&self.remarks(), OWN_LINES_MAX.min(shared - 1));
         let room = OWN_LINES_MAX.min(shared - remarks.0.len());
 
-        // Each part is cut by itself, so that a long name cannot push the ending out.
-        let mut answer = brief(&self.answer);
-        if let Some(ending) = &self.ending {
-            answer = format!("{answer}; {}", brief(ending));
+        let mut answer = self.full_answer();
+        if self.contents.counts.has_texts() {
+            answer = format!("{answer} (see {details})");
         }
 
         let mut lines = vec![question, ("answer", answer)];
@@ -191,6 +193,46 @@ impl Summary {
         lines.extend(labelled("not covered", pack(&self.limits(), room), details));
         lines.extend(labelled(label, remarks, details));
         lines
+    }
+
+    /// Returns the answer with its ending and the count of contents, or the text that replaces it.
+    #[doc(hidden)]
+    pub fn full_answer(&self) -> String {
+        if self.outcome != Outcome::Proved {
+            return self.no_answer.to_owned();
+        }
+
+        // Each part is cut by itself, so that a long name cannot push the ending out.
+        let mut answer = brief(&self.answer);
+        if let Some(ending) = &self.ending {
+            answer = format!("{answer}; {}", brief(ending));
+        }
+
+        match self.contents.counts.describe() {
+            Some(contents) => format!("{answer}. {contents}"),
+            None => answer,
+        }
+    }
+
+    /// Tells the author of a file in one line what its recipient's check will say.
+    #[doc(hidden)]
+    pub fn for_author(&self) -> String {
+        let outcome = self.outcome.as_str().to_uppercase();
+        let text = match self.causes.first() {
+            Some(cause) if self.outcome != Outcome::Proved => cause.clone(),
+            _ => self.full_answer(),
+        };
+        format!("a recipient with your policy gets {outcome}: {text}")
+    }
+
+    pub(crate) fn with_contents(self, contents: ShownContents) -> Self {
+        Self { contents, ..self }
+    }
+
+    /// Returns the file's contents. A file that is not proved shows none.
+    #[doc(hidden)]
+    pub fn contents(&self) -> Option<&ShownContents> {
+        (self.outcome == Outcome::Proved).then_some(&self.contents)
     }
 
     /// Returns how the file's cases or models ended. A file that is not proved shows none.

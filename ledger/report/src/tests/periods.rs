@@ -31,13 +31,13 @@ use crate::summary::{StatedQuestion, of_report};
 use crate::{Bundle, Completeness, Expected, LocalZone, Scope, Span, Verification, verify};
 
 /// A ledger under rules 4 that starts on 14 May 2025, with an approved model `scorer/1`.
-struct Ledger {
-    indexed: Indexed,
-    builder: Builder,
+pub(super) struct Ledger {
+    pub(super) indexed: Indexed,
+    pub(super) builder: Builder,
 }
 
 impl Ledger {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let mut sample = Sample::empty("periods");
         let mut genesis = sample.genesis();
         genesis.rules = 4;
@@ -124,18 +124,18 @@ impl Ledger {
         self.builder.commit(run, record).unwrap();
     }
 
-    fn finish(&mut self) {
+    pub(super) fn finish(&mut self) {
         self.index();
         self.indexed.sample.seal();
     }
 
-    fn entries(&self) -> impl Iterator<Item = &Entry> + Clone {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> + Clone {
         let entries = self.indexed.sample.entries.iter();
         entries.filter(|entry| entry.tenant == TENANT)
     }
 
     /// Assembles a report as the console does, without the entries in `hidden`.
-    fn report(&self, scope: &Scope, hidden: &[Seq]) -> Bundle {
+    pub(super) fn report(&self, scope: &Scope, hidden: &[Seq]) -> Bundle {
         let sample = &self.indexed.sample;
         let period = scope.period().unwrap();
         let mut cases = BTreeMap::from([(roles::DECISION.to_owned(), Seq(0))]);
@@ -217,7 +217,7 @@ impl Ledger {
         bundle
     }
 
-    fn verify(&self, bundle: &Bundle) -> Verification {
+    pub(super) fn verify(&self, bundle: &Bundle) -> Verification {
         let mut bundle = bundle.clone();
         let mut outside = OutsideProofs::default();
         let size = self.indexed.sample.sealed().0;
@@ -350,15 +350,10 @@ fn every_kind_of_stray_is_counted_and_has_a_finding_that_only_another_actor_clos
     close_all(&mut ledger, "intern");
     ledger.finish();
     let verified = ledger.verify(&ledger.report(&scope, &[]));
-    assert_eq!(
-        verified.report.outcome,
-        Outcome::Proved,
-        "{:?}",
-        verified.report.findings
-    );
+    assert_eq!(ledger.codes(&ledger.report(&scope, &[])), ["not-complete"]);
     assert_eq!(verified.rating, Some(Rating::NotEvidenced));
     assert_eq!(verified.events.as_ref().unwrap().unplaced, strays);
-    let answer = of_report(&verified, &StatedQuestion::default()).answer;
+    let answer = of_report(&verified, &StatedQuestion::default()).full_answer();
     assert!(!answer.contains("Yes"), "{answer}");
 
     close_all(&mut ledger, "dpo");
@@ -414,11 +409,9 @@ fn only_a_period_that_adds_up_is_called_complete() {
         let bundle = ledger.report(&loans(), &[]);
 
         let page = bundle.render().unwrap();
-        for claim in ["no case is missing", "the list of cases is complete"] {
-            assert_eq!(page.contains(claim), adds_up, "{claim}");
-        }
+        assert_eq!(page.contains("the best answer for this file"), !adds_up);
         let report = ledger.verify(&bundle).report;
-        assert_eq!(report.outcome, Outcome::Proved);
+        assert_eq!(report.outcome == Outcome::Proved, adds_up);
         assert_eq!(report.tests.complete.verdict == Verdict::Proved, adds_up);
     }
 }
@@ -589,7 +582,7 @@ fn a_period_without_one_of_its_entries_or_counts_is_refused() {
         .unwrap()
         .other_scopes
         .listed = 2;
-    assert_eq!(ledger.codes(&padded), ["counts-wrong"]);
+    assert_eq!(ledger.codes(&padded), ["counts-wrong", "not-complete"]);
 
     // The proof is of this scope, and of no other.
     let mut other = genuine.clone();
@@ -729,4 +722,49 @@ fn a_case_that_lacked_evidence_and_is_counted_under_another_model_rules_out_a_ye
         let expired = crate::Expired::of(&scope, &sample.entries).unwrap();
         assert_eq!(expired.rating(), rating, "{verdict}");
     }
+}
+
+#[test]
+fn the_question_is_the_strongest_that_the_policy_and_the_date_allow() {
+    let mut ledger = Ledger::new();
+    ledger.decide("good", &json!({}));
+    ledger.finish();
+
+    let own = ledger.indexed.sample.policy();
+    let ask = |bundle: &Bundle, policy, change: &dyn Fn(&mut Expected)| {
+        let mut expected = Expected::default();
+        expected.index.allow_unchecked = true;
+        change(&mut expected);
+        let page = bundle.render().unwrap();
+        let verified = verify(&page, bundle, policy, &expected, &AuditOptions::default()).unwrap();
+        assert_ne!(verified.report.tests.complete.verdict, Verdict::Proved);
+        match verified.report.findings.first() {
+            Some(finding) => finding.code.to_owned(),
+            None => of_report(&verified, &StatedQuestion::default()).question,
+        }
+    };
+    let no_flag = |_: &mut Expected| {};
+    let complete = |expected: &mut Expected| expected.require_complete = true;
+
+    let mut bundle = ledger.report(&loans(), &[]);
+    let with_checker = ledger.indexed.policy();
+    assert!(ask(&bundle, &own, &no_flag).starts_with("Is this a genuine report"));
+    assert_eq!(ask(&bundle, &own, &complete), "index-not-recomputed");
+    assert_eq!(
+        ask(&bundle, &with_checker, &no_flag),
+        "index-not-recomputed"
+    );
+    bundle.layout = 3;
+    assert_eq!(ask(&bundle, &own, &no_flag), "index-not-recomputed");
+
+    let quarter = Scope {
+        until: Some("2025-06-30".to_owned()),
+        ..loans()
+    };
+    let early = ledger.report(&quarter, &[]);
+    let whole_period =
+        |expected: &mut Expected| expected.add_subject(&quarter.to_subject()).unwrap();
+    assert!(ask(&early, &own, &no_flag).contains("report, up to 2025-05-14"));
+    assert_eq!(ask(&early, &own, &whole_period), "range-not-covered");
+    assert_eq!(ask(&early, &own, &complete), "range-not-covered");
 }

@@ -90,7 +90,7 @@ fn a_verdict_names_an_override_a_retraction_and_a_models_failure() {
         let (json, text) = verify(subject, seqs, events(1, 1));
         assert_eq!(json["endings"][0]["ending"], ending, "{text}");
         assert!(
-            text.contains(&format!("ends here as: {ending}\n")),
+            text.contains(&format!("Yes: the result shown is \"{ending}\";")),
             "{text}"
         );
     }
@@ -125,7 +125,10 @@ fn a_part_of_a_case_does_not_pass_for_all_of_it() {
     for ((json, text), missing) in [(without_start, 1), (persons_extract, 2)] {
         assert_eq!(json["endings"][0]["missing_entries"], missing, "{text}");
         assert_eq!(json["endings"][0]["case"], Value::Null);
-        assert!(text.contains("is shown only in part"), "{text}");
+        assert!(
+            text.contains("an extract does not show how it ended"),
+            "{text}"
+        );
         assert!(
             text.contains(&format!("missing before the last one shown: {missing}")),
             "{text}"
@@ -166,4 +169,22 @@ fn the_verdict_warns_where_a_released_layout_denies_an_override() {
             layout == 3
         );
     }
+}
+
+#[test]
+fn an_extract_is_no_answer_for_somebody_who_asks_about_its_case() {
+    let extract = LEDGER
+        .evidence(TENANT, "decision:loan", &[Seq(2), Seq(5)])
+        .claim(Claim::Entry { seq: Seq(2) });
+    let fixture = Fixture::with(&LEDGER);
+    fs::write(
+        fixture.path("evidence.json"),
+        extract.finish().unwrap().render(),
+    )
+    .unwrap();
+
+    assert_eq!(fixture.verify(&[])["exit_code"], 0);
+    let verdict = fixture.verify(&["--subject", "decision:loan"]);
+    assert_eq!(verdict["exit_code"], 4);
+    assert_eq!(verdict["findings"][0]["code"], "entries-missing");
 }

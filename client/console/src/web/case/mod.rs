@@ -14,7 +14,7 @@ use candor_ledger::expiry;
 use candor_ledger::ids::Seq;
 use candor_ledger::rules::{roles, settings};
 use candor_records::review::ReviewAction;
-use candor_records::transcript::{RAW_LEN_MAX, Transcript};
+use candor_records::transcript::Transcript;
 use candor_records::view::Record;
 use serde::Deserialize;
 
@@ -208,15 +208,19 @@ pub(super) async fn download_page(
     Query(params): Query<CaseParams>,
 ) -> Result<Response, PageError> {
     let mut story = fetch_story(&user.client, &params, None).await?;
+    let client = &user.client;
     let mut transcript = Transcript::default();
+    let mut evidence = anchored_evidence(client, &story).await?;
     if params.contents.is_some() {
-        transcript = user
-            .client
-            .read_transcript(&mut story, None, RAW_LEN_MAX)
-            .await?;
+        let subject = story.trail.subject.to_string();
+        let anchors = AnchorOptions::default();
+        match Box::pin(client.evidence_with_contents(&subject, Some(&anchors))).await {
+            Ok(with_contents) => evidence = with_contents,
+            // Some cannot be read. The page then has the others, marked as not verified.
+            Err(_) => transcript = client.read_transcript(&mut story, None, 0).await?,
+        }
     }
 
-    let evidence = anchored_evidence(&user.client, &story).await?;
     let page = story.page_with_transcript(&evidence, &transcript)?;
     let name = format!("{}.html", params.id);
     Ok(file(page.into(), "text/html; charset=utf-8", &name))

@@ -180,6 +180,10 @@ fn describe_erasure(erasure: &Erasure, client: &Client) -> Outcome {
             "Kept because other records need them",
             remaining(RemainingReason::SharedPiece),
         ),
+        (
+            "Files that may still have them",
+            remaining(RemainingReason::Exported),
+        ),
         ("Erased", truncate_list(erased.collect())),
         (
             "Kept for other people",

@@ -39,6 +39,9 @@ pub const FORMAT: &str = "candor.evidence.v1";
 /// The value of `format` in a file that also has the key `outside`; see [`EvidenceFile`].
 pub const FORMAT_V2: &str = "candor.evidence.v2";
 
+/// The value of `format` in a file that has the keys `outside` and `contents`.
+pub const FORMAT_V3: &str = "candor.evidence.v3";
+
 /// Maximum file size in bytes: room for 160,000 entries of 1.6 KiB each (600 bytes, 20 path hashes
 /// of 46 characters, and the surrounding JSON).
 pub const EVIDENCE_LEN_MAX: usize = 256 * 1024 * 1024;
@@ -179,7 +182,7 @@ pub enum EvidenceError {
 }
 
 impl Evidence {
-    /// Parses an evidence file of version 1. [`EvidenceFile::parse`] reads both versions.
+    /// Parses an evidence file of version 1. [`EvidenceFile::parse`] reads all versions.
     ///
     /// Checks only the structure; nothing is verified.
     ///

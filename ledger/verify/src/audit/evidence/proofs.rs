@@ -1,5 +1,5 @@
-//! Proofs that tie a file's checkpoint to trees that are known outside the operator, and version 2
-//! of the evidence file, which carries them.
+//! Proofs that tie a file's checkpoint to trees that are known outside the operator, and the
+//! versions of the evidence file that carry them.
 //!
 //! ```text
 //! { "heads":      [ { "note": "<cosigned head>", "path": ["<base64>", ..] }, .. ],
@@ -11,7 +11,8 @@
 //! the larger.
 
 use super::read::{self, ObjectReader};
-use super::{Evidence, EvidenceError, FORMAT, FORMAT_V2, list};
+use super::{ENTRIES_MAX, Evidence, EvidenceError, FORMAT, FORMAT_V2, FORMAT_V3, list};
+use crate::audit::contents::DisclosedRecord;
 use crate::format::canonical::{Object, Value};
 use crate::format::ids::TreeSize;
 use crate::format::text::base64;
@@ -26,14 +27,16 @@ pub const LINKS_MAX: usize = 4_096;
 /// Maximum number of hashes in a consistency path.
 const PATH_MAX: usize = 64;
 
-/// An evidence file of version 1 or 2.
+/// An evidence file of any version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EvidenceFile {
-    /// The part that both versions have.
+    /// The part that all versions have.
     pub evidence: Evidence,
     /// Proofs about the evidence's newest checkpoint; empty in version 1.
     pub outside: OutsideProofs,
+    /// The contents of the subject's records, oldest first; only in version 3.
+    pub contents: Vec<DisclosedRecord>,
 }
 
 /// Unverified proofs about one checkpoint.
@@ -85,34 +88,57 @@ pub struct LinkedTimestamp {
 impl EvidenceFile {
     /// Combines evidence with proofs about its newest checkpoint.
     pub fn new(evidence: Evidence, outside: OutsideProofs) -> Self {
-        Self { evidence, outside }
+        Self {
+            evidence,
+            outside,
+            contents: Vec::new(),
+        }
     }
 
-    /// Parses an evidence file of either version. Nothing is verified.
+    /// Parses an evidence file of any version. Nothing is verified.
     ///
     /// # Errors
     /// [`EvidenceError`] identifies the invalid part.
     pub fn parse(bytes: &[u8]) -> Result<Self, EvidenceError> {
-        let (format, mut file) = read::open(bytes, &[FORMAT, FORMAT_V2])?;
+        let (format, mut file) = read::open(bytes, &[FORMAT, FORMAT_V2, FORMAT_V3])?;
         let outside = match format {
-            FORMAT_V2 => OutsideProofs::from_value(file.take("outside")?)?,
-            _ => OutsideProofs::default(),
+            FORMAT => OutsideProofs::default(),
+            _ => OutsideProofs::from_value(file.take("outside")?)?,
         };
-        Ok(Self::new(read::evidence(file)?, outside))
+
+        let mut contents = Vec::new();
+        if format == FORMAT_V3 {
+            contents = file.list("contents", ENTRIES_MAX, DisclosedRecord::from_value)?;
+            if contents.is_empty() {
+                return Err(read::field_error(
+                    "contents",
+                    "expected at least one record",
+                ));
+            }
+        }
+
+        Ok(Self {
+            evidence: read::evidence(file)?,
+            outside,
+            contents,
+        })
     }
 
-    /// Renders the file as canonical JSON followed by LF. Without outside proofs it is of version
-    /// 1, which earlier releases can verify.
+    /// Renders the file as canonical JSON followed by LF, in the earliest version that can hold it.
     pub fn render(&self) -> String {
-        if self.outside.is_empty() {
+        if self.outside.is_empty() && self.contents.is_empty() {
             return self.evidence.render();
         }
 
-        let object = self
-            .evidence
-            .to_object(FORMAT_V2)
-            .with("outside", Some(self.outside.to_value()));
-        Value::Object(object).to_text() + "\n"
+        let object = if self.contents.is_empty() {
+            self.evidence.to_object(FORMAT_V2)
+        } else {
+            let contents = list(&self.contents, DisclosedRecord::to_value);
+            self.evidence
+                .to_object(FORMAT_V3)
+                .with("contents", Some(contents))
+        };
+        Value::Object(object.with("outside", Some(self.outside.to_value()))).to_text() + "\n"
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parsing and structural validation of [`Evidence`].
 
+use std::collections::BTreeMap;
+
 use super::{
     CLAIMS_MAX, Claim, ENTRIES_MAX, EVIDENCE_LEN_MAX, Evidence, EvidenceEntry, EvidenceError,
     EvidenceValue, NOTES_MAX, PATH_LEN_MAX, SEPARATORS_MAX, VALUES_MAX,
@@ -116,7 +118,7 @@ fn check_entries(entries: &[EvidenceEntry], notes: usize) -> Result<(), Evidence
 }
 
 fn check_unique<T: Ord>(name: &str, items: &[T]) -> Result<(), EvidenceError> {
-    let mut seen = std::collections::BTreeMap::new();
+    let mut seen = BTreeMap::new();
     for (at, item) in items.iter().enumerate() {
         if let Some(first) = seen.insert(item, at) {
             let problem = format!("duplicate of {name}[{first}]");
@@ -303,6 +305,20 @@ impl ObjectReader {
             .collect()
     }
 
+    pub(crate) fn map<T>(
+        &mut self,
+        key: &str,
+        read: impl Fn(&str, Value) -> Result<T, EvidenceError>,
+    ) -> Result<BTreeMap<String, T>, EvidenceError> {
+        let at = self.path(key);
+        let object = Self::object(self.take(key)?, &at)?;
+        object
+            .members
+            .iter()
+            .map(|(name, item)| Ok((name.to_owned(), read(&at, item.clone())?)))
+            .collect()
+    }
+
     pub(crate) fn end(self) -> Result<(), EvidenceError> {
         match self.members.iter().next() {
             None => Ok(()),
@@ -334,7 +350,7 @@ fn wrong_kind(at: &str, want: &str, found: &Value) -> EvidenceError {
     field_error(at, &format!("expected {want}, found {}", found.kind()))
 }
 
-fn field_error(at: &str, problem: &str) -> EvidenceError {
+pub(super) fn field_error(at: &str, problem: &str) -> EvidenceError {
     EvidenceError::Field {
         at: at.to_owned(),
         problem: problem.to_owned(),

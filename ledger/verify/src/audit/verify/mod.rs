@@ -7,13 +7,16 @@
 //! Each step has its own module: checkpoints are checked against the policy (`notes`), entries
 //! against their checkpoint and the format (`entries`), entries against each other (`lifecycle`),
 //! the newest checkpoint against what is known outside the operator (`known_trees`), dates against
-//! outsiders' clocks (`clock`), and claims against all of these (`claims`).
+//! outsiders' clocks (`clock`), and claims against all of these (`claims`). Last comes what the file
+//! leaves out (`omissions`).
 //!
 //! Verification cannot prove that an output was correct, that a caller reported its model
 //! truthfully, that the named actor made the request, or that every event was recorded.
 
 use crate::audit::anchoring::{AuditOptions, OutsideProofs, OutsideReport};
+use crate::audit::contents::{Contents, DisclosedRecord};
 use crate::audit::evidence::{Claim, Evidence, EvidenceFile};
+use crate::entry::Entry;
 use crate::format::canonical::QUOTED_CHARS_MAX;
 use crate::format::escape::escaped;
 use crate::trust::policy::Policy;
@@ -35,6 +38,7 @@ pub(crate) mod members;
 pub mod notes;
 #[doc(hidden)]
 pub use known_trees as outside;
+mod omissions;
 mod report;
 
 pub(crate) use checkpoint::CheckpointAudit;
@@ -74,26 +78,69 @@ pub fn verify_evidence(
 ) -> Report {
     let proofs = OutsideProofs::default();
     let options = AuditOptions::default();
-    verify(evidence, &proofs, policy, expected, &options).0
+    verify(evidence, &proofs, &[], policy, expected, &options).0
 }
 
-/// Like [`verify_evidence`], for a file of either version. Also reports the outside evidence.
+/// Like [`verify_evidence`], for a file of any version. Also reports the outside evidence.
 pub fn verify_evidence_file(
     file: &EvidenceFile,
     policy: &Policy,
     expected: &ExpectedEvidence,
     options: &AuditOptions,
 ) -> (Report, OutsideReport) {
-    verify(&file.evidence, &file.outside, policy, expected, options)
+    let (report, outside, _) = verify_evidence_with_contents(file, policy, expected, options);
+    (report, outside)
+}
+
+/// Like [`verify_evidence_file`], and returns the contents that the file proves. There are none
+/// unless the outcome is [`Outcome::Proved`].
+///
+/// ```no_run
+/// use candor_verify::anchoring::AuditOptions;
+/// use candor_verify::evidence::EvidenceFile;
+/// use candor_verify::policy::Policy;
+/// use candor_verify::verify::{ExpectedEvidence, Outcome, verify_evidence_with_contents};
+///
+/// # fn check(bytes: &[u8], policy: &Policy) -> Result<(), Box<dyn std::error::Error>> {
+/// let file = EvidenceFile::parse(bytes)?;
+/// let expected = ExpectedEvidence {
+///     subject: Some("decision:chat-17".to_owned()),
+///     ..ExpectedEvidence::default()
+/// };
+/// let (report, _, contents) =
+///     verify_evidence_with_contents(&file, policy, &expected, &AuditOptions::default());
+///
+/// assert_eq!(report.outcome, Outcome::Proved);
+/// for (entry, role, content) in contents.iter() {
+///     println!("{entry} {role:?}: {:?}", String::from_utf8_lossy(&content.to_bytes()));
+/// }
+/// # Ok(())
+/// # }
+/// ```
+pub fn verify_evidence_with_contents(
+    file: &EvidenceFile,
+    policy: &Policy,
+    expected: &ExpectedEvidence,
+    options: &AuditOptions,
+) -> (Report, OutsideReport, Contents) {
+    verify(
+        &file.evidence,
+        &file.outside,
+        &file.contents,
+        policy,
+        expected,
+        options,
+    )
 }
 
 fn verify(
     evidence: &Evidence,
     proofs: &OutsideProofs,
+    disclosed: &[DisclosedRecord],
     policy: &Policy,
     expected: &ExpectedEvidence,
     options: &AuditOptions,
-) -> (Report, OutsideReport) {
+) -> (Report, OutsideReport, Contents) {
     let newest = checkpoint::newest_note(evidence);
     let changes = members::changes_in(evidence);
     let audit = CheckpointAudit::new(newest.as_bytes(), &changes, proofs, policy, options);
@@ -109,10 +156,16 @@ fn verify(
     entries::check_values(evidence, &entries, &mut findings);
     lifecycle::check_order(&entries, &mut findings);
 
+    let own: Vec<_> = entries
+        .iter()
+        .filter(|checked| checked.about_subject)
+        .filter_map(|checked| checked.entry.as_ref())
+        .collect();
+    let mut contents = open_contents(disclosed, &own, &mut findings);
+
     let at = evidence.notes.iter().position(|note| note == newest);
     if let Some(newest) = at.and_then(|at| notes.get(at)) {
-        let own = entries.iter().filter(|checked| checked.about_subject);
-        let dates = own.filter_map(|checked| Some((checked.seq(), checked.entry.as_ref()?.time)));
+        let dates = own.iter().map(|entry| (entry.seq, entry.time));
         clock::check_dates((&mut outside, policy), &newest.report, dates, &mut findings);
     }
 
@@ -123,9 +176,10 @@ fn verify(
         .map(|claim| checker.judge(claim))
         .collect();
     let tests = checker.tests(&claims);
-    let caveats = [checker.caveats(), outside.caveats.clone()].concat();
+    let mut caveats = [checker.caveats(), outside.caveats.clone()].concat();
+    caveats.extend(contents.caveat());
 
-    let report = Report {
+    let mut report = Report {
         outcome: outcome(&findings, &claims),
         origin: evidence.origin.clone(),
         tenant: evidence.tenant.clone(),
@@ -137,11 +191,63 @@ fn verify(
         findings,
         caveats,
     };
+
+    let omission = if disclosed.is_empty() {
+        omissions::find_gap(&own, &evidence.claims, expected)
+    } else {
+        omissions::find_missing_turn(&own, &contents)
+    };
+    if let Some(omission) = omission {
+        report.add_omission(omission);
+    }
+
+    if report.outcome != Outcome::Proved {
+        contents = Contents::default();
+    }
     let outside = known_trees::for_outcome(outside, report.outcome);
-    (report, outside)
+    (report, outside, contents)
+}
+
+/// Opens the contents of a subject's entries, which are in ascending order.
+fn open_contents(
+    disclosed: &[DisclosedRecord],
+    entries: &[&Entry],
+    findings: &mut Vec<Finding>,
+) -> Contents {
+    // An entry that is forged or unreadable has its finding, and its contents need no second one.
+    if Judgement::of_most_severe(findings).is_some() {
+        return Contents::default();
+    }
+
+    let find_entry = |seq| {
+        let at = entries.binary_search_by_key(&seq, |entry| entry.seq).ok()?;
+        entries.get(at).copied()
+    };
+    Contents::open(disclosed, find_entry).unwrap_or_else(|finding| {
+        findings.push(*finding);
+        Contents::default()
+    })
 }
 
 impl Report {
+    fn add_omission(&mut self, omission: Finding) {
+        // After a graver failure, the entries' numbers cannot be relied on.
+        if matches!(self.outcome, Outcome::Proved | Outcome::PolicyNotMet) {
+            self.tests.complete = Judgement::new(Verdict::Refuted, omission.to_string());
+            self.tests.tamper_evident = Judgement::new(Verdict::NotProved, omission.to_string());
+            self.add_unmet(omission);
+        }
+    }
+
+    /// Adds a requirement that is not met, which overrides success but no worse outcome.
+    #[doc(hidden)]
+    pub fn add_unmet(&mut self, finding: Finding) {
+        self.findings.push(finding);
+        if self.outcome == Outcome::Proved {
+            self.outcome = Outcome::PolicyNotMet;
+        }
+    }
+
     /// Adds a finding unless completeness is proved.
     #[must_use]
     pub fn require_complete(mut self) -> Self {
@@ -150,18 +256,9 @@ impl Report {
             let problem = format!("completeness was required and is {}", complete.in_words());
             let place = "the three tests";
             let finding = Finding::new(Fault::PolicyNotMet, "not-complete", place, problem);
-            self.findings.push(finding);
-            self.outcome = outcome_required(self.outcome);
+            self.add_unmet(finding);
         }
         self
-    }
-}
-
-/// Returns the outcome after an unmet requirement, which overrides success but no worse outcome.
-fn outcome_required(outcome: Outcome) -> Outcome {
-    match outcome {
-        Outcome::Proved | Outcome::PolicyNotMet => Outcome::PolicyNotMet,
-        worse => worse,
     }
 }
 

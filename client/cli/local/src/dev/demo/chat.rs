@@ -25,7 +25,8 @@ const FIRST_TURN: (&str, &str) = (
     "Why was my loan declined?",
     "Your income is below our limit.",
 );
-const SECOND_TURN: (&str, &str) = ("Can a person look at it?", "Yes, I have asked a colleague.");
+pub(super) const SECOND_TURN: (&str, &str) =
+    ("Can a person look at it?", "Yes, I have asked a colleague.");
 const TURNS: [(&str, &str); 2] = [FIRST_TURN, SECOND_TURN];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -17,6 +17,7 @@ mod rewrite;
 mod summary;
 mod tamper;
 mod tenant;
+mod words;
 
 pub(super) use context::Demo;
 pub(super) use tenant::add_tokens;
@@ -54,9 +55,14 @@ impl Demo<'_> {
         let proof = Box::pin(self.prove_loan(&client, &loan))
             .await
             .context("demo step 5")?;
+        let words = self
+            .prove_chat(&client, &chat)
+            .await
+            .context("demo step 5")?;
         self.verify_cached(&result).await.context("demo step 5")?;
 
-        self.step(6, "forge the decision")?;
+        self.step(6, "forge the customer's words, and the decision")?;
+        self.forge_words(&words).await.context("demo step 6")?;
         self.forge_file(&proof).await.context("demo step 6")?;
         self.tamper(&result).await.context("demo step 6")?;
         self.rewrite(loan.seq).await.context("demo step 6")?;

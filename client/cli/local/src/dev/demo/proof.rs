@@ -105,7 +105,7 @@ impl Demo<'_> {
         Ok(run)
     }
 
-    async fn expect_proved(&self, proof: &Proof) -> anyhow::Result<()> {
+    pub(super) async fn expect_proved(&self, proof: &Proof) -> anyhow::Result<()> {
         let text = fs::read_to_string(self.folder.path(proof.file))?;
         let started = Instant::now();
         let run = self.verify_offline(proof, &text).await?;

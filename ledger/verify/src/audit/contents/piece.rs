@@ -13,30 +13,39 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use flate2::{Compression, Crc};
 
-use super::diff::{RUN_LEN_MIN, Run, total_len};
-
 /// The size of the largest content that can be packed.
 pub const PACKED_SIZE_MAX: usize = 32 << 20;
 
 /// The most bases that a content needs: its base, that one's base, and so on.
-pub(super) const DEPTH_MAX: usize = 24;
+pub const DEPTH_MAX: usize = 24;
 
 /// The most own bytes of a piece and all its bases, which a reader holds in memory.
-pub(super) const CHAIN_BYTES_MAX: usize = 128 << 20;
+pub const CHAIN_BYTES_MAX: usize = 128 << 20;
+
+/// The shortest run that is copied. Compression does better with shorter ones.
+pub const RUN_LEN_MIN: usize = 256;
 
 /// The length of the checksum and the count.
 const HEADER_LEN: usize = 8;
 
-pub(super) struct Piece {
+/// Bytes that a content shares with its base.
+#[derive(Clone, Copy, Debug)]
+pub struct Run {
+    pub start: usize,
+    pub base_start: usize,
+    pub len: usize,
+}
+
+pub struct Piece {
     base: Option<Arc<Piece>>,
     /// The parts of the content, in order and without gaps.
     parts: Vec<Part>,
     /// The CRC-32 of the whole content, or `None` if that was stored as it is.
     checksum: Option<u32>,
-    pub(super) size: usize,
-    pub(super) depth: usize,
-    pub(super) own_bytes: usize,
-    pub(super) chain_bytes: usize,
+    pub size: usize,
+    pub depth: usize,
+    pub own_bytes: usize,
+    pub chain_bytes: usize,
 }
 
 struct Part {
@@ -52,7 +61,7 @@ enum Source {
 
 impl Piece {
     /// Wraps a content that is not packed.
-    pub(super) fn plain(content: Bytes) -> Self {
+    pub fn plain(content: Bytes) -> Self {
         let size = content.len();
         Self {
             base: None,
@@ -69,7 +78,7 @@ impl Piece {
     }
 
     /// Encodes a content without its `runs`.
-    pub(super) fn encode(content: &[u8], runs: &[Run]) -> Option<Bytes> {
+    pub fn encode(content: &[u8], runs: &[Run]) -> Option<Bytes> {
         let mut plain = Vec::new();
         plain.put_u32(checksum(content));
         plain.put_u32(runs.len().try_into().ok()?);
@@ -93,7 +102,7 @@ impl Piece {
     }
 
     /// Returns `None` if the bytes are malformed or exceed a limit.
-    pub(super) fn decode(encoded: &[u8], base: Option<Arc<Self>>) -> Option<Self> {
+    pub fn decode(encoded: &[u8], base: Option<Arc<Self>>) -> Option<Self> {
         // A run is longer than its description, so one byte more than this always fails below.
         let limit = u64::try_from(HEADER_LEN + PACKED_SIZE_MAX + 1).ok()?;
         let mut plain = Vec::new();
@@ -124,7 +133,7 @@ impl Piece {
     }
 
     /// Rebuilds the content. Returns `None` unless the result has the writer's checksum.
-    pub(super) fn whole(&self) -> Option<Vec<u8>> {
+    pub fn whole(&self) -> Option<Vec<u8>> {
         let content = self.slice(0..self.size);
         let is_intact = self
             .checksum
@@ -133,7 +142,7 @@ impl Piece {
     }
 
     /// Rebuilds the part of the content that lies within `range`.
-    pub(super) fn slice(&self, range: Range<usize>) -> Vec<u8> {
+    pub fn slice(&self, range: Range<usize>) -> Vec<u8> {
         let mut output = Vec::with_capacity(range.len().min(self.size));
         if !range.is_empty() {
             self.append_to(&mut output, range);
@@ -164,7 +173,7 @@ impl Piece {
     }
 
     /// Returns the number of leading bytes that are copied from the start of the base.
-    pub(super) fn shared_prefix(&self) -> usize {
+    pub fn shared_prefix(&self) -> usize {
         match self.parts.iter().find(|part| !part.range.is_empty()) {
             Some(Part {
                 range,
@@ -175,7 +184,7 @@ impl Piece {
     }
 
     /// Returns the ranges of the own bytes and of the seams between runs, widened by `margin`.
-    pub(super) fn new_ranges(&self, margin: usize) -> Vec<Range<usize>> {
+    pub fn new_ranges(&self, margin: usize) -> Vec<Range<usize>> {
         let mut ranges: Vec<Range<usize>> = Vec::new();
         for part in self
             .parts
@@ -191,6 +200,10 @@ impl Piece {
         }
         ranges
     }
+}
+
+pub fn total_len(runs: &[Run]) -> usize {
+    runs.iter().map(|run| run.len).sum()
 }
 
 fn read_runs(plain: &mut Bytes, base_size: usize) -> Option<Vec<Run>> {

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use candor_ledger::entry::{Body, Content, Entry, RecordAdd};
-use candor_ledger::ids::Seq;
+use crate::entry::{Body, Content, Entry, RecordAdd};
+use crate::format::ids::Seq;
 
 const PACKED_PARAMETER: &str = "; packed=1";
 const BASE_PARAMETER: &str = "; base=";
@@ -53,25 +53,31 @@ impl Form {
 pub struct Dependencies<'e> {
     records: BTreeMap<Seq, &'e RecordAdd>,
     erased: BTreeSet<[u8; 32]>,
+    /// The entry that first erased each value.
+    erasures: BTreeMap<[u8; 32], Seq>,
 }
 
 impl<'e> Dependencies<'e> {
     /// Reads the entries of a case.
     pub fn new(entries: impl IntoIterator<Item = &'e Entry>) -> Self {
         let mut records = BTreeMap::new();
-        let mut erased = BTreeSet::new();
+        let mut erasures = BTreeMap::new();
         for entry in entries {
             match &entry.body {
                 Body::RecordAdd(record) => {
                     records.insert(entry.seq, &**record);
                 }
                 Body::Erase(erase) => {
-                    erased.insert(erase.digest);
+                    erasures.entry(erase.digest).or_insert(entry.seq);
                 }
                 _ => {}
             }
         }
-        Self { records, erased }
+        Self {
+            records,
+            erased: erasures.keys().copied().collect(),
+            erasures,
+        }
     }
 
     /// Counts further values as erased.
@@ -111,6 +117,35 @@ impl<'e> Dependencies<'e> {
             }
         }
         broken
+    }
+
+    /// Returns the entry and role of each content that can still be read. Keys do not count.
+    pub fn readable(&self) -> Vec<(Seq, &'e str)> {
+        let broken = self.broken();
+        self.contents()
+            .filter(|&(seq, role)| !self.is_erased(seq, role) && !broken.contains_key(&(seq, role)))
+            .collect()
+    }
+
+    /// Returns the entry that erased each content, its key or its base.
+    pub fn erasures(&self) -> BTreeMap<(Seq, &'e str), Seq> {
+        let broken = self.broken();
+        let with_erasure = |(seq, role)| {
+            let cause = broken.get(&(seq, role)).copied().unwrap_or(seq);
+            let erasure = self
+                .digests(cause, role)
+                .find_map(|digest| self.erasures.get(&digest))?;
+            Some(((seq, role), *erasure))
+        };
+        self.contents().filter_map(with_erasure).collect()
+    }
+
+    /// Lists the entry and role of every content, erased or not, oldest first. Keys do not count.
+    pub fn contents(&self) -> impl Iterator<Item = (Seq, &'e str)> {
+        self.records.iter().flat_map(|(&seq, &record)| {
+            let roles = record.content.keys().filter(|role| *role != KEY_ROLE);
+            roles.map(move |role| (seq, role.as_str()))
+        })
     }
 
     /// Lists the entry, role, content and base of each content that has a base, oldest first.

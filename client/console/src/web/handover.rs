@@ -1,0 +1,64 @@
+//! What a report's recipient needs, and what their check will say.
+
+use std::path::PathBuf;
+
+use askama::Template;
+use axum::http::StatusCode;
+use axum::response::Response;
+use candor_ledger::text::base64;
+use candor_ledger::verify::Outcome;
+
+use super::error::{PageError, PageResult, render};
+use super::queries::file;
+use super::session::User;
+use crate::reports::Report;
+
+const VERIFIER_FILE: &str = "candor-verify.html";
+
+#[derive(Template)]
+#[template(path = "handover.html")]
+struct HandoverPage {
+    is_proved: bool,
+    outcome: &'static str,
+    verdict: Vec<(&'static str, String)>,
+    warnings: Vec<String>,
+    /// The report in base64. The page carries it, so that the console keeps no copy of its contents.
+    report: String,
+}
+
+pub(super) fn page(mut report: Report) -> PageResult {
+    // Stating the question is up to the recipient.
+    report.verdict.unstated = None;
+    let outcome = report.verdict.outcome;
+    render(&HandoverPage {
+        is_proved: outcome == Outcome::Proved,
+        outcome: outcome.as_str(),
+        verdict: report.verdict.lines(candor_runtime::now(), "the report"),
+        warnings: report.warnings,
+        report: base64(report.html.as_bytes()),
+    })
+}
+
+pub(super) async fn policy(user: User) -> Response {
+    let text = user.client.policy().to_text();
+    file(text.into(), "text/plain; charset=utf-8", "policy.txt")
+}
+
+pub(super) async fn verifier(_: User) -> Result<Response, PageError> {
+    let Some(path) = find_verifier() else {
+        let problem = "The browser verifier is not installed.".to_owned();
+        return Err(PageError::Status(StatusCode::NOT_FOUND, problem));
+    };
+    let page = tokio::fs::read(path).await?;
+    Ok(file(page, "text/html; charset=utf-8", VERIFIER_FILE))
+}
+
+/// Looks where a release installs the page, and beside this program.
+pub(super) fn find_verifier() -> Option<PathBuf> {
+    let program = std::env::current_exe().ok()?;
+    let programs = program.parent()?;
+    ["../share/candor", "."]
+        .into_iter()
+        .map(|directory| programs.join(directory).join(VERIFIER_FILE))
+        .find(|path| path.is_file())
+}

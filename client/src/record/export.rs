@@ -1,0 +1,239 @@
+//! Fetches the ciphertexts and record keys with which a file proves contents.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::contents::packing::{Dependencies, KEY_ROLE};
+use candor_ledger::contents::{Contents, DisclosedRecord};
+use candor_ledger::entry::Entry;
+use candor_ledger::evidence::{EVIDENCE_LEN_MAX, EvidenceFile};
+use candor_ledger::fingerprint::FieldError;
+use candor_ledger::ids::Seq;
+use candor_proto::ErrorCode;
+use candor_records::view::Record;
+use futures::{StreamExt as _, stream};
+
+use super::content::Purpose;
+use super::packed::reader::open_key;
+use crate::anchor::AnchorOptions;
+use crate::client::Client;
+use crate::error::Error;
+use crate::request::privacy::OpenError;
+use crate::response::recorded::RecordContent;
+use crate::response::trail::AuditTrail;
+
+/// The records that are fetched at once. Each read waits for its entry, and many share a commit.
+const CONCURRENT_RECORDS: usize = 24;
+
+/// More stored bytes than this do not fit into a file, which has them in base64.
+const STORED_LEN_MAX: usize = EVIDENCE_LEN_MAX / 4 * 3;
+
+/// The contents of a case, in both forms.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct ExportedContents {
+    /// What a file carries.
+    pub records: Vec<DisclosedRecord>,
+    /// What its recipient gets from that.
+    pub opened: Contents,
+    /// Why others are missing, such as a lost tenant key.
+    pub failures: Vec<Error>,
+}
+
+/// The read that records an export, and the key that it has fetched.
+struct FirstRead {
+    entry: Seq,
+    record: Seq,
+    key: RecordContent,
+}
+
+/// A record, with the roles of the contents to fetch.
+type Wanted<'e> = (&'e Entry, Vec<&'e str>);
+
+impl Client {
+    /// Returns evidence that also proves the contents of a subject's records, such as prompts and
+    /// responses. Whoever has the file can read them, and no erasure reaches it. The ledger records
+    /// the export. Without `anchors`, the file has no heads or time stamps.
+    ///
+    /// # Errors
+    /// Fails if a content that is not erased cannot be read. See [`Client::read_content`] and
+    /// [`Client::anchor_evidence`].
+    pub async fn evidence_with_contents(
+        &self,
+        subject: &str,
+        anchors: Option<&AnchorOptions>,
+    ) -> Result<EvidenceFile, Error> {
+        let mut trail = self.case_trail(&self.subject(subject).await?).await?;
+        let mut exported = ExportedContents::default();
+        if let Some(first) = self.record_export(&wanted(&trail, |_| true)?).await? {
+            // The file ends with that entry, so that nobody can cut off its last turn unnoticed.
+            trail = self.auditlog(&trail.subject.to_string()).await?;
+            trail.entries.retain(|event| event.entry.seq <= first.entry);
+            exported = self.fetch_all(&wanted(&trail, |_| true)?, &first).await?;
+        }
+        if let Some(failure) = exported.failures.into_iter().next() {
+            return Err(failure);
+        }
+
+        let evidence = trail
+            .evidence(&[])
+            .map_err(|error| FieldError::new("subject", format!("has no evidence: {error}")))?;
+        let mut file = match anchors {
+            Some(anchors) => Box::pin(self.anchor_evidence(evidence, anchors)).await?,
+            None => evidence.into(),
+        };
+        file.contents = exported.records;
+        Ok(file)
+    }
+
+    /// Fetches the contents of a case's `shown` records, and the bases that they need, which may be
+    /// in other records. The ledger records the export.
+    ///
+    /// # Errors
+    /// See [`Client::read_content`].
+    #[doc(hidden)]
+    pub async fn export_contents(
+        &self,
+        trail: &AuditTrail,
+        shown: &BTreeSet<Seq>,
+    ) -> Result<ExportedContents, Error> {
+        let wanted = wanted(trail, |seq| shown.contains(&seq))?;
+        let mut nothing = ExportedContents::default();
+        match self.record_export(&wanted).await {
+            Ok(Some(first)) => return self.fetch_all(&wanted, &first).await,
+            Ok(None) => {}
+            Err(error) if affects_one_record(&error) => nothing.failures.push(error),
+            Err(error) => return Err(error),
+        }
+        Ok(nothing)
+    }
+
+    /// Reads the first key that the caller may read, if there is one.
+    async fn record_export(&self, wanted: &[Wanted<'_>]) -> Result<Option<FirstRead>, Error> {
+        let mut result = Ok(None);
+        for (record, _) in wanted {
+            match Box::pin(self.read_for(Purpose::Export, record.seq, KEY_ROLE)).await {
+                Ok((read, key)) => {
+                    return Ok(Some(FirstRead {
+                        entry: read.seq,
+                        record: record.seq,
+                        key,
+                    }));
+                }
+                Err(error) if affects_one_record(&error) => result = Err(error),
+                Err(error) => return Err(error),
+            }
+        }
+        result
+    }
+
+    async fn fetch_all(
+        &self,
+        wanted: &[Wanted<'_>],
+        first: &FirstRead,
+    ) -> Result<ExportedContents, Error> {
+        let mut fetches = Vec::new();
+        for (entry, roles) in wanted {
+            fetches.push(async move {
+                (
+                    *entry,
+                    Box::pin(self.fetch_record(entry.seq, roles, first)).await,
+                )
+            });
+        }
+
+        let mut exported = ExportedContents::default();
+        let mut results = stream::iter(fetches).buffered(CONCURRENT_RECORDS);
+        while let Some((entry, result)) = results.next().await {
+            match result {
+                Ok(record) => exported.add(entry, record),
+                Err(error) if affects_one_record(&error) => exported.failures.push(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(exported)
+    }
+
+    async fn fetch_record(
+        &self,
+        seq: Seq,
+        roles: &[&str],
+        first: &FirstRead,
+    ) -> Result<DisclosedRecord, Error> {
+        let stored_key = if first.record == seq {
+            first.key.clone()
+        } else {
+            self.read_stored(seq, KEY_ROLE).await?.1
+        };
+        let secret = open_key(self, seq, stored_key)?
+            .disclosable_secret(self.inner.tenant_key.as_deref())
+            .ok_or(Error::NotOpened {
+                seq,
+                problem: OpenError::Forged,
+            })?;
+
+        let mut stored = BTreeMap::new();
+        for role in roles {
+            let (_, content) = self.read_stored(seq, role).await?;
+            stored.insert((*role).to_owned(), content.value.into());
+        }
+        Ok(DisclosedRecord::new(seq, secret, stored))
+    }
+}
+
+impl ExportedContents {
+    /// Keeps those of a record's contents that a verifier can open.
+    fn add(&mut self, entry: &Entry, mut record: DisclosedRecord) {
+        record.stored.retain(|role, stored| {
+            let Err(finding) = self.opened.add(entry, &record.key, role, stored) else {
+                return true;
+            };
+            self.failures
+                .push(FieldError::new("contents", format!("cannot be proved: {finding}")).into());
+            false
+        });
+        if !record.stored.is_empty() {
+            self.records.push(record);
+        }
+    }
+}
+
+/// Lists the readable contents of some records, and their bases.
+fn wanted(
+    trail: &AuditTrail,
+    is_shown: impl Fn(Seq) -> bool,
+) -> Result<Vec<Wanted<'_>>, FieldError> {
+    let entries = trail.entries.iter().map(|event| &event.entry);
+    let dependencies = Dependencies::new(entries.clone());
+    let readable: BTreeSet<_> = dependencies.readable().into_iter().collect();
+    let bases = dependencies.needed(&is_shown);
+
+    let mut wanted = Vec::new();
+    let mut len = 0;
+    for record in entries.filter_map(Record::of) {
+        let seq = record.entry.seq;
+        let mut roles = Vec::new();
+        for (role, content) in &record.body.content {
+            let is_needed = is_shown(seq) || bases.contains(&content.digest);
+            if is_needed && readable.contains(&(seq, role.as_str())) {
+                roles.push(role.as_str());
+                len += content.len;
+            }
+        }
+        if !roles.is_empty() {
+            wanted.push((record.entry, roles));
+        }
+    }
+
+    if !usize::try_from(len).is_ok_and(|len| len <= STORED_LEN_MAX) {
+        let problem = format!("total {len} bytes, and a file can have at most {STORED_LEN_MAX}");
+        return Err(FieldError::new("contents", problem));
+    }
+    Ok(wanted)
+}
+
+/// Whether a record was erased just now, has another tenant key, or is outside the token's period.
+fn affects_one_record(error: &Error) -> bool {
+    error.is_erased()
+        || matches!(error, Error::NotOpened { .. })
+        || error.error_code() == Some(ErrorCode::EntryNotFound)
+}

@@ -1,0 +1,183 @@
+//! Chooses the contents that a report on a person may carry.
+//!
+//! A content is disclosed whole or not at all, and a packed one discloses its bases. For each of the
+//! others, the report states the texts that the person may see.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use candor_ledger::contents::packing::Form;
+use candor_ledger::contents::{Contents, DisclosedRecord};
+use candor_ledger::entry::Entry;
+use candor_ledger::ids::Seq;
+use candor_ledger::verify::Finding;
+use candor_records::transcript::{self, Block, Part, Speaker, SystemPrompts, Transcript, Turn};
+use candor_records::view::Record;
+
+use super::case::{CaseContents, StatedTexts, StatedTurn};
+use crate::bundle::Content;
+
+/// Removes from `records` what the reader of `entries` must not get, and returns the texts to show
+/// in its place. `opened` has the contents of all the records.
+///
+/// # Errors
+/// Fails if the records do not match the entries.
+pub fn withhold(
+    records: &mut Vec<DisclosedRecord>,
+    opened: &Contents,
+    entries: &[&Entry],
+    hides_system_prompts: bool,
+) -> Result<StatedTexts, Box<Finding>> {
+    let mut whole = CaseContents::new(entries, opened, StatedTexts::default());
+    let prompts = hides_system_prompts
+        .then(|| SystemPrompts::take_from(whole.transcript.get_or_insert_default()));
+
+    let by_seq: BTreeMap<_, _> = entries.iter().map(|entry| (entry.seq, *entry)).collect();
+    let disclosable = find_disclosable(opened, &by_seq, prompts.as_ref());
+    let mut affected = BTreeSet::new();
+    for record in records.iter_mut() {
+        let count = record.stored.len();
+        record
+            .stored
+            .retain(|role, _| disclosable.contains(&(record.seq, role.as_str())));
+        if record.stored.len() < count {
+            affected.insert(record.seq);
+        }
+    }
+    records.retain(|record| !record.stored.is_empty());
+
+    let mut stated = StatedTexts::default();
+    for seq in &affected {
+        for content in whole.outside_transcript(*seq) {
+            if !disclosable.contains(&(*seq, content.role.as_str())) {
+                stated
+                    .contents
+                    .push(without_prompts(content, prompts.as_ref()));
+            }
+        }
+    }
+
+    let proved = Contents::open(records, |seq| by_seq.get(&seq).copied())?;
+    let part = CaseContents::new(entries, &proved, stated.clone());
+    let part_transcript = part.transcript.unwrap_or_default();
+    stated.turns = missing_turns(
+        &whole.transcript.unwrap_or_default(),
+        &part_transcript,
+        |seq| {
+            affected.contains(&seq)
+                && part
+                    .left_out
+                    .get(&seq)
+                    .is_some_and(|roles| !roles.is_empty())
+        },
+    );
+    Ok(stated)
+}
+
+fn find_disclosable<'c>(
+    opened: &'c Contents,
+    shown: &BTreeMap<Seq, &Entry>,
+    prompts: Option<&SystemPrompts>,
+) -> BTreeSet<(Seq, &'c str)> {
+    let mut disclosable = BTreeSet::new();
+    for (seq, role, content) in opened.iter() {
+        let record = shown.get(&seq).and_then(|entry| Record::of(entry));
+        let Some(recorded) = record.and_then(|record| record.body.content.get(role)) else {
+            continue;
+        };
+        if let (_, Form::Packed(Some(base))) = Form::parse(&recorded.media_type)
+            && !disclosable.contains(&(base, role))
+        {
+            continue;
+        }
+
+        let has_prompt = prompts.is_some_and(|prompts| {
+            let bytes = content.to_bytes();
+            prompts.may_be_in(transcript::Content::new(role, content.media_type(), &bytes))
+        });
+        if !has_prompt {
+            disclosable.insert((seq, role));
+        }
+    }
+    disclosable
+}
+
+fn without_prompts(content: &Content, prompts: Option<&SystemPrompts>) -> Content {
+    let cleaned = prompts.and_then(|prompts| prompts.remove_from(content.as_source()));
+    let bytes = cleaned.as_ref().map_or(&*content.value.0, String::as_bytes);
+    Content::new(Seq(content.seq), &content.role, &content.media_type, bytes)
+}
+
+/// Returns what the whole conversation has beyond its proved part. A record with a withheld content
+/// is listed even if that adds nothing, as a retry's request does.
+fn missing_turns(
+    whole: &Transcript,
+    proved: &Transcript,
+    has_withheld: impl Fn(Seq) -> bool,
+) -> Vec<StatedTurn> {
+    let mut turns = BTreeMap::new();
+    for entry in whole
+        .sources
+        .keys()
+        .filter(|entry| has_withheld(Seq(**entry)))
+    {
+        turns.insert(*entry, missing_blocks(&Turn::empty(*entry), &[]));
+    }
+
+    let proved: BTreeMap<_, _> = proved
+        .turns
+        .iter()
+        .map(|turn| (turn.entry, &*turn.blocks))
+        .collect();
+    for turn in &whole.turns {
+        let missing = missing_blocks(turn, proved.get(&turn.entry).copied().unwrap_or_default());
+        let mut blocks = missing.before.iter().chain(&missing.after);
+        if has_withheld(Seq(turn.entry)) || blocks.any(|block| block.speaker != Speaker::Transcript)
+        {
+            turns.insert(turn.entry, missing);
+        }
+    }
+    turns.into_values().collect()
+}
+
+fn missing_blocks(turn: &Turn, proved: &[Block]) -> StatedTurn {
+    let mut before = Vec::new();
+    let mut after = Vec::new();
+    let mut side = &mut before;
+    for block in &turn.blocks {
+        if proved.contains(block) {
+            side = &mut after;
+        } else if let Some(results) = results_of_proved_call(block, proved) {
+            side = &mut after;
+            side.push(results);
+        } else {
+            side.push(block.clone());
+        }
+    }
+    StatedTurn {
+        entry: turn.entry,
+        before,
+        after,
+    }
+}
+
+/// A tool's call is in a response, and its result in the next request, which may be withheld.
+fn results_of_proved_call(block: &Block, proved: &[Block]) -> Option<Block> {
+    let mut results = block.clone();
+    let Part::Tool(tool) = &mut results.part else {
+        return None;
+    };
+    let call = proved.iter().find_map(|block| match &block.part {
+        Part::Tool(call)
+            if call.id == tool.id && call.name == tool.name && call.arguments == tool.arguments =>
+        {
+            Some(call)
+        }
+        _ => None,
+    })?;
+
+    tool.arguments = None;
+    tool.entries.clear();
+    tool.results.retain(|result| !call.results.contains(result));
+    results.speaker = Speaker::Tool;
+    Some(results)
+}

@@ -1,0 +1,238 @@
+//! Checks stored contents against their entries, decrypts them, and rebuilds the packed ones.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use super::cipher::{ValueKey, key_id};
+use super::disclosed::DisclosedRecord;
+use super::packing::{Form, KEY_ROLE};
+use super::piece::Piece;
+use crate::audit::verify::{Fault, Finding, quoted};
+use crate::entry::tenant::ENCRYPTED_MEDIA_TYPE;
+use crate::entry::{Body, Entry, Subject};
+use crate::format::digest::sha3_256;
+use crate::format::ids::Seq;
+
+/// The most bytes that a file's pieces have once they are inflated. All stay in memory.
+const INFLATED_LEN_MAX: u64 = 512 << 20;
+
+/// The most bytes that a file's contents have once they are rebuilt, which happens one at a time.
+const REBUILT_LEN_MAX: u64 = 4 << 30;
+
+/// A plaintext starts with its media type. These have at least 16 fixed bytes, which bind the
+/// ciphertext to one key even against its writer: see `docs/concepts/threat-model.md`.
+const BINDING_MEDIA_TYPES: [&str; 7] = [
+    "application/json",
+    "application/octet-stream",
+    "application/vnd.amazon.eventstream",
+    "application/x-ndjson",
+    "multipart/form-data",
+    "text/event-stream",
+    "text/plain; charset=utf-8",
+];
+
+/// The caveat for contents of any other media type.
+pub const UNBOUND_CAVEAT: &str = "a content has an unusual media type, so its writer, but nobody \
+     afterwards, could at great cost have prepared a second key that gives other bytes";
+
+/// Contents that match their entries.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    by_record: BTreeMap<Seq, BTreeMap<String, Content>>,
+    inflated_len: u64,
+    rebuilt_len: u64,
+}
+
+/// One content of a record.
+#[derive(Clone)]
+pub struct Content {
+    subject: Subject,
+    media_type: String,
+    piece: Arc<Piece>,
+}
+
+impl Contents {
+    /// Returns the content that a record has under a role, such as `request` or `answer`.
+    pub fn get(&self, record: Seq, role: &str) -> Option<&Content> {
+        self.by_record.get(&record)?.get(role)
+    }
+
+    /// Lists the contents with their records and roles, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (Seq, &str, &Content)> {
+        self.by_record.iter().flat_map(|(&seq, contents)| {
+            contents
+                .iter()
+                .map(move |(role, content)| (seq, role.as_str(), content))
+        })
+    }
+
+    /// Opens the contents of a file. They are proved only as far as the entries are that
+    /// `find_entry` returns.
+    ///
+    /// # Errors
+    /// The first content that does not match its entry, or cannot be rebuilt.
+    #[doc(hidden)]
+    pub fn open<'e>(
+        records: &[DisclosedRecord],
+        find_entry: impl Fn(Seq) -> Option<&'e Entry>,
+    ) -> Result<Self, Box<Finding>> {
+        let mut contents = Self::default();
+        for record in records {
+            let previous = contents.by_record.last_key_value().map(|(seq, _)| *seq);
+            if previous >= Some(record.seq) || record.stored.is_empty() {
+                let problem = "its contents are listed out of order, twice, or as none";
+                return Err(unreadable(record.seq, problem));
+            }
+
+            let Some(entry) = find_entry(record.seq) else {
+                let problem = "the file has contents for it, but does not show it";
+                return Err(changed(record.seq, problem));
+            };
+            for (role, stored) in &record.stored {
+                contents.add(entry, &record.key, role, stored)?;
+            }
+        }
+        Ok(contents)
+    }
+
+    /// Opens one content, whose base must have been added before.
+    ///
+    /// # Errors
+    /// See [`Self::open`].
+    #[doc(hidden)]
+    pub fn add(
+        &mut self,
+        entry: &Entry,
+        key: &[u8; 32],
+        role: &str,
+        stored: &[u8],
+    ) -> Result<(), Box<Finding>> {
+        let seq = entry.seq;
+        let name = quoted(role);
+        let recorded = match &entry.body {
+            Body::RecordAdd(record) if role != KEY_ROLE => record.content.get(role),
+            _ => None,
+        };
+        let Some(recorded) = recorded.filter(|recorded| recorded.digest == sha3_256(stored)) else {
+            return Err(changed(
+                seq,
+                format!("its content {name} is not the one that was recorded"),
+            ));
+        };
+
+        let wrong_key = || {
+            changed(
+                seq,
+                format!("the key in the file is not that of its content {name}"),
+            )
+        };
+        let (ciphertext_type, form) = Form::parse(&recorded.media_type);
+        let id = hex::encode(key_id(key, &entry.tenant));
+        if ciphertext_type.strip_prefix(ENCRYPTED_MEDIA_TYPE) != Some(&id) {
+            return Err(wrong_key());
+        }
+        let (media_type, plaintext) = ValueKey::new(key, &entry.tenant)
+            .decrypt(stored)
+            .ok_or_else(wrong_key)?;
+
+        let malformed = || unreadable(seq, format!("its content {name} cannot be unpacked"));
+        let piece = match form {
+            Form::Plain => Piece::plain(plaintext),
+            Form::Packed(base) => {
+                let base = base
+                    .map(|base| self.base_of(entry, role, base))
+                    .transpose()?;
+                Piece::decode(&plaintext, base).ok_or_else(malformed)?
+            }
+        };
+        self.count(seq, &piece)?;
+        piece.whole().ok_or_else(malformed)?;
+
+        let content = Content {
+            subject: entry.subject.clone(),
+            media_type,
+            piece: Arc::new(piece),
+        };
+        self.by_record
+            .entry(seq)
+            .or_default()
+            .insert(role.to_owned(), content);
+        Ok(())
+    }
+
+    /// Returns [`UNBOUND_CAVEAT`], if it applies.
+    #[doc(hidden)]
+    pub fn caveat(&self) -> Option<String> {
+        let is_bound = |content: &Content| {
+            BINDING_MEDIA_TYPES
+                .iter()
+                .any(|known| content.media_type.starts_with(known))
+        };
+        let are_bound = self.iter().all(|(_, _, content)| is_bound(content));
+        (!are_bound).then(|| UNBOUND_CAVEAT.to_owned())
+    }
+
+    fn base_of(&self, entry: &Entry, role: &str, base: Seq) -> Result<Arc<Piece>, Box<Finding>> {
+        match self.get(base, role) {
+            Some(content) if content.subject == entry.subject => Ok(Arc::clone(&content.piece)),
+            _ => {
+                let name = quoted(role);
+                let problem = format!(
+                    "its content {name} repeats that of entry {base}, which the file lacks"
+                );
+                Err(unreadable(entry.seq, problem))
+            }
+        }
+    }
+
+    /// Counts a piece towards the limits. A few bytes of a file can stand for 32 MiB.
+    fn count(&mut self, seq: Seq, piece: &Piece) -> Result<(), Box<Finding>> {
+        let widen = |len| u64::try_from(len).expect("invariant: a length has at most 64 bits");
+        self.inflated_len += widen(piece.own_bytes);
+        self.rebuilt_len += widen(piece.size);
+        if self.inflated_len > INFLATED_LEN_MAX || self.rebuilt_len > REBUILT_LEN_MAX {
+            let problem = format!(
+                "the contents up to it exceed {} MiB, or {} GiB with their repetitions",
+                INFLATED_LEN_MAX >> 20,
+                REBUILT_LEN_MAX >> 30
+            );
+            return Err(unreadable(seq, problem));
+        }
+        Ok(())
+    }
+}
+
+impl Content {
+    /// The media type that its writer stated.
+    pub fn media_type(&self) -> &str {
+        &self.media_type
+    }
+
+    /// Rebuilds the bytes that were recorded. They are untrusted: escape them for display.
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.piece.slice(0..self.piece.size)
+    }
+}
+
+impl fmt::Debug for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Content")
+            .field("media_type", &self.media_type)
+            .field("size", &self.piece.size)
+            .finish_non_exhaustive()
+    }
+}
+
+fn changed(seq: Seq, problem: impl Into<String>) -> Box<Finding> {
+    Box::new(Finding::tampered("content-changed", seq, problem))
+}
+
+fn unreadable(seq: Seq, problem: impl Into<String>) -> Box<Finding> {
+    Box::new(Finding::at(
+        Fault::NotUnderstood,
+        "content-not-readable",
+        seq,
+        problem,
+    ))
+}
